@@ -79,6 +79,7 @@ from __future__ import annotations
 
 from quorate.cluster.state_machine.commands import Noted, RaiseVersion
 from quorate.cluster.state_machine.descriptions import all_fields
+from quorate.cluster.state_machine.records.statistics import STATISTICS_FROM
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.scope import (
     all_queues,
@@ -97,7 +98,7 @@ def raise_version(state: State, command: RaiseVersion) -> Noted:
         return Noted(is_news=False)
     if state.machine_version < suspects.HALVING_FROM <= command.version:
         suspects.adopt(state)
-    state.machine_version = command.version
-    if not state.statistics.due_ms:
+    before, state.machine_version = state.machine_version, command.version
+    if before < STATISTICS_FROM <= command.version:
         sampling.advance(state)
     return Noted(is_news=True)
