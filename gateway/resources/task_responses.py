@@ -107,7 +107,16 @@ class _TaskIdentity(TypedDict):
     data: object
 
 
-class TaskResponse(_TaskIdentity, ReturnedOptions):
+class _OptionalFields(TypedDict):
+    argument: NotRequired[Annotated[str, "As it was submitted. A copy of the task needs it too."]]
+    data_bytes: NotRequired[LargeSize]
+    result_bytes: NotRequired[LargeSize]
+    body_unavailable: NotRequired[
+        Annotated[Literal[True], "Only in lists: values that could not be read are shown as null."]
+    ]
+
+
+class TaskResponse(_TaskIdentity, ReturnedOptions, _OptionalFields):
     status: Status
     attempts: Annotated[Count, "How many attempts have failed."]
     deliveries: Count
@@ -141,12 +150,6 @@ class TaskResponse(_TaskIdentity, ReturnedOptions):
     parent: Annotated[Id | None, "The task of which this task is a step."]
     step_counts: Annotated[dict[str, Count] | None, "The number of its steps, by their status."]
     blocked_on: Annotated[list[str], "The first ten of the steps that the task waits for."]
-    argument: NotRequired[Annotated[str, "As it was submitted. A copy of the task needs it too."]]
-    data_bytes: NotRequired[LargeSize]
-    result_bytes: NotRequired[LargeSize]
-    body_unavailable: NotRequired[
-        Annotated[Literal[True], "Only in lists: values that could not be read are shown as null."]
-    ]
 
 
 class BriefTask(TypedDict):
@@ -209,7 +212,13 @@ def shown_task(view: TaskView) -> TaskResponse:
         "parent": None if view.extras is None else view.extras.parent,
         "step_counts": None if counts is None else {name.value: count for name, count in counts},
         "blocked_on": list(view.blocked_on),
+        **_optional_fields(view),
     }
+    return shown
+
+
+def _optional_fields(view: TaskView) -> _OptionalFields:
+    shown: _OptionalFields = {}
     if view.spec.argument is not None:
         shown["argument"] = view.spec.argument
     if view.payload_bytes:
