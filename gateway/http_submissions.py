@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from contextvars import Context
 from functools import partial
 
@@ -30,7 +30,7 @@ from quorate.gateway.server import time_slices
 from quorate.gateway.server.admission import STARTS_MAX
 from quorate.gateway.server.calls import formats_of
 from quorate.gateway.server.service import Service
-from quorate.gateway.server.shortcuts import ShortcutConnection, header_lines
+from quorate.gateway.server.shortcuts import Response, ShortcutConnection, header_lines, respond
 from quorate.gateway.wire.encoding import Format, Undecodable, decode, written
 
 ROUTE = tasks.submit
@@ -111,39 +111,41 @@ class HttpSubmissions:
             senders, submissions = _decoded(group)
             headers = await submit_groups.commit(self._service, submissions, ROUTE.roles)
             await time_slices.next_step()
-            lines, duplicates = header_lines(headers), []
-            for sender, each in zip(senders, submissions, strict=True):
-                if each.result is None:
-                    sender.connection.decline()
-                elif isinstance(each.result, Problem):
-                    self._refuse(group, sender, each.result)
-                elif each.result.is_duplicate:  # Its task may have to be read from the disk.
-                    duplicates.append(self._answer(group, sender, each.result, headers, lines))
-                else:
-                    await self._answer(group, sender, each.result, headers, lines)
-            if duplicates:
-                await asyncio.gather(*duplicates)
+            await self._answer(group, zip(senders, submissions, strict=True), headers)
 
     async def _answer(
-        self,
-        group: _Group,
-        sender: _Sender,
-        submitted: SubmittedTask,
-        headers: Mapping[str, str],
-        lines: str,
+        self, group: _Group, results: Iterable[tuple[_Sender, Grouped]], headers: Mapping[str, str]
     ) -> None:
+        response_to = partial(self._response, int(headers.get(INDEX, 0)), header_lines(headers))
+        responses, duplicates = [], []
+        for sender, each in results:
+            if each.result is None:
+                sender.connection.decline()
+            elif isinstance(each.result, Problem):
+                responses.append(self._refusal(sender, each.result))
+            elif each.result.is_duplicate:  # Its task may have to be read from the disk.
+                duplicates.append(response_to(sender, each.result))
+            else:
+                responses.append(await response_to(sender, each.result))
+        # A system call after each response would empty the processor's caches each time.
+        self._send(group, responses)
+        if duplicates:
+            self._send(group, await asyncio.gather(*duplicates))
+
+    async def _response(
+        self, index: int, lines: str, sender: _Sender, submitted: SubmittedTask
+    ) -> Response:
         try:
             view = None
             if not sender.is_minimal:
                 view = self._new_task(sender, submitted) or await tasks.task_after(
-                    self._service, int(headers[INDEX]), submitted.task_id
+                    self._service, index, submitted.task_id
                 )
             body = await written(tasks.with_receipt(submitted, view), sender.accepted)
         except Exception as error:  # noqa: BLE001 - The client needs a response to every request.
-            self._refuse(group, sender, problems.of_failure(error, "POST /tasks", _log))
-            return
+            return self._refusal(sender, problems.of_failure(error, "POST /tasks", _log))
         lines = f"{lines}Location: /tasks/{submitted.task_id}\r\n{sender.last_lines}"
-        self._respond(group, sender, 200 if submitted.is_duplicate else 201, lines, body)
+        return sender.connection, 200 if submitted.is_duplicate else 201, lines, body
 
     def _new_task(self, sender: _Sender, submitted: SubmittedTask) -> TaskView | None:
         """The task, if it is new, in memory and visible to the sender."""
@@ -156,18 +158,18 @@ class HttpSubmissions:
         permit = sender.permit
         return view if view and (permit is None or permit.caller.may_use(view.queue)) else None
 
-    def _refuse(self, group: _Group, sender: _Sender, problem: Problem) -> None:
+    def _refusal(self, sender: _Sender, problem: Problem) -> Response:
         self._service.measures.problem(problem.code)
         response = problem.response()
         assert isinstance(response.body, bytes), "a problem has a body"
-        self._respond(group, sender, problem.status, header_lines(response.headers), response.body)
+        return sender.connection, problem.status, header_lines(response.headers), response.body
 
-    def _respond(
-        self, group: _Group, sender: _Sender, status: int, lines: str, body: bytes
-    ) -> None:
+    def _send(self, group: _Group, responses: list[Response]) -> None:
         service = self._service
-        service.measures.request(ROUTE.method, ROUTE.path, status, service.now() - group.started)
-        sender.connection.respond(status, lines, body, is_last=service.is_stopping)
+        seconds = service.now() - group.started
+        for _, status, _, _ in responses:
+            service.measures.request(ROUTE.method, ROUTE.path, status, seconds)
+        respond(responses, is_last=service.is_stopping)
 
 
 def _decoded(group: _Group) -> tuple[list[_Sender], list[Grouped]]:

@@ -28,9 +28,10 @@ _DECIDING = frozenset({
     b"host", b"origin", b"prefer", b"transfer-encoding", b"upgrade",
 })  # fmt: skip
 _UNSUITABLE = ("Expect", "Transfer-Encoding", "Upgrade")
+_PRIVATE = ("_waiter", "_keepalive_timeout", "_next_keepalive_close_time")
 _STATUS_LINES = {each.value: f"HTTP/1.1 {each.value} {each.phrase}\r\n" for each in HTTPStatus}
 
-# It gets the headers and the body, and must later call `respond` or `decline` of the connection.
+# It gets the headers and the body, and must later call `respond` or the connection's `decline`.
 Shortcut = Callable[[Mapping[str, str], bytes], None]
 
 
@@ -56,12 +57,11 @@ class ShortcutConnection(web.RequestHandler):
     def open_shortcut(self, request: web.Request, shortcut: Shortcut) -> None:
         """Pass later requests like *request* to *shortcut*."""
         is_suitable = not any(name in request.headers for name in _UNSUITABLE)
-        if is_suitable and request.version == HttpVersion11 and self.transport is not None:
+        if is_suitable and request.version == HttpVersion11 and self._is_supported(request):
             self._shortcut, self._pattern = shortcut, _pattern_of(request._message)
 
     def data_received(self, data: bytes) -> None:
-        waiter = self._waiter
-        if self._shortcut is None or waiter is None or waiter.done():
+        if self._shortcut is None or (waiter := self._waiter) is None or waiter.done():
             super().data_received(data)
             return
         self._waiter = None  # Otherwise aiohttp would start the usual handler.
@@ -72,16 +72,10 @@ class ShortcutConnection(web.RequestHandler):
         if self._messages and not self._is_taken:
             self._offer(self._shortcut)
 
-    def respond(self, status: int, lines: str, body: bytes, *, is_last: bool) -> None:
-        """Answer the request. *lines* are headers, and must not contain text from a client."""
+    def _send(self, response: bytes, *, is_last: bool) -> None:
         if self.transport is None or self.transport.is_closing() or self._parser is None:
             return
-        closing = "Connection: close\r\n" if is_last else ""
-        head = (
-            f"{_STATUS_LINES[status]}{lines}Content-Length: {len(body)}\r\n"
-            f"Date: {rfc822_formatted_time()}\r\nServer: {SERVER_SOFTWARE}\r\n{closing}\r\n"
-        )
-        self.transport.write(head.encode() + body)
+        self.transport.write(response)
         self._messages.popleft()
         self._parser.message_consumed()
         self._is_taken = False
@@ -96,6 +90,14 @@ class ShortcutConnection(web.RequestHandler):
         self._end_body_timer()
         if self._waiter is not None and not self._waiter.done():
             self._waiter.set_result(None)
+
+    def _is_supported(self, request: web.Request) -> bool:
+        """Whether aiohttp has the private parts that this class uses. 3.14.0 lacks the first."""
+        return (
+            hasattr(self._parser, "message_consumed")  # A lost connection has no parser.
+            and hasattr(request.content, "_buffer")
+            and all(hasattr(self, name) for name in _PRIVATE)
+        )
 
     def _offer(self, shortcut: Shortcut) -> None:
         message, body = self._messages[0]
@@ -121,6 +123,22 @@ class ShortcutConnection(web.RequestHandler):
         if self._body_timer is not None:
             self._body_timer.cancel()
             self._body_timer = None
+
+
+# A connection, a status, headers that contain no text from a client, and a body.
+Response = tuple[ShortcutConnection, int, str, bytes]
+
+
+def respond(responses: list[Response], *, is_last: bool) -> None:
+    """Answer requests that a shortcut has got. With *is_last*, close their connections."""
+    closing = "Connection: close\r\n" if is_last else ""
+    end = f"Date: {rfc822_formatted_time()}\r\nServer: {SERVER_SOFTWARE}\r\n{closing}\r\n"
+    packed = [
+        (to, f"{_STATUS_LINES[status]}{lines}Content-Length: {len(body)}\r\n{end}".encode() + body)
+        for to, status, lines, body in responses
+    ]
+    for connection, response in packed:
+        connection._send(response, is_last=is_last)
 
 
 def header_lines(headers: Mapping[str, str]) -> str:
