@@ -109,13 +109,14 @@ def _lines_of(waiter: Waiter, units: int, task: Task) -> list[Head]:
 
 
 def _lines_ahead(bundle: Bundle, task: Task) -> list[Head]:
-    """The first lane of each member, up to the first member that is not ahead of *task*."""
+    """The first lanes of the members that may be savers. One open member stands for all."""
     # The order within a queue that is shared fairly says nothing about the order between queues.
     is_sorted = bundle.queue is task.spec.queue_record or not bundle.queue.is_shared_fairly
-    found: list[Head] = []
-    for member in bundle.line:
+    first = bundle.heads.first
+    found = [] if first is None else _lines_of(first, 1, task)
+    for member in bundle.blocked:
         lane = member.heads.first
-        assert lane is not None, "a member in line must have an open lane"
+        assert lane is not None, "a listed member must have an open lane"
         if is_sorted and not _is_ahead(_first(lane), task):
             break
         found.append(lane)

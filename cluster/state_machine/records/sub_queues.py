@@ -39,7 +39,6 @@ PartitionKey = tuple[Any, ...]
 SuspectsKey = tuple[str, str | None, Limits, int]  # Type, tenant, limits and `Run.suspects_max`.
 
 by_order = attrgetter("order")
-_by_line_order = attrgetter("line_order")
 
 
 class Head(Waiter):
@@ -154,7 +153,7 @@ class LimitedSubQueue(SubQueue):
     It has one task list (`Lane`) for each tenant.
     """
 
-    __slots__ = ("bundle", "heads", "lanes", "limits", "line_order")
+    __slots__ = ("bundle", "heads", "lanes", "limits", "listed_in")
 
     def __init__(self, partition: QueuePartition, type_: str, queue: Queue, limits: Limits) -> None:
         super().__init__(partition, type_, queue)
@@ -163,7 +162,7 @@ class LimitedSubQueue(SubQueue):
         # The lanes whose tasks are not blocked by a per-tenant limit, in scheduling order.
         self.heads: Ordered[Lane] = Ordered(by_order)
         self.bundle: Bundle | None = None
-        self.line_order: int | None = None  # Its key in `Bundle.line`, while it is there.
+        self.listed_in: Ordered[LimitedSubQueue] | None = None  # One of the lists of its bundle.
 
     def offered_in(self) -> SubQueue:
         return self if self.bundle is None else self.bundle
@@ -177,27 +176,21 @@ class LimitedSubQueue(SubQueue):
         if bundle is None:
             super().refresh()
             return
+        self.withdraw()
         lane = self.heads.first
-        if lane is None or lane.order != self.line_order:
-            self.withdraw()
-            if lane is not None:
-                self.line_order = self.order = lane.order
-                bundle.line.add(self)
-        elif self.sort_key is not None:
-            bundle.heads.remove(self)
-        self.sort_key = self.next_sort_key()
-        if self.sort_key is not None:
-            bundle.heads.add(self)
+        if lane is not None:
+            self.sort_key, self.order = self.next_sort_key(), lane.order
+            self.listed_in = bundle.blocked if self.sort_key is None else bundle.heads
+            self.listed_in.add(self)
         bundle.refresh()
 
     def withdraw(self) -> None:
-        """Leave the sorted lists of the bundle or the partition, until the next `refresh`."""
-        bundle = self.bundle
-        if self.sort_key is not None:
-            (self.partition.heads if bundle is None else bundle.heads).remove(self)
-        if bundle is not None and self.line_order is not None:
-            bundle.line.remove(self)
-        self.sort_key = self.line_order = None
+        """Leave the sorted list of the bundle or the partition, until the next `refresh`."""
+        if self.listed_in is not None:
+            self.listed_in.remove(self)
+        elif self.sort_key is not None:
+            self.partition.heads.remove(self)
+        self.sort_key = self.listed_in = None
 
     def next_task(self) -> Task | None:
         lane = self.heads.first
@@ -215,17 +208,17 @@ class LimitedSubQueue(SubQueue):
 class Bundle(SubQueue):
     """Sub-queues that wait together for their common *limits*. An empty bundle is removed."""
 
-    __slots__ = ("demand", "heads", "limits", "line", "size")
+    __slots__ = ("blocked", "demand", "heads", "limits", "size")
 
     def __init__(self, like: SubQueue, limits: Limits, demand: int) -> None:
         super().__init__(like.partition, like.type, like.queue)
         self.limits = limits
         self.demand = demand  # How many units each task needs, of all its limits together.
         self.size = 0  # The number of members.
-        # The members that have an open lane, in scheduling order.
-        self.line: Ordered[LimitedSubQueue] = Ordered(_by_line_order)
-        # Those of them that their own limits do not block.
-        self.heads: Ordered[SubQueue] = Ordered(by_order)
+        # The members with an open lane, in scheduling order: those that wait only for the common
+        # limits, and those that their own limits block.
+        self.heads: Ordered[LimitedSubQueue] = Ordered(by_order)
+        self.blocked: Ordered[LimitedSubQueue] = Ordered(by_order)
 
     def next_task(self) -> Task | None:
         member = self.heads.first
@@ -360,7 +353,7 @@ def next_of(found: list[SubQueue]) -> SubQueue:
         if other is None or sub_queue.order < other.order:
             by_queue[sub_queue.queue] = sub_queue
     if found[0].queue.shares.weighted:
-        return min(by_queue.values(), key=_by_weight)
+        return _first_by_weight(list(by_queue.values()))
     return min(by_queue.values(), key=by_sort_key)
 
 
@@ -395,10 +388,19 @@ def _rank(sub_queue: SubQueue) -> int:
     return sub_queue.order - (sub_queue.sort_key or 0)
 
 
-def _by_weight(sub_queue: SubQueue) -> tuple[int, int, int]:
-    task = sub_queue.next_task()
-    assert task is not None, "a sub-queue that is ready to be served must have a task"
-    return weighted_order(task)
+def _first_by_weight(found: list[SubQueue]) -> SubQueue:
+    """The minimum by `weighted_order`, which is not computed for those that are clearly behind."""
+    best, order = found[0], (0, 0, 0)
+    for sub_queue in found:
+        task = sub_queue.next_task()
+        assert task is not None, "a sub-queue that is ready to be served must have a task"
+        is_first = sub_queue is best
+        if not is_first and -task.spec.priority == order[0] and sub_queue.queue.served > order[1]:
+            continue
+        other = weighted_order(task)
+        if is_first or other < order:
+            best, order = sub_queue, other
+    return best
 
 
 def weighted_order(task: Task) -> tuple[int, int, int]:

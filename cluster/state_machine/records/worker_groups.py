@@ -50,7 +50,6 @@ class WorkerGroup:
 
     __slots__ = (
         "available",
-        "blocked_slots",
         "members",
         "node",
         "partitions",
@@ -73,7 +72,6 @@ class WorkerGroup:
         self.sorted_in: list[PoolEntry] = []
         self.members: dict[int, Worker] = {}  # By worker number.
         self.available: Ordered[Worker] = Ordered(by_load)  # The members with free slots.
-        self.blocked_slots = 0  # The total number of blocked slots of all members.
 
     def serves(self, type_: str) -> bool:
         """Whether its members run tasks of this type."""
@@ -112,6 +110,7 @@ class WorkerGroups:
     """All worker groups. Each active worker belongs to exactly one of them."""
 
     __slots__ = (
+        "blocked_slots",
         "by_profile",
         "by_queue",
         "fresh",
@@ -128,6 +127,7 @@ class WorkerGroups:
         self.by_queue: dict[QueueKey, list[WorkerGroup]] = {}
         self.nodes: dict[str, WorkerNode] = {}
         self.of_worker: dict[int, WorkerGroup] = {}  # By worker number.
+        self.blocked_slots: dict[WorkerGroup, int] = {}  # Of the groups that have any.
         # The workers that are reserved to run a task alone, by worker number.
         self.reserved: dict[int, Worker] = {}
         # For each worker that was given suspects (tasks that may have crashed a worker): their
@@ -160,7 +160,7 @@ class WorkerGroups:
         )
         group = self.by_profile.get(profile) or self._found(profile, ready)
         group.members[worker.number] = worker
-        group.blocked_slots += worker.blocked_slots
+        self._count_blocked(group, worker.blocked_slots)
         self.of_worker[worker.number] = group
         if worker.is_reserved:
             self.reserved[worker.number] = worker
@@ -170,7 +170,7 @@ class WorkerGroups:
         self.set_free_slots(worker, 0)
         group = self.of_worker.pop(worker.number)
         del group.members[worker.number]
-        group.blocked_slots -= worker.blocked_slots
+        self._count_blocked(group, -worker.blocked_slots)
         self.reserved.pop(worker.number, None)
         if not group.members:
             self._disband(group, ready)
@@ -229,7 +229,7 @@ class WorkerGroups:
         """Set how many slots of a worker cannot take tasks. Call `load_key` afterwards."""
         group = self.of_worker.get(worker.number)
         if group is not None:
-            group.blocked_slots += slots - worker.blocked_slots
+            self._count_blocked(group, slots - worker.blocked_slots)
         worker.blocked_slots = slots
 
     def reserve(self, worker: Worker) -> None:
@@ -305,6 +305,10 @@ class WorkerGroups:
         """Queue a suspect (a task whose worker was lost) separately, for `isolation.py`."""
         spec = task.spec
         ready.add_suspect(ready.partitions.get(spec.partition_key) or self._open(spec, ready), task)
+
+    def _count_blocked(self, group: WorkerGroup, change: int) -> None:
+        if slots := self.blocked_slots.pop(group, 0) + change:
+            self.blocked_slots[group] = slots
 
     def _open(self, spec: SharedSpec, ready: Ready) -> QueuePartition:
         key = spec.partition_key

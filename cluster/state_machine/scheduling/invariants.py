@@ -95,8 +95,9 @@ def _bundles(partition: QueuePartition) -> Iterator[str]:
             lanes = sorted(filter(None, [each.heads.first for each in members]), key=by_order)
             line = [lane.sub_queue for lane in lanes]
             heads = [each for each in line if not each.closed_limiters]
-            found = bundle.size, list(bundle.line), list(bundle.heads), bundle.sort_key
-            if not members or found != (len(members), line, heads, bundle.next_sort_key()):
+            blocked = [each for each in line if each.closed_limiters]
+            found = bundle.size, list(bundle.blocked), list(bundle.heads), bundle.sort_key
+            if not members or found != (len(members), blocked, heads, bundle.next_sort_key()):
                 yield f"{name} does not match its members"
 
 
@@ -191,7 +192,8 @@ def _groups(state: State) -> Iterator[str]:
         if group.profile != profile or not group.members or len(group.members) != members[profile]:
             there = len(group.members)
             yield f"worker group {profile} has {there} members, expected {members[profile]}"
-        if group.blocked_slots != sum(each.blocked_slots for each in group.members.values()):
+        blocked_slots = sum(each.blocked_slots for each in group.members.values())
+        if state.groups.blocked_slots.get(group, 0) != blocked_slots:
             yield f"worker group {profile} has the wrong number of blocked slots"
         if sorted(available[profile], key=by_load) != list(group.available):
             yield f"worker group {profile}: wrong list of available members"

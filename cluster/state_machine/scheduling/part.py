@@ -250,7 +250,7 @@ def _free_sub_queues(state: State) -> Iterator[None]:
         for bundle in partition.every_bundle():
             _detach(bundle)
             yield from bundle.heads.drain()
-            yield from bundle.line.drain()
+            yield from bundle.blocked.drain()
         for pool in partition.pools.values():
             pool.free()
         _detach(partition)

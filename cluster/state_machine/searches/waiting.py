@@ -44,11 +44,7 @@ def waiting(state: State, task: Task) -> Waiting:
     spec = task.spec
     if spec.queue_record.is_paused:
         return Waiting("paused", f"the queue {spec.queue} is paused")
-    groups = [
-        group
-        for group in state.groups.by_queue.get((spec.namespace, spec.queue), ())
-        if group.serves(spec.type) and all(tag in group.tags for tag in spec.requires)
-    ]
+    groups = _telling_groups(state, spec)
     if not groups:
         tags = f" with the tags {', '.join(spec.plain.requires)}" if spec.plain.requires else ""
         needs = ["run steps"] * spec.has_steps + ["take data over 1 MiB"] * spec.plain.is_large
@@ -68,6 +64,23 @@ def waiting(state: State, task: Task) -> Waiting:
 def blocked_on(own: Steps) -> tuple[str, ...]:
     """The names of the first steps that a task waits for."""
     return () if own.wait is None else tuple(islice(own.wait.lists, BLOCKED_ON_MAX))
+
+
+def _telling_groups(state: State, spec: SharedSpec) -> list[WorkerGroup]:
+    """Enough of the groups that serve a task to explain why it waits. There may be thousands.
+
+    These are one group of each pool, and all that have blocked slots or reserved workers.
+    """
+    groups = state.groups
+    partition = state.ready.partitions.get(spec.partition_key)
+    if partition is None:
+        found = groups.by_queue.get((spec.namespace, spec.queue), [])
+        found = [group for group in found if all(tag in group.tags for tag in spec.requires)]
+    else:
+        special = [*groups.blocked_slots, *[groups.of_worker[each] for each in groups.reserved]]
+        found = [group for group in special if partition in group.partitions]
+        found += [next(iter(pool.entries)) for pool in partition.pools.values()]
+    return [group for group in dict.fromkeys(found) if group.serves(spec.type)]
 
 
 def _for_steps(task: Task) -> Waiting:
@@ -199,7 +212,7 @@ def _for_saving(state: State, task: Task) -> Waiting | None:
 def _for_slot(state: State, task: Task, groups: list[WorkerGroup]) -> Waiting:
     if all(group.node.is_suspended for group in groups):
         return Waiting("slot", "the leader cannot reach any node with a worker for this task")
-    blocked_slots = sum(group.blocked_slots for group in groups)
+    blocked_slots = sum(state.groups.blocked_slots.get(group, 0) for group in groups)
     if task.run is not None and task.run.is_suspect:
         reason, detail = "free_worker", _why_suspect_waits(task.run)
     else:

@@ -49,15 +49,13 @@ class GetCounts(Query[Counts]):
 def count(state: State, query: GetCounts) -> Counts:
     """The namespace's counters."""
     tally = state.namespace(query.namespace).tally
-    groups = state.groups.by_profile.items()
+    blocked = state.groups.blocked_slots.items()
     return Counts(
         by_status=tuple(tally.by_status.items()),
         completed_ever=tally.completed_ever,
         workers_active=tally.workers_active,
         submitted_ever=tally.submitted_ever,
-        slots_blocked=sum(
-            group.blocked_slots for profile, group in groups if profile[0] == query.namespace
-        ),
+        slots_blocked=sum(slots for group, slots in blocked if group.profile[0] == query.namespace),
         dead_letters=state.namespace(query.namespace).dead.count(),
     )
 

@@ -133,7 +133,7 @@ FAULTS = {
     "the listing does not match the tasks": lambda s: s.namespaces["default"].listing.remove(
         task(s, "waits")
     ),
-    "wrong number of blocked slots": lambda s: setattr(group(s), "blocked_slots", 7),
+    "wrong number of blocked slots": lambda s: s.groups.blocked_slots.update({group(s): 7}),
     "page 0 of the listing has wrong counts": lambda s: page(s).types.update(t=1),
     "page 0 of the listing has wrong": lambda s: page(s).queues.update(default=1),
     "page 0 of the listing has": lambda s: page(s).statuses.clear(),

@@ -84,6 +84,18 @@ def test_a_saving_of_one_host_does_not_delay_the_others(driver):
     assert driver.running() == ["running", "host1"]
 
 
+def test_a_member_that_later_tasks_keep_from_its_host_saves_the_common_limit(driver):
+    driver.submit("running", limits=(("shared", 1),))
+    crawl(driver)
+    driver.submit("later", "last", limits=(("host0", 1),))
+    driver.worker(slots=3)
+
+    driver.complete("running")
+    assert driver.running() == ["later"]
+    driver.complete("later")
+    assert driver.running() == ["host0"]
+
+
 class CrowdedHistory(History):
     limits = "llmno"
     demands = (
@@ -151,8 +163,8 @@ def test_a_sub_queue_that_was_bundled_before_its_turn_obeys_the_common_limit(dri
 @pytest.mark.parametrize(
     ("sentence", "fault"),
     [
-        ("lacks a member", lambda bundle: setattr(bundle.line.first, "bundle", None)),
-        ("does not match its members", lambda bundle: bundle.line.remove(bundle.line.first)),
+        ("lacks a member", lambda bundle: setattr(bundle.heads.first, "bundle", None)),
+        ("does not match its members", lambda bundle: bundle.heads.remove(bundle.heads.first)),
     ],
 )
 def test_a_planted_fault_is_found(driver, sentence, fault):

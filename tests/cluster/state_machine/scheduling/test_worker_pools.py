@@ -4,6 +4,7 @@ import random
 
 import pytest
 
+from quorate.cluster.state_machine import timers
 from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.scheduling import invariants, scheduler
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Leave
@@ -65,6 +66,28 @@ def test_loading_snapshots_changes_no_decision(seeds, monkeypatch):
         assert list(copied) == list(random_work(seed, 4, **mixed)), f"seed {seed}"
 
 
+def test_the_reason_for_waiting_counts_the_blocked_slots_of_a_whole_pool():
+    driver = FlowDriver()
+    for name, queue in zip("abc", ("default", *QUEUES), strict=True):
+        driver.worker(name, tags=(name,), queues=(queue,))
+        driver.do(Heartbeat(name, (), "n1", blocked_slots=1))
+
+    driver.submit("task")
+
+    assert " 2 " in driver.task("task").waiting_detail
+
+
+def test_a_task_behind_its_key_has_workers_although_it_has_no_pool():
+    driver = FlowDriver()
+    driver.worker(tags=("gpu",))
+    driver.submit("first", key="k")
+
+    driver.submit("served", key="k", requires=("gpu",))
+    driver.submit("unserved", key="k", requires=("tpu",))
+
+    assert [driver.waits_for("served"), driver.waits_for("unserved")] == ["key", "worker"]
+
+
 @pytest.mark.parametrize(
     ("sentence", "fault"),
     [
@@ -80,3 +103,33 @@ def test_a_planted_fault_is_found(driver, sentence, fault):
     fault(*partition.pools.values())
 
     assert any(sentence in each for each in invariants.check(driver.machine.state))
+
+
+@pytest.mark.parametrize("version", [3, 4])
+def test_tenants_take_turns_from_the_batch_that_brings_the_first_tenant(version):
+    driver = FlowDriver(version)
+    driver.worker(slots=2)
+    tenants = {"a": None, "b": None, "c": "acme"}
+
+    driver.do(Submit(tuple(NewTask.of(id_, "t", b"", "", tenant=tenants[id_]) for id_ in tenants)))
+
+    assert driver.running() == ["a", "c"]
+
+
+def test_an_unfinished_pass_forgets_a_group_that_is_gone(monkeypatch):
+    driver = FlowDriver()
+    monkeypatch.setattr(timers, "UNITS_MAX", 0)
+    driver.worker()
+
+    driver.do(Leave("w"))
+
+    assert not driver.machine.state.groups.fresh
+
+
+def test_a_worker_with_many_types_skips_the_tasks_of_other_types(driver):
+    driver.submit("other", type="other")
+    driver.worker(types=("a", "b", "t"))
+    assert driver.held() == []
+    driver.submit("first", "second")
+
+    assert driver.work_off() == ["first", "second"]

@@ -78,7 +78,7 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
     assert set(Tally.__slots__) == set(TALLY)
     assert set(WorkerGroups.__slots__) == {
         "fresh", "by_profile", "by_queue", "nodes", "of_worker", "reporting", "reserved",
-        "yielded", "suspects_of",
+        "yielded", "suspects_of", "blocked_slots",
     }  # fmt: skip
     assert set(Schedules.__slots__) == {
         *COUNTS,
@@ -86,7 +86,7 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
     }  # fmt: skip
     assert set(WorkerNode.__slots__) == {"groups", "id", "is_suspended"}
     assert set(WorkerGroup.__slots__) == {
-        "available", "blocked_slots", "partitions", "members", "node", "profile", "tags",
+        "available", "partitions", "members", "node", "profile", "tags",
         "types", "pool_key", "sorted_in",
     }  # fmt: skip
     assert set(Ready.__slots__) == {
@@ -103,7 +103,7 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
         "is_yielding",  # It is false between scheduler passes.
     }  # fmt: skip
     assert set(SubQueue.__slots__) == {"partition", "type"}
-    assert set(LimitedSubQueue.__slots__) == {"bundle", "heads", "lanes", "limits", "line_order"}
+    assert set(LimitedSubQueue.__slots__) == {"bundle", "heads", "lanes", "limits", "listed_in"}
     assert set(Limiter.__slots__) == {
         "last_sort_key",
         "_interval", "_slack", "concurrency", "free_from", "key", "rate", "siblings",
