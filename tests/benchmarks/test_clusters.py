@@ -30,6 +30,10 @@ ROOT = Path(__file__).resolve().parents[2]
             | {"submission_trips", "slot_trips"},
         ),
         (
+            ("scaling.py", "--rounds", "1", "--only", "own_tags_read", "heartbeat"),
+            {"own_tags_read", "heartbeat_entries_per_s"},
+        ),
+        (
             ("schedules.py", "--schedules", "100", "--due", "20"),
             {"schedules_all_run_s", "schedules_step_ms"},
         ),
