@@ -35,9 +35,10 @@ from quorate.gateway.wire.encoding import Format, Undecodable, decode, written
 
 ROUTE = tasks.submit
 GROUP_BYTES_MAX = 128 << 10  # A group with more gets no further request.
-# While earlier groups are being committed, a group grows for up to this long. Each log entry costs
-# the nodes as much as twenty submissions.
-GROWING_SECONDS = 0.003
+# A log entry costs the nodes as much as twenty submissions. So a group waits for up to this long
+# while others are being committed, or for the next requests of many callers just answered.
+GROWING_SECONDS = 0.005
+CALLERS_MANY = 8
 
 _log = logging.getLogger(__name__)
 
@@ -59,6 +60,7 @@ class _Group(Struct):
 
     started: float
     requests: list[tuple[_Sender, Mapping[str, str], bytes]]
+    is_due: asyncio.Event
     size: int = 0
 
 
@@ -69,7 +71,9 @@ class HttpSubmissions:
         self._service = service
         self._growing: dict[str | None, _Group] = {}  # By token.
         self._running: set[asyncio.Task[None]] = set()
-        self._newest: asyncio.Task[None] | None = None
+        self._committing = 0  # How many groups.
+        self._expected = 0  # How many more requests the callers of the last group may send.
+        self._expected_until = 0.0
 
     def invite(self, request: web.Request, permit: Permit | None) -> None:
         """Take the later submissions of the connection on which *request* has succeeded."""
@@ -92,26 +96,41 @@ class HttpSubmissions:
             sender.connection.decline()
             return
         group = self._growing.get(sender.token)
-        if group is None or len(group.requests) >= STARTS_MAX or group.size > GROUP_BYTES_MAX:
-            group = self._growing[sender.token] = _Group(self._service.now(), [])
-            running = asyncio.create_task(self._run(group, sender, self._newest), context=Context())
-            self._newest = running
+        if group is None:
+            group = self._growing[sender.token] = _Group(self._service.now(), [], asyncio.Event())
+            if group.started > self._expected_until:
+                self._expected = 0
+            running = asyncio.create_task(self._run(group, sender), context=Context())
             self._running.add(running)
             running.add_done_callback(self._running.discard)
         group.requests.append((sender, headers, body))
         group.size += len(body)
+        self._expected -= 1
+        if len(group.requests) >= STARTS_MAX or group.size > GROUP_BYTES_MAX:
+            self._growing.pop(sender.token).is_due.set()
+        elif self._expected <= 0 and not self._committing:
+            group.is_due.set()
 
-    async def _run(self, group: _Group, first: _Sender, earlier: asyncio.Task[None] | None) -> None:
-        if earlier is not None and not earlier.done():
-            await asyncio.wait((earlier,), timeout=GROWING_SECONDS)
+    async def _run(self, group: _Group, first: _Sender) -> None:
+        if not group.is_due.is_set():
+            timer = asyncio.get_running_loop().call_later(GROWING_SECONDS, group.is_due.set)
+            await group.is_due.wait()
+            timer.cancel()
         await time_slices.next_step()
         if self._growing.get(first.token) is group:
             del self._growing[first.token]
         with acting_with(first.permit):
             senders, submissions = _decoded(group)
+            self._committing += 1
             headers = await submit_groups.commit(self._service, submissions, ROUTE.roles)
+            self._committing -= 1
             await time_slices.next_step()
             await self._answer(group, zip(senders, submissions, strict=True), headers)
+        self._expected = len(senders) if len(senders) >= CALLERS_MANY else 0
+        self._expected_until = self._service.now() + GROWING_SECONDS
+        if not self._expected and not self._committing:
+            for waiting in self._growing.values():
+                waiting.is_due.set()
 
     async def _answer(
         self, group: _Group, results: Iterable[tuple[_Sender, Grouped]], headers: Mapping[str, str]
