@@ -123,7 +123,6 @@ def open_app(app: web.Application, replica: Replica, *, backups: BackupAge | Non
     )
     state.service = service
     state.submissions = HttpSubmissions(service)
-    service.peers.add(state.submissions)
     state.running = (
         asyncio.create_task(service.notifier.run(replica)),
         asyncio.create_task(service.readiness.run()),
@@ -235,6 +234,8 @@ async def _end_connections(app: web.Application) -> None:
         for closed in await asyncio.gather(*closing, return_exceptions=True):
             if isinstance(closed, Exception):
                 _log.error("closing a connection failed", exc_info=closed)
+    if (submissions := app[_STATE].submissions) is not None:
+        await submissions.answered()
 
 
 async def _close(app: web.Application) -> None:

@@ -87,8 +87,8 @@ class HttpSubmissions:
         sender = _Sender(connection, permit, token, written_in, accepted, bool(preferences), lines)
         connection.open_shortcut(request, partial(self._take, sender))
 
-    async def leave(self) -> None:
-        """Wait until all requests are answered, because the node is stopping."""
+    async def answered(self) -> None:
+        """Wait until all requests are answered. A stopping node takes no new ones."""
         await asyncio.gather(*self._running)
 
     def _take(self, sender: _Sender, headers: Mapping[str, str], body: bytes) -> None:

@@ -69,7 +69,7 @@ def limited_to(seconds: float) -> Iterator[None]:
 
 
 class Peer(Protocol):
-    """Callers that a stopping node must answer first, such as the peer of a WebSocket."""
+    """The client or worker at the other end of a WebSocket connection."""
 
     async def leave(self) -> None:
         """Tell the peer that the node is stopping, and close the connection."""
