@@ -31,7 +31,8 @@ def produce(count: int, together: Any, spans: Any) -> None:
     for first in range(0, count, BATCH):
         numbers = list(range(first, min(first + BATCH, count)))
         results = ResultSet([add.delay(number, 0) for number in numbers])
-        assert results.get(timeout=WAIT_SECONDS) == numbers
+        # With Redis, Celery always sleeps for one interval, which is half a second by default.
+        assert results.get(timeout=WAIT_SECONDS, interval=0.001) == numbers
     spans.put((start, time.monotonic(), time.process_time() - cpu))
 
 
