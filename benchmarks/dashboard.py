@@ -35,7 +35,19 @@ PROBE_SECONDS = 5
 LOAD_PER_SECOND = 1_000.0
 LOAD_SECONDS = 15
 DASHBOARDS = 3
-PAGES = ("", "queues", "failures", "tasks", "schedules", "workers", "cluster", "log")
+PAGES = (
+    "",
+    "queues",
+    "failures",
+    "tasks",
+    "types",
+    "tenants",
+    "limits",
+    "schedules",
+    "workers",
+    "cluster",
+    "log",
+)
 PATIENCE_MS = 60_000
 
 

@@ -36,6 +36,15 @@ export async function change(method, path, body, patience) {
 	return ask(method, path, { body, patience });
 }
 
+/** Read a value of any size as a `Blob`, without parsing it. */
+export async function readWhole(path) {
+	const response = await fetch(path, {
+		headers: { Accept: "application/json", ...authorization() },
+	});
+	if (!response.ok) throw new Problem({ ...(await response.json()), status: response.status });
+	return response.blob();
+}
+
 async function ask(method, path, { query = {}, body, patience = PATIENCE_MS }) {
 	const options = {
 		method,

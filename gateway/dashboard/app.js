@@ -1,13 +1,15 @@
 // The layout shared by all pages. The URL selects a page, and `Live` keeps that page up to date.
 
 import { access, token, use } from "./access.js";
-import { get, read, staleness } from "./api.js";
+import { get, staleness } from "./api.js";
 import { tell } from "./ask.js";
 import { h, paint } from "./dom.js";
 import { duration, local } from "./format.js";
-import { help, listen, PAGES } from "./keys.js";
+import { icon } from "./icons.js";
+import { help, listen } from "./keys.js";
 import { Live } from "./live.js";
 import { login } from "./login.js";
+import { menu } from "./navigation.js";
 import { nodes, readNodes } from "./nodes.js";
 import { chaos } from "./pages/chaos.js";
 import { cluster } from "./pages/cluster.js";
@@ -17,14 +19,17 @@ import { log } from "./pages/log.js";
 import { overview } from "./pages/overview.js";
 import { queue } from "./pages/queue.js";
 import { queues } from "./pages/queues.js";
+import { tenant, tenants, type, types } from "./pages/runs.js";
 import { schedule } from "./pages/schedule.js";
 import { schedules } from "./pages/schedules.js";
 import { store } from "./pages/store.js";
 import { task } from "./pages/task.js";
 import { tasks } from "./pages/tasks.js";
+import { topics } from "./pages/topics.js";
 import { workers } from "./pages/workers.js";
 import { button, empty, link, p } from "./parts.js";
-import { current, go, to } from "./route.js";
+import { current, to } from "./route.js";
+import { searchField } from "./search.js";
 
 const LEARN_MS = 30_000;
 const STALE_SECONDS = 5; // This is longer than an election takes.
@@ -36,6 +41,9 @@ const pageOf = ([first, second]) =>
 		undefined: overview,
 		queues: second ? queue : queues,
 		failures,
+		types: second ? type : types,
+		tenants: second ? tenant : tenants,
+		topics,
 		tasks: second ? task : tasks,
 		schedules: second ? schedule : schedules,
 		workers,
@@ -100,7 +108,11 @@ function failed(problem) {
 	paint(
 		main,
 		empty(
-			problem.status === 404 ? "Not found" : "This page cannot be shown now",
+			problem.status === 404
+				? "Not found"
+				: problem.code === "body_unavailable"
+					? "The data of this task cannot be read"
+					: "This page cannot be shown now",
 			p(`The node says: ${problem.message}.`),
 			p(
 				problem.status === 404
@@ -130,39 +142,33 @@ function arrive({ path, query }) {
 }
 
 function header() {
-	const { path } = current();
-	const here = path[0] ?? "";
+	const plain = (sign, label, run, more) =>
+		button(icon(sign), run, { class: "plain", "aria-label": label, title: label, ...more });
+	const turnMenu = () => {
+		shown.hasMenu = !shown.hasMenu;
+		header();
+	};
 	paint(
 		document.getElementById("top"),
-		h("a.brand", { href: to([]) }, "Quorate"),
-		h(
-			"nav",
-			{ "aria-label": "Pages" },
-			PAGES.map(([name, target]) =>
-				h("a", { href: to(target), "aria-current": (target[0] ?? "") === here && "page" }, name),
-			),
-		),
-		h(
-			"form",
-			{ role: "search", onsubmit: search },
-			h("input", {
-				id: "search",
-				type: "search",
-				placeholder: "Id, name or text",
-				"aria-label": "Search",
-				autocomplete: "off",
-			}),
-			h("kbd", { "aria-hidden": "true" }, "/"),
-		),
-		connection(),
-		button(dark() ? "☀" : "☾", turn, {
-			class: "plain",
-			"aria-label": dark() ? "Light theme" : "Dark theme",
+		h("a.brand", { href: to([]) }, icon("logo"), "Quorate"),
+		plain("menu", "Menu", turnMenu, {
+			id: "menu",
+			"aria-expanded": String(Boolean(shown.hasMenu)),
 		}),
-		token() && button("Log out", () => use(null), { class: "plain", title: access.name }),
-		button("?", help, { class: "plain", "aria-label": "Keyboard help" }),
-		staleness.seconds > STALE_SECONDS && !nodes.isLost && h("p.banner", stale()),
-		access.warning && h("p.banner", `Warning: ${access.warning}.`),
+		searchField(),
+		menu(current().path[0] ?? ""),
+		h(
+			"div.foot",
+			h("span.connection", { title: "The node that serves this page" }, h("span.dot"), ownName()),
+			dark() ? plain("sun", "Light theme", turn) : plain("moon", "Dark theme", turn),
+			plain("question", "Keyboard help", help),
+			token() && button("Log out", () => use(null), { title: access.name }),
+		),
+	);
+	paint(
+		document.getElementById("banners"),
+		nodes.isLost ? lost() : staleness.seconds > STALE_SECONDS && h("p.banner.warn", stale()),
+		access.warning && h("p.banner.warn", `Warning: ${access.warning}.`),
 	);
 	document.body.classList.toggle("lost", nodes.isLost);
 }
@@ -175,30 +181,14 @@ function stale() {
 	return `This node has heard no leader ${since}. Its data may be out of date, and nothing can be changed.`;
 }
 
-function connection() {
-	const name = nodes.own ?? location.host;
-	if (!nodes.isLost) return h("span.connection", h("span.dot"), name);
-	return h(
-		"span.connection.bad",
-		{ role: "alert" },
-		`✕ ${name} has not answered since ${local(nodes.lostAt)}, and no other node answers. This page shows the data of that time.`,
-	);
-}
+const ownName = () => nodes.own ?? location.host;
 
-async function search(event) {
-	event.preventDefault();
-	const field = document.getElementById("search");
-	const text = field.value.trim();
-	if (!text) return;
-	field.value = "";
-	field.blur();
-	const { workers: listed } = await read("workers").catch(() => ({ workers: [] }));
-	const worker = listed.find(({ id, name }) => id === text || name === text);
-	if (worker) return go(["workers", worker.id]);
-	if (/^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i.test(text)) return go(["tasks", text]);
-	if (listed.some(({ queues: served }) => served.includes(text))) return go(["queues", text]);
-	go(["tasks"], { [listed.some(({ types }) => types.includes(text)) ? "type" : "text"]: text });
-}
+const lost = () =>
+	h(
+		"p.banner.bad",
+		{ role: "alert" },
+		`${ownName()} has not answered since ${local(nodes.lostAt)}, and no other node answers. This page shows the data of that time.`,
+	);
 
 const dark = () =>
 	(document.documentElement.dataset.theme ??

@@ -39,8 +39,9 @@ function show() {
 
 /**
  * Ask for confirmation. Resolves to the values of the `fields` if the user agrees, and otherwise to
- * null. Each field is `[name, label, example, required, value, mistakeIn]`; the last returns a
- * message or "". The button's label is `verb`, by default the first word of the question.
+ * null. Each field is `[name, label, example, required, value, mistakeIn, rows]`; `mistakeIn`
+ * returns a message or "".
+ * The button's label is `verb`, by default the first word of the question.
  */
 export function agreed({ question, detail, fields = [], verb, isDangerous = false }) {
 	return new Promise((resolve) => {
@@ -50,11 +51,12 @@ export function agreed({ question, detail, fields = [], verb, isDangerous = fals
 			h(
 				"form",
 				{ method: "dialog" },
-				fields.map(([name, label, example, required = true, value = null, mistakeIn], at) =>
+				fields.map(([name, label, example, required = true, value = null, mistakeIn, rows], at) =>
 					h(
 						"label",
 						label,
-						h("input", {
+						h(rows ? "textarea" : "input", {
+							rows,
 							name,
 							placeholder: example,
 							value,
@@ -71,7 +73,7 @@ export function agreed({ question, detail, fields = [], verb, isDangerous = fals
 					"button",
 					{
 						value: "yes",
-						class: isDangerous ? "danger" : "main",
+						class: isDangerous ? "main danger" : "main",
 						autofocus: !isDangerous && !fields.length,
 					},
 					verb ?? question.split(" ")[0],

@@ -1,151 +1,150 @@
-// Line charts over the last hour, with elections and restarts marked on the same axis.
+// Charts over time. The lines are SVG and stretch with the page; all text is HTML and does not.
 
-import { h } from "./dom.js";
+import { h, paint } from "./dom.js";
 import { local } from "./format.js";
+import { clockTicks, multiples, roundNumber, share } from "./scales.js";
 
-const HEIGHT = 120;
-const TOP = 14;
-const WORDS = {
-	leader_changed: ["★", (node) => `${node} was elected`],
-	quorum_lost: ["✕", () => "no leader was heard"],
-	node_lost: ["▼", (node) => `${node} stopped answering`],
-	node_back: ["▲", (node) => `${node} answers again`],
-	node_started: ["▲", (node) => `${node} started`],
-};
+const BOX = { viewBox: "0 0 100 100", preserveAspectRatio: "none", role: "img" };
+const MARKS = { deployment: "deployment", cluster: "cluster event" };
 
 /**
- * A line chart. Each of the `lines` is `{ name, values, kind }`. Each value covers `step` seconds,
- * and the last step ends at `until`. `span` is the number of steps shown. `written` formats a
- * value. `round` rounds a value up for the scale.
+ * Each of the `lines` is `{ name, values, colour, isDashed, isPlain }`, with a value or null for
+ * each step of `period`. A plain line has no area below it.
+ * Each of the `marks` is `{ time, kind, text, label }`. `written` formats a value, and
+ * `round` chooses the distance between the lines of the grid.
  */
-export function chart(options) {
-	const { title, lines, marks, until, step, span, written, round = nice, width = 600 } = options;
-	const end = Date.parse(until);
-	const began = end - span * step * 1000;
-	const most = round(Math.max(...lines.flatMap((line) => line.values.map((value) => value ?? 0))));
-	const x = (time) => Math.min(1, (time - began) / (end - began)) * width;
-	const y = (value) => TOP + (1 - value / most) * (HEIGHT - TOP);
-	const latest = (line) => line.values.findLast((value) => value !== null) ?? 0;
-	const shown = grouped(
-		marks.filter((mark) => Date.parse(mark.time) > began),
-		(end - began) / 60,
-	);
+export function chart({ title, lines, marks, period, written, round = roundNumber }) {
+	const count = lines[0].values.length;
+	const [start, step] = [Date.parse(period.since), period.step_seconds * 1000];
+	const end = start + (count - 1) * step;
+	const x = (time) => Math.min(1, (time - start) / (end - start));
+	const highest = Math.max(...lines.map(highestOf)) || 1;
+	const levels = multiples(round(highest / 5), highest);
+	const most = levels.at(-1);
+	const shown = marks.filter(({ time }) => time >= start);
+	const labelled = shown.findLast(({ label }) => label);
+	const told = lines.map((line) => `${line.name}: ${written(highestOf(line))} at most`);
+	const tip = (at) =>
+		h(
+			"div",
+			{ class: at > count / 2 ? "late" : "", style: { left: share(at / (count - 1)) } },
+			lines.map(
+				({ values, colour }) =>
+					values[at] !== null &&
+					h("i", { class: colour, style: { bottom: share(values[at] / most) } }),
+			),
+			h(
+				"div.tip",
+				h("p.quiet", local(new Date(start + at * step))),
+				lines.map((line) =>
+					h("p", key(line), h("b", line.values[at] === null ? "–" : written(line.values[at]))),
+				),
+				shown
+					.filter(({ time }) => Math.abs(time - start - at * step) < step)
+					.slice(-3)
+					.map(({ text }) => h("p.quiet", text)),
+			),
+		);
 	return h(
 		"figure.chart",
 		h(
 			"figcaption",
-			h("h3", title),
-			lines.map((line) =>
-				h("span", { class: `key ${line.kind}` }, line.name, " ", h("b", written(latest(line)))),
+			h("h2", title),
+			lines.length > 1 && lines.map(key),
+			[...new Set(shown.map(({ kind }) => kind))].map((kind) =>
+				h("span", { class: `key ${kind}` }, MARKS[kind]),
 			),
 		),
 		h(
 			"div.plot",
+			{ role: "group", "aria-label": title, tabindex: "0", ...pointing(count, tip) },
+			h("div.cursor", { opaque: true, "aria-live": "polite" }),
+			levels.map((level) =>
+				h("div.level", { style: { bottom: share(level / most) } }, h("span", written(level))),
+			),
 			h(
 				"svg",
-				{
-					viewBox: `0 0 ${width} ${HEIGHT}`,
-					preserveAspectRatio: "none",
-					role: "img",
-					"aria-label": told(title, lines, written),
-				},
-				[0.5, 1].map((share) =>
-					h("line.grid", { x1: 0, x2: width, y1: y(most * share), y2: y(most * share) }),
-				),
-				shown.map(({ time }) => h("line.event", { x1: x(time), x2: x(time), y1: 0, y2: HEIGHT })),
-				lines.map((line) =>
-					h("path", {
-						class: `curve ${line.kind}`,
-						d: path(line.values, span, (at) => (at / span) * width, y),
-					}),
+				{ ...BOX, "aria-label": told.join(", ") },
+				lines.map((line) => curve(line, most)),
+			),
+			h(
+				"div.axis",
+				clockTicks(start, end).map(([time, label]) =>
+					h("span", { style: { left: share(x(time)) } }, label),
 				),
 			),
-			h("span.most", written(most)),
-			shown.map(({ time, sign, texts }) =>
-				h(
-					"span.event",
-					{
-						style: { left: `${(x(time) / width) * 100}%` },
-						title: texts.join("\n"),
-						role: "img",
-						"aria-label": texts.join(", "),
-					},
-					sign,
+			h(
+				"div",
+				shown.map((mark) =>
+					h(
+						"span",
+						{
+							class: `event ${mark.kind} ${x(mark.time) > 0.7 ? "late" : ""}`,
+							style: { left: share(x(mark.time)) },
+							role: "img",
+							"aria-label": mark.text,
+						},
+						mark === labelled && h("b", mark.label),
+					),
 				),
-			),
-		),
-		h(
-			"div.axis",
-			[0, 1 / 3, 2 / 3, 1].map((share) =>
-				h("span", local(new Date(began + share * (end - began))).slice(-8, -3)),
 			),
 		),
 	);
 }
 
-/** A small chart without axes, for a row of a table. `label` says what it shows. */
-export function spark(values, label) {
-	const most = Math.max(1, ...values);
-	const width = 100 / values.length;
-	const steps = values.map((value, at) => {
-		if (value === null) return "";
-		return `${command(values, at)}${(at * width).toFixed(1)} ${(19 - (value / most) * 18).toFixed(1)}h${width.toFixed(1)}`;
-	});
-	return h(
+/** A small chart without axes. `label` says what it shows. */
+export const spark = (values, label, colour = "accent") =>
+	h(
 		"svg.spark",
-		{ viewBox: "0 0 100 20", preserveAspectRatio: "none", role: "img", "aria-label": label },
+		{ ...BOX, "aria-label": label },
 		h("title", label),
-		h("path.grid", { d: "M0 19h100" }),
-		h("path.curve", { d: steps.join("") }),
+		curve({ values, colour }, 1.08 * highestOf({ values }) || 1),
 	);
+
+const highestOf = ({ values }) => Math.max(0, ...values);
+
+const key = ({ name, colour, isDashed }) =>
+	h("span.key", h("i", { class: `${colour} ${isDashed ? "dashed" : ""}` }), name);
+
+/** The handlers that show the values of a step, chosen by the pointer or by the arrow keys. */
+function pointing(count, tip) {
+	const show = (plot, at) => {
+		plot.pointedAt = Math.max(0, Math.min(count - 1, at));
+		paint(plot.firstChild, tip(plot.pointedAt));
+	};
+	const hide = ({ currentTarget: plot }) => paint(plot.firstChild);
+	const point = ({ currentTarget: plot, clientX }) => {
+		const { left, width } = plot.getBoundingClientRect();
+		show(plot, Math.round(((clientX - left) / width) * (count - 1)));
+	};
+	const onkeydown = ({ currentTarget: plot, key }) => {
+		const move = { ArrowLeft: -1, ArrowRight: 1 }[key];
+		if (move) show(plot, (plot.pointedAt ?? count) + move);
+	};
+	return { onpointermove: point, onclick: point, onpointerleave: hide, onblur: hide, onkeydown };
 }
 
-/**
- * Merge marks that are less than `apart` milliseconds from each other. A group that includes an
- * election gets the symbol for elections.
- */
-function grouped(marks, apart) {
-	const groups = [];
-	for (const mark of marks) {
-		const time = Date.parse(mark.time);
-		const [sign, says] = WORDS[mark.kind] ?? ["·", () => mark.kind];
-		const text = `${local(new Date(time))}: ${says(mark.node)}`;
-		const last = groups.at(-1);
-		if (last && time - last.time < apart) {
-			last.texts.push(text);
-			if (sign === "★") last.sign = sign;
-		} else groups.push({ time, sign, texts: [text] });
+/** A line and the area below it. Null values leave gaps, and a value between gaps is a dot. */
+function curve({ values, colour, isDashed, isPlain = isDashed }, most) {
+	const pieces = [];
+	for (const [at, value] of values.entries()) {
+		if (value === null) continue;
+		if ((values[at - 1] ?? null) === null) pieces.push([]);
+		const point = [at / (values.length - 1), 1 - value / most];
+		pieces.at(-1).push(point.map((each) => (100 * each).toFixed(2)));
 	}
-	return groups;
-}
-
-/** The SVG path command for a point: start a new line after a gap, or else continue the line. */
-const command = (values, at) => ((values[at - 1] ?? null) === null ? "M" : "L");
-
-/** Build the SVG path of a line. Null values leave gaps in the line. */
-function path(values, span, x, y) {
-	const first = span - values.length;
-	const points = values.map((value, at) => {
-		if (value === null) return "";
-		return `${command(values, at)}${x(first + at + 1).toFixed(1)} ${y(value).toFixed(1)}`;
-	});
-	return points.join("");
-}
-
-/** Round a duration up to a simple number of seconds, minutes, hours or days. */
-export function niceDuration(seconds) {
-	const unit = [86400, 3600, 60].find((each) => seconds > each) ?? 1;
-	return nice(seconds / unit) * unit;
-}
-
-/** Round up to a simple number, such as 150 or 4,000. */
-function nice(value) {
-	if (value <= 0) return 1;
-	const power = 10 ** Math.floor(Math.log10(value));
-	return [1, 1.5, 2, 3, 4, 5, 6, 8, 10].find((factor) => factor * power >= value) * power;
-}
-
-function told(title, lines, written) {
-	const highest = (line) => written(Math.max(...line.values.map((value) => value ?? 0), 0));
-	return `${title}. ${lines.map((line) => `${line.name}: ${highest(line)} at most`).join(", ")}.`;
+	const path = (ending, chosen = pieces) =>
+		chosen.map((points) => `M${points.join("L")}${ending(points[0][0])}`).join("");
+	return h(
+		"g",
+		{ class: `${colour} ${isDashed ? "dashed" : ""}` },
+		!isPlain && h("path.area", { d: path((first) => `V100H${first}z`) }),
+		h("path.curve", { d: path(() => "") }),
+		h("path.curve.single", {
+			d: path(
+				() => "h.01",
+				pieces.filter(({ length }) => length === 1),
+			),
+		}),
+	);
 }

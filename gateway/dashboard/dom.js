@@ -81,7 +81,8 @@ function set(node, name, value) {
 	if (name === "key" || name === "opaque") return;
 	if (name.startsWith("on")) node[name] = value;
 	else if (name === "style") styled(node, value ?? {});
-	else if (name === "value" || name === "checked") {
+	else if (name === "checked") node.checked = value;
+	else if (name === "value") {
 		if (node !== document.activeElement) node[name] = value ?? "";
 	} else if (value === null || value === undefined || value === false) node.removeAttribute(name);
 	else node.setAttribute(name, value === true ? "" : value);
@@ -89,5 +90,7 @@ function set(node, name, value) {
 
 function styled(node, properties) {
 	// The content security policy forbids `style` attributes, but scripts may set style properties.
+	for (const name of Object.keys(node.given.style ?? {}))
+		if (!(name in properties)) node.style.removeProperty(name);
 	for (const [name, value] of Object.entries(properties)) node.style.setProperty(name, value);
 }

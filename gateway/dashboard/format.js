@@ -24,7 +24,10 @@ export const counted = (count, what, many = `${what}s`) =>
 /** Join a number and its unit with a non-breaking space. */
 const amount = (count, unit) => `${count}\u00a0${unit}`;
 
-/** A duration with up to two units: `1.1 ms`, `0.4 s`, `3 min 5 s`, `2 days`. */
+/** A fraction as `0.4 %` or `62 %`. */
+export const percent = (fraction) => amount(compact(100 * fraction), "%");
+
+/** A duration with up to two units: `1.1 ms`, `1.4 s`, `3 min 5 s`, `2 days`. */
 export const duration = (seconds) => amounts(seconds).join(" ");
 
 /** A duration with its largest unit only: `40 min`, `3 days`. */
@@ -33,7 +36,7 @@ export const rough = (seconds) => amounts(seconds)[0];
 function amounts(seconds) {
 	if (seconds <= 0) return [amount(0, "s")];
 	if (seconds < 0.00995) return [amount(Math.round(seconds * 10_000) / 10, "ms")];
-	if (seconds < 0.0995) return [amount(Math.round(seconds * 1000), "ms")];
+	if (seconds < 0.9995) return [amount(Math.round(seconds * 1000), "ms")];
 	if (seconds < 9.95) return [amount(Math.round(seconds * 10) / 10, "s")];
 	let rest = Math.round(seconds);
 	const parts = [];
@@ -103,17 +106,16 @@ export const time = (written) =>
 export const age = (written) =>
 	written ? stamp(written, relative(since(written)), local(new Date(written))) : "–";
 
-/** A due time of a schedule, in the schedule's time zone. */
-export function moment(written, { cron, timezone }) {
+/** A due time of a schedule, in local time. The tooltip has the time in the schedule's zone. */
+export function moment(written, { timezone }) {
 	const date = new Date(written);
-	let text;
+	let there = "";
 	try {
-		text = local(date, cron ? timezone : undefined);
+		there = `, at ${local(date, timezone)} in ${timezone}`;
 	} catch {
-		text = `${local(date, "UTC")} UTC`; // Nodes know some time zones that browsers do not.
+		/* Nodes know some time zones that browsers do not. */
 	}
-	const other = `${relative(since(written))}, at ${local(date)} local time`;
-	return stamp(written, text.replace(/:00$/, ""), other);
+	return stamp(written, local(date).replace(/:00$/, ""), relative(since(written)) + there);
 }
 
 /** Any JSON value on one line, cut after `most` characters. */

@@ -2,26 +2,17 @@
 
 import { open } from "./ask.js";
 import { h } from "./dom.js";
+import { PAGES } from "./navigation.js";
 import { go } from "./route.js";
-
-export const PAGES = [
-	["Overview", [], "o"],
-	["Queues", ["queues"], "q"],
-	["Failures", ["failures"], "f"],
-	["Tasks", ["tasks"], "t"],
-	["Schedules", ["schedules"], "s"],
-	["Workers", ["workers"], "w"],
-	["Cluster", ["cluster"], "c"],
-	["Log", ["log"], "l"],
-	["Chaos", ["chaos"], "x"],
-];
 
 const HELP = [
 	["/", "search"],
 	["j k", "next row, previous row"],
 	["Enter", "open the row"],
+	["x", "select the row"],
+	["← →", "read the values of a chart"],
 	["n p", "next page, previous page of a list"],
-	...PAGES.map(([name, , key]) => [`g ${key}`, name]),
+	...PAGES.map(({ name, key }) => [`g ${key}`, name]),
 	["Esc", "leave a field, close a dialog"],
 	["?", "this help"],
 ];
@@ -31,13 +22,13 @@ let isGoing = false; // True after the key `g`.
 export function listen() {
 	document.addEventListener("keydown", (event) => {
 		if (event.ctrlKey || event.metaKey || event.altKey || document.querySelector("dialog")) return;
-		if (event.target.matches("input, select, textarea")) {
+		if (event.target.matches("input:not([type=checkbox]), select, textarea")) {
 			if (event.key === "Escape") event.target.blur();
 			return;
 		}
-		const page = isGoing && PAGES.find(([, , key]) => key === event.key);
+		const page = isGoing && PAGES.find(({ key }) => key === event.key);
 		isGoing = event.key === "g";
-		const run = page ? () => go(page[1]) : KEYS[event.key];
+		const run = page ? () => go([page.path]) : KEYS[event.key];
 		if (!run) return;
 		event.preventDefault();
 		run();
@@ -50,6 +41,7 @@ const KEYS = {
 	g: () => {},
 	j: () => move(1),
 	k: () => move(-1),
+	x: () => document.activeElement.closest("tr")?.querySelector("[type=checkbox]")?.click(),
 	n: () => document.querySelector("[data-next]")?.click(),
 	p: () => document.querySelector("[data-previous]")?.click(),
 };

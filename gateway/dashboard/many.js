@@ -1,4 +1,4 @@
-// Actions on all tasks that match a filter: count the tasks, ask the user, and report the outcome.
+// Actions on many tasks: count them, ask the user, and report the outcome.
 
 import { change, get, part } from "./api.js";
 import { agreed, tell } from "./ask.js";
@@ -8,16 +8,19 @@ const POLL_MS = 500;
 const ACTIONS = {
 	retry: {
 		verb: "Retry",
+		request: (id) => ["POST", `tasks/${id}/retry`],
 		past: "put back into the queue",
 		detail: "Each runs again, and its attempts count from 0. Completed steps are kept.",
 	},
 	cancel: {
 		verb: "Cancel",
+		request: (id) => ["DELETE", `tasks/${id}`],
 		past: "cancelled",
 		detail: "Workers are asked to stop the running tasks. Workflows may first undo their work.",
 	},
 	delete: {
 		verb: "Delete",
+		request: (id) => ["POST", `tasks/${id}/delete`],
 		past: "deleted",
 		detail: "Their data, results and errors are removed. This cannot be undone.",
 	},
@@ -25,25 +28,40 @@ const ACTIONS = {
 
 /** Show how many tasks match `filter`. If the user confirms, run `action` on them. */
 export async function changeAll(action, filter) {
-	const { verb, past, detail } = ACTIONS[action];
 	try {
 		const { matching } = await change("POST", `tasks/${action}`, { ...filter, dry_run: true });
 		if (!matching) return tell("No task matches any more.");
-		const what = counted(matching, "task");
-		if (
-			!(await agreed({
-				question: `${verb} ${what}?`,
-				detail,
-				verb: `${verb} ${what}`,
-				isDangerous: action !== "retry",
-			}))
-		)
-			return;
+		if (!(await confirmed(action, matching))) return;
 		const { operation } = await change("POST", `tasks/${action}`, filter);
-		follow(operation, past);
+		follow(operation, ACTIONS[action].past);
 	} catch (problem) {
 		tell(`Nothing was changed: ${problem.message}.`, { isError: true });
 	}
+}
+
+/** If the user confirms, run `action` on the tasks with these ids. Resolves to whether it ran. */
+export async function changeEach(action, ids) {
+	if (!(await confirmed(action, ids.length))) return false;
+	const { request, past } = ACTIONS[action];
+	const outcomes = await Promise.allSettled(ids.map((id) => change(...request(id))));
+	const problems = outcomes.flatMap(({ reason }) => reason ?? []);
+	const rest = problems.length
+		? ` ${counted(problems.length, "was", "were")} not: ${problems[0].message}.`
+		: "";
+	tell(`${counted(ids.length - problems.length, "task was", "tasks were")} ${past}.${rest}`, {
+		isError: problems.length > 0,
+	});
+	return true;
+}
+
+function confirmed(action, count) {
+	const verb = `${ACTIONS[action].verb} ${counted(count, "task")}`;
+	return agreed({
+		question: `${verb}?`,
+		detail: ACTIONS[action].detail,
+		verb,
+		isDangerous: action !== "retry",
+	});
 }
 
 /** Show a message when the operation has finished. */

@@ -3,96 +3,135 @@
 import { may } from "./access.js";
 import { h } from "./dom.js";
 import { shortId } from "./format.js";
+import { icon } from "./icons.js";
 import { to } from "./route.js";
+import { share } from "./scales.js";
 
 // Each status has a symbol, so that users need not rely on colour.
 const SIGNS = {
-	scheduled: ["◷", "quiet"],
-	blocked: ["◌", "quiet"],
-	pending: ["○", ""],
-	processing: ["◐", "busy"],
-	open: ["◐", "busy"],
-	retrying: ["↻", "warn"],
-	completed: ["✓", "good"],
-	failed: ["✕", "bad"],
-	cancelled: ["⊘", "quiet"],
-	expired: ["⊖", "warn"],
-	active: ["●", "good"],
-	draining: ["◑", "warn"],
-	lost: ["✕", "bad"],
-	held: ["✓", "good"],
-	broken: ["✕", "bad"],
-	inconclusive: ["?", "warn"],
+	scheduled: ["clock", "quiet"],
+	blocked: ["dots", "quiet"],
+	pending: ["ring", "accent"],
+	processing: ["play", "busy"],
+	open: ["play", "busy"],
+	retrying: ["again", "warn"],
+	completed: ["check", "good"],
+	failed: ["cross", "bad"],
+	cancelled: ["slash", "quiet"],
+	expired: ["minus", "warn"],
+	active: ["check", "good"],
+	draining: ["minus", "warn"],
+	lost: ["cross", "bad"],
+	held: ["check", "good"],
+	broken: ["cross", "bad"],
+	inconclusive: ["question", "warn"],
 };
+// The statuses that all pages call by another word than the API does.
+const WORDS = { pending: "waiting", processing: "running" };
 
-export const OPEN = ["scheduled", "blocked", "pending", "processing", "retrying"];
+export const OPEN = ["pending", "processing", "retrying", "scheduled", "blocked"];
 export const STATUSES = [...OPEN, "completed", "failed", "cancelled", "expired"];
 
-export function status(name, label = name) {
-	const [sign, colour] = SIGNS[name] ?? ["·", ""];
-	return h(
-		"span",
-		{ class: `status ${colour}` },
-		h("span.sign", { "aria-hidden": "true" }, sign),
-		label,
-	);
-}
+export const wordFor = (state) => WORDS[state] ?? state;
+export const colourOf = (state) => SIGNS[state]?.[1] ?? "quiet";
+export const statusIcon = (state) => icon(SIGNS[state]?.[0] ?? "dots");
 
-export function mark(colour) {
-	const [sign, label] = { good: ["✓", "fine"], warn: ["!", "warning"], bad: ["✕", "problem"] }[
-		colour
-	];
-	return h("span", { class: `mark ${colour}`, role: "img", "aria-label": label }, sign);
-}
-
-/**
- * In a table, put this symbol before the name. On a phone, a long name would push it out of view.
- */
-const signTag = (sign, label, colour = "") =>
+export const status = (state, label = wordFor(state)) =>
 	h(
 		"span",
-		{ class: `tag ${colour}` },
-		h("span", { role: "img", "aria-label": label }, sign),
-		h("span.wide", { "aria-hidden": "true" }, ` ${label}`),
+		{ class: `status ${colourOf(state)}`, title: state in WORDS && `"${state}" in the API` },
+		statusIcon(state),
+		label,
 	);
 
-export const pausedTag = () => signTag("❚❚", "paused");
-export const unservedTag = () => signTag("✕", "no worker", "bad");
+export function mark(colour) {
+	const [sign, label] = {
+		good: ["check", "fine"],
+		warn: ["warning", "warning"],
+		bad: ["cross", "problem"],
+	}[colour];
+	return h("span", { class: `mark ${colour}`, role: "img", "aria-label": label }, icon(sign));
+}
+
+/** A sentence in a coloured box. */
+export const callout = (colour, text, action) =>
+	h("div", { class: `callout ${colour}` }, mark(colour), p(text), action);
+
+export const pausedTag = () => h("span.tag.paused", icon("pause"), "paused");
+export const unservedTag = () => h("span.tag.bad", icon("cross"), "no worker");
 
 export const p = (...content) => h("p", content);
 
+/** A value that is absent or zero. */
+export const none = (text = "–") => h("span.quiet", text);
+
+/** A bar that shows which parts of `whole` are taken. Each part is `[amount, class]`. */
+export const gauge = (whole, ...parts) =>
+	h(
+		"span.gauge",
+		{ "aria-hidden": "true" },
+		parts.map(([amount, kind]) =>
+			h("i", { class: kind, style: { width: share(Math.min(1, amount / whole || 0)) } }),
+		),
+	);
+
+/** A box with a heading, and `aside` at the other end of that line. */
+export const card = (title, aside, ...content) =>
+	h("section.card", { key: title }, h("header", h("h2", title), aside && h("div", aside)), content);
+
+/** Links of which one is chosen. Each is `[label, href, isChosen]`. */
+export const tabs = (name, links, kind = "tabs") =>
+	h(
+		"div",
+		{ class: kind, role: "group", "aria-label": name },
+		links.map(([label, href, isChosen]) =>
+			h("a", { href, "aria-current": isChosen && "true" }, label),
+		),
+	);
+
+export const crumbs = (...links) =>
+	h(
+		"p.crumbs",
+		links.map((each) => [each, icon("next")]),
+	);
+
+/** A field that calls `run` with its text when the user has changed it. */
+export const finder = (label, value, run) =>
+	h("input", {
+		type: "search",
+		placeholder: label,
+		"aria-label": label,
+		value,
+		onchange: ({ target }) => run(target.value.trim()),
+	});
+
 /**
- * A table. `columns` maps each column's heading to its class. A row is
- * `{ key, cells, class, style }`. A single cell fills its row.
+ * A table. `columns` maps each column's name to its class. A row is `{ key, cells, class, style }`.
+ * A single cell fills its row. `heading` may return what to show instead of a column's name.
+ * On a phone, each row is a block that begins with the column of the class `lead`.
  */
-export function table(name, columns, rows) {
-	const classes = Object.values(columns);
+export function table(name, columns, rows, heading) {
+	const [names, classes] = [Object.keys(columns), Object.values(columns)];
+	const head = (column, at) =>
+		h(
+			column ? "th" : "td",
+			{ scope: column ? "col" : null, class: classes[at] },
+			heading?.(column) || column,
+		);
+	const cell = (content, at) => h("td", { class: classes[at], "data-label": names[at] }, content);
+	const row = ({ cells, ...attributes }) =>
+		h(
+			"tr",
+			attributes,
+			cells.length === 1 ? h("td", { colspan: names.length }, cells) : cells.map(cell),
+		);
 	return h(
 		"div.scroll",
 		h(
 			"table",
-			{ "aria-label": name, class: name.toLowerCase() },
-			h(
-				"thead",
-				h(
-					"tr",
-					Object.entries(columns).map(([head, kind]) =>
-						h(head ? "th" : "td", { scope: head ? "col" : null, class: kind }, head),
-					),
-				),
-			),
-			h(
-				"tbody",
-				rows.map((row) =>
-					h(
-						"tr",
-						{ key: row.key, class: row.class, style: row.style },
-						row.cells.length === 1
-							? h("td", { colspan: classes.length }, row.cells)
-							: row.cells.map((cell, at) => h("td", { class: classes[at] }, cell)),
-					),
-				),
-			),
+			{ "aria-label": name, class: name.toLowerCase().replaceAll(" ", "-") },
+			h("thead", h("tr", names.map(head))),
+			h("tbody", rows.map(row)),
 		),
 	);
 }
@@ -113,20 +152,27 @@ export function button(label, run, options = {}) {
 export const actionButton = (label, run, { role = "operate", ...options } = {}) =>
 	may(role) && button(label, run, options);
 
+/** The options of a button whose action cannot be undone. */
+export const DANGER = { class: "danger" };
+
 /** A button in a table row. For screen readers, its label includes the row's name. */
 export const rowButton = (label, name, run, options) =>
 	actionButton(label, run, { "aria-label": `${label} ${name}`, ...options });
 
 /** Links to the next and the previous page. The `n` and `p` keys activate them. */
 export const nextPage = (path, query, label = "Older →") =>
-	h("a", { href: to(path, query), "data-next": true }, label);
+	h("a.button", { href: to(path, query), "data-next": true }, label);
 
 export const previousPage = () => button("← Back", () => history.back(), { "data-previous": true });
 
 /** Show each filter in `names` as a link that removes the filter. */
 export const removable = (path, filters, names = Object.keys(filters)) =>
 	names.map((name) =>
-		h("a.tag", { href: to(path, { ...filters, [name]: null }) }, `${name}: ${filters[name]} ✕`),
+		h(
+			"a.tag.accent",
+			{ href: to(path, { ...filters, [name]: null }) },
+			`${name}: ${filters[name]} ✕`,
+		),
 	);
 
 export function empty(title, ...content) {
@@ -154,9 +200,15 @@ export const titled = (heading, ...actions) =>
 	h("header.title", h("h1", heading), h("div.actions", actions));
 
 /** A JSON value, or the text of an error. */
-export function block(name, value, kind = "") {
+export function block(name, value, kind = "", below = null) {
 	const text = kind ? value : JSON.stringify(value, null, 2);
-	return h("section", { class: `block ${kind}` }, h("h2", name), h("pre", { tabindex: "0" }, text));
+	return h(
+		"section",
+		{ key: name, class: `card block ${kind}` },
+		h("header", h("h2", name)),
+		h("pre", { tabindex: "0" }, text),
+		below,
+	);
 }
 
 /** What the worker of a failed attempt or step reported. */

@@ -1,8 +1,8 @@
 // Health checks for the cluster, queues, workers and task handlers. Each check returns a verdict.
-// A verdict is `{ colour, text, path }`; the colours are "good", "warn" and "bad". The optional
-// `also` field lists less important findings.
+// A verdict is `{ colour, text, path }`; the colours are "good", "warn" and "bad".
+// What users have asked for is no warning: a paused queue, a limit, the order of a key, a retry.
 
-import { brief, counted, duration, number, rough, since } from "./format.js";
+import { brief, counted, duration, number, since } from "./format.js";
 
 const LONG_SECONDS = 60; // Warn if a task waits longer than this.
 const RECENT_STEPS = 60; // Each step of the history is ten seconds.
@@ -58,7 +58,7 @@ export function mayStop(node, listed) {
 	};
 }
 
-export function ofCluster(listed, history) {
+export function ofCluster(listed) {
 	const well = upToDate(listed);
 	const leader = well[0]?.cluster.leader;
 	const usual = leader
@@ -68,7 +68,7 @@ export function ofCluster(listed, history) {
 	if (trouble) return { path: ["cluster"], ...trouble };
 	const answering =
 		listed.length === 1 ? "it is the only node" : `all ${listed.length} nodes answer`;
-	return good(`${leader} ${leads(history)}; ${answering}.`, { path: ["cluster"] });
+	return good(`${leader} leads; ${answering}.`, { path: ["cluster"] });
 }
 
 function ofOlderCopies(listed, leader) {
@@ -152,73 +152,40 @@ function ofLag(listed, well) {
 	return warn(`${names(behind)} ${behind.length > 1 ? "are" : "is"} catching up.`);
 }
 
-const leads = (history) =>
-	history ? `has led for ${rough(Math.max(1, since(history.leader_since)))}` : "leads";
-
 /** Whether a worker takes tasks from the queue. */
 export const isServed = ({ name }, workers) =>
 	workers.some((worker) => worker.status === "active" && worker.queues.includes(name));
 
 /**
- * Assess the health of the queues. `stuck` is one of the longest-waiting tasks, preferably one that
- * no worker can run. `unknown` lists the limits that tasks name, but that do not exist.
+ * Assess the health of the queues. `waiting` has some of the longest-waiting tasks. `unknown` lists
+ * the limits that tasks name, but that do not exist.
  */
-export function ofQueues(queues, stuck, unknown = []) {
-	const verdict = ofWaiting(queues, stuck);
-	if (!unknown.length) return verdict;
-	const text = unknownLimit(unknown[0]);
-	if (verdict.colour === "good") return warn(`${text} Create the limit.`, { path: ["limits"] });
-	return { ...verdict, also: [verdict.also, text].filter(Boolean).join(" ") };
+export function ofQueues(queues, waiting, unknown = []) {
+	const found = waiting.map((task) => ofWaiting(task, queues)).filter(Boolean);
+	if (found.length) return found.find(({ colour }) => colour === "bad") ?? found[0];
+	if (unknown.length)
+		return warn(`${unknownLimit(unknown[0])} Create the limit.`, { path: ["limits"] });
+	return good("No task is stuck.");
 }
 
 export const unknownLimit = ({ name, type }) =>
 	`Tasks of the type ${brief(type, 40)} name the limit ${brief(name, 40)}, which does not exist, so they are not limited.`;
 
-function ofWaiting(queues, stuck) {
-	const path = ["queues"];
-	const waiting = queues.filter((queue) => queue.depth.pending);
-	const total = sum(waiting, (queue) => queue.depth.pending);
-	const blocked = sum(queues, (queue) => queue.depth.blocked ?? 0);
-	if (!total && blocked)
-		return good(
-			`No task waits for a worker. ${counted(blocked, "task is", "tasks are")} blocked.`,
-			{ path },
-		);
-	if (!total) return good("No task waits.", { path });
-	const longest = Math.max(...waiting.map((queue) => queue.oldest_seconds));
-	const text = `${counted(total, "task waits", "tasks wait")}, the oldest for ${duration(longest)}.`;
-	const paused = ofPaused(waiting.filter((queue) => queue.paused));
-	const cause = ofStuck(stuck, waiting) ?? paused;
-	if (!cause) return (longest > LONG_SECONDS ? warn : good)(text, { path });
-	return { ...cause, text: `${text} ${cause.text}`, also: cause === paused ? null : paused?.text };
-}
-
-function ofStuck(stuck, waiting) {
-	if (!stuck) return null;
-	const { id, queue, waiting_for: reason } = stuck;
-	const detail = brief(stuck.waiting_detail, 200);
+function ofWaiting({ id, queue, waiting_for: reason, waiting_detail: told }, queues) {
+	const [detail, path] = [brief(told, 200), ["tasks", id]];
 	if (reason === "worker")
-		return bad(`N${detail.slice(1)}: start one that has its handler.`, { path: ["tasks", id] });
-	const seconds = waiting.find(({ name }) => name === queue)?.oldest_seconds;
-	if (!(seconds > LONG_SECONDS)) return null;
-	const text = `In the queue ${brief(queue, 40)}, tasks wait for up to ${duration(seconds)}: ${detail}.`;
-	if (/^(key|earlier_run)$/.test(reason)) return warn(text, { path: ["tasks", id] });
-	if (/^(slot|free_worker)$/.test(reason))
-		return warn(`${text} Start more workers.`, { path: ["workers"] });
-	const path = /^limit:/.test(reason) ? ["limits"] : ["queues", queue];
-	return warn(`${text} Wait, or raise the limit.`, { path });
-}
-
-function ofPaused(paused) {
-	if (!paused.length) return null;
-	const count = sum(paused, (queue) => queue.depth.pending);
-	const isOne = paused.length === 1;
-	const where = isOne
-		? `the queue ${brief(paused[0].name, 40)}, which is paused: resume it`
-		: `${number(paused.length)} paused queues: resume them`;
-	return warn(`${counted(count, "task is", "tasks are")} in ${where}.`, {
-		path: isOne ? ["queues", paused[0].name] : ["queues"],
-	});
+		return bad(`N${detail.slice(1)}: start one that has its handler.`, { path });
+	const where = `In the queue ${brief(queue, 40)}`;
+	if (reason === "key" && /^task \S+, which is failed/.test(told))
+		return warn(`${where}, a failed task holds a key: retry or delete it.`, { path });
+	if (/^the task needs \d+ units/.test(told))
+		return warn(`${where}, a task can never start: ${detail}.`, { path });
+	const seconds = queues.find(({ name }) => name === queue)?.oldest_seconds;
+	if (!(seconds > LONG_SECONDS && /^(slot|free_worker)$/.test(reason))) return null;
+	return warn(
+		`${where}, tasks wait for up to ${duration(seconds)}: ${detail}. Start more workers.`,
+		{ path: ["workers"] },
+	);
 }
 
 export function ofWorkers(workers) {
@@ -230,15 +197,12 @@ export function ofWorkers(workers) {
 			"No worker is connected, so no task can run. Start one with the command quorate worker.",
 			{ path },
 		);
-	const slots = sum(active, (worker) => worker.slots);
-	const busy = sum(active, (worker) => worker.current_tasks.length);
-	const text = `${counted(active.length, "worker")}, ${number(busy)} of ${number(slots)} slots busy`;
-	if (lost.length)
-		return warn(
-			`${text}. ${counted(lost.length, "worker was", "workers were")} lost in the last hour: see the end of their logs.`,
-			{ path },
-		);
-	return good(`${text}.`, { path });
+	const recent = lost.filter((worker) => since(worker.last_heartbeat) <= RECENT_SECONDS);
+	if (!recent.length) return good("No worker was lost.");
+	return warn(
+		`${counted(recent.length, "worker was", "workers were")} lost in the last ten minutes: see the end of their logs.`,
+		{ path },
+	);
 }
 
 /**
@@ -253,7 +217,7 @@ export const hasLostWorkers = ({ error, deliveries, status }) =>
 export const isRecent = ({ started_at: started }) => since(started) <= RECENT_SECONDS;
 
 /**
- * The verdict on the handlers' code. `latest` is the task with the newest failed attempt. `killer`
+ * The verdict on the handlers' code. `dead` is the number of dead letters. `killer`
  * is a task that may have crashed its workers. For each failing type, `samples` has the `latest`
  * failure and some `tasks`.
  */
@@ -261,21 +225,26 @@ export function ofCode({ dead, latest, samples, killer }, { steps }) {
 	if (killer) return ofKiller(killer);
 	const broken = samples.map(ofType).find(Boolean);
 	if (broken) return broken;
-	const recent = sum([steps.failed, steps.retrying], (counts) =>
-		sum(counts.slice(-RECENT_STEPS), Number),
-	);
-	const path = ["failures"];
-	if (!recent) {
-		const before = dead ? ` in the last ten minutes, ${number(dead)} before` : "";
-		return good(`No task has failed${before}.`, { path });
-	}
-	const why = latest ? ` Latest: ${brief(latest.type, 30)}: ${reason(latest)}` : "";
+	// The history lacks the last seconds, in which the `latest` task may have failed.
+	const least = latest && since(latest.finished_at) <= RECENT_SECONDS ? 1 : 0;
+	const recent = Math.min(dead, Math.max(least, sum(steps.failed.slice(-RECENT_STEPS), Number)));
+	if (!recent) return good("No task has failed for good in the last ten minutes.");
 	return warn(
-		`${counted(recent, "attempt has", "attempts have")} failed in the last ten minutes.${why}`,
-		latest && !isDeadLetter(latest)
-			? { path: ["tasks"], query: { status: latest.status } }
-			: { path },
+		`${counted(recent, "task has", "tasks have")} failed for good in the last ten minutes.`,
+		{ path: ["failures"] },
 	);
+}
+
+/** Whether a type fails more often since a deployment, and still does. */
+export function ofDeployment(types) {
+	const worse = types.find(
+		({ change, steps }) =>
+			change?.verdict === "failing" && steps.failed_attempts.slice(-2).some(Boolean),
+	);
+	if (!worse) return good("No type fails more often than before.");
+	return warn(`${brief(worse.type, 40)} fails more often since the last deployment.`, {
+		path: ["types", worse.type],
+	});
 }
 
 function ofKiller({ id, type, status, deliveries }) {
@@ -307,9 +276,10 @@ function ofType({ latest, tasks }) {
 	);
 }
 
-export function worst(verdicts) {
-	return (
-		["bad", "warn"].find((colour) => verdicts.some((verdict) => verdict.colour === colour)) ??
-		"good"
+/** The verdicts that need a person, the most important first. */
+export const troubles = (verdicts) =>
+	["bad", "warn"].flatMap((colour) =>
+		verdicts
+			.filter((verdict) => verdict.colour === colour)
+			.sort((one, other) => Boolean(other.isCause) - Boolean(one.isCause)),
 	);
-}

@@ -3,7 +3,7 @@
 The dashboard's files contain no cluster data, so `quorate gateway` and a node that is still
 starting can serve them too. The URL of each script, style sheet and image contains a hash of all
 the files. Browsers can therefore cache the files until another version is installed. The JavaScript
-modules are served as one script.
+modules are served as one script, and the style sheets as one sheet.
 """
 
 from __future__ import annotations
@@ -23,6 +23,8 @@ from quorate.gateway.pages.joined_script import joined
 _FOLDER = Path(__file__).resolve().parent.parent / "dashboard"
 _PAGE = "index.html"
 _SCRIPT = "app.js"
+_SHEET = "style.css"
+_SHEET_IMPORT = re.compile(r'@import "(.+)";')
 _TYPES = {
     ".html": "text/html",
     ".js": "text/javascript",
@@ -111,6 +113,7 @@ def _files() -> _Files:
         if path.suffix in _TYPES
     }
     texts[_SCRIPT] = joined(texts, _SCRIPT)
+    texts[_SHEET] = _SHEET_IMPORT.sub(lambda found: texts[found[1]], texts[_SHEET])
     digest = hashlib.sha256("\0".join(texts.values()).encode()).hexdigest()[:16]
     texts[_PAGE] = texts[_PAGE].replace("{files}", f"dashboard/{digest}")
     files = {

@@ -10,6 +10,8 @@ from typing import Any
 import pytest
 from playwright.sync_api import Browser, Page, sync_playwright
 
+from quorate import BlockingClient
+from quorate.node.testing.cluster import MemoryCluster
 from tests.browser.patience import PATIENCE_MS
 from tests.browser.visits import OpenTab, Visit
 
@@ -40,3 +42,9 @@ def visit(browser: Browser) -> Iterator[OpenTab]:
     yield open_
     for tab in tabs:
         tab.close()
+
+
+@pytest.fixture
+def client(quorate_cluster: MemoryCluster) -> Iterator[BlockingClient]:
+    with BlockingClient(quorate_cluster.url) as client:
+        yield client

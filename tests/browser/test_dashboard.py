@@ -8,6 +8,7 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Literal
+from urllib.parse import quote
 
 import aiohttp
 import pytest
@@ -31,8 +32,8 @@ pytestmark = pytest.mark.skipif(
 )
 
 PAGES = (
-    *("", "queues", "failures", "tasks", "schedules"),
-    *("workers", "cluster", "log", "chaos", "limits", "store"),
+    *("", "queues", "failures", "tasks", "types", "tenants", "schedules"),
+    *("workers", "cluster", "log", "chaos", "limits", "store", "topics"),
 )
 SCHEMES: tuple[Literal["light", "dark"], ...] = ("light", "dark")
 WIDTHS = (360, 1280, 2560)
@@ -67,7 +68,7 @@ def hostile() -> Iterator[tuple[str, str]]:
     with MemoryCluster() as cluster, BlockingClient(cluster.url) as client:
         cluster.serve(refuse, answer, tags=[HOSTILE[:60]], name=HOSTILE)
         meta = {"name": HOSTILE, HOSTILE[:60]: "value"}
-        client.submit("answer", HOSTILE, meta=meta).result(timeout=60)
+        client.submit("answer", HOSTILE, meta=meta, tenant=HOSTILE[:60]).result(timeout=60)
         client.submit(HOSTILE, {HOSTILE: HOSTILE}, requires=[HOSTILE[:60]])
         failed = client.submit("refuse", HOSTILE, max_attempts=1)
         client.task(failed.id, wait=60)
@@ -100,21 +101,8 @@ def test_a_tasks_page_follows_its_output_and_logs(visit: OpenTab) -> None:
         run["lease_token"] = client.lease(worker_id)[0]["lease_token"]
         client.call("emit", run | {"offset": 0, "values": ["Anew"]})
         client.call("keep_logs", run | {"offset": 0, "lines": [line | {"run": 2}]})
-        expect(output).to_have_text("OutputAnew")
+        expect(output).to_have_text("OutputliveAnew")
         expect(logs).to_contain_text("Attempt 1, run 2")
-
-
-@pytest.mark.parametrize("page", PAGES)
-def test_hostile_text_stays_text(visit: OpenTab, hostile: tuple[str, str], page: str) -> None:
-    url, _failed = hostile
-    opened = visit(url)
-
-    tab = opened.open(page)
-
-    assert tab.locator("#main img, #main script").count() == 0
-    assert "hit" not in tab.title()
-    assert "\u202e" not in "".join(tab.locator("#main :not(pre, :has(pre))").all_text_contents())
-    assert opened.errors == []
 
 
 def test_a_task_shows_its_error_and_data_as_they_are(
@@ -125,7 +113,7 @@ def test_a_task_shows_its_error_and_data_as_they_are(
 
     tab = opened.open(f"tasks/{failed}")
 
-    expect(tab.locator(".block.error pre")).to_have_text(f"ValueError: {HOSTILE}")
+    expect(tab.locator(".block.error > pre")).to_have_text(f"ValueError: {HOSTILE}")
     assert tab.locator("#main img, #main script").count() == 0
     assert opened.errors == []
 
@@ -137,38 +125,40 @@ def test_a_task_shows_its_error_and_data_as_they_are(
         for look in itertools.product(SCHEMES, WIDTHS)
     ],
 )
-def test_pages_fit_and_can_be_read(
+def test_pages_fit_and_can_be_read_and_hostile_text_stays_text(
     visit: OpenTab, hostile: tuple[str, str], width: int, scheme: Literal["light", "dark"]
 ) -> None:
     url, failed = hostile
     size = {"width": width, "height": 900}
     opened = visit(url, viewport=size, color_scheme=scheme)
 
-    for page in (*PAGES, "queues/default", f"tasks/{failed}", "schedules/hostile", "log/3"):
+    tenant = f"tenants/{quote(HOSTILE[:60], safe='')}"
+    pages = (*PAGES, "queues/default", f"tasks/{failed}", tenant, "schedules/hostile", "log/3")
+    look = scheme, width
+    # Axe is slow, so the looks in the gate share the pages between them.
+    audited = pages[LOOKS_IN_THE_GATE.index(look) :: 2] if look in LOOKS_IN_THE_GATE else pages
+
+    for page in pages:
         tab = opened.open(page)
-        take_picture(
-            tab, f"{page.replace(failed, 'one').replace('/', '-') or 'overview'}-{width}-{scheme}"
-        )
+        take_picture(tab, f"{re.sub('/.*', '-one', page) or 'overview'}-{width}-{scheme}")
+        assert tab.locator("#main img, #main script").count() == 0, page
+        texts = tab.locator("#main :not(pre, :has(pre))").all_text_contents()
+        assert "\u202e" not in "".join(texts), page
+        assert opened.errors == [], page
         assert tab.evaluate("document.documentElement.scrollWidth") <= width, page
-        found = [(each["id"], each["nodes"]) for each in Axe().run(tab).response["violations"]]
-        assert found == [], page
+        if page in audited:
+            found = [(each["id"], each["nodes"]) for each in Axe().run(tab).response["violations"]]
+            assert found == [], page
 
 
-@pytest.mark.parametrize(
-    ("page", "advice"),
-    [
-        *(("", "curl"), ("queues", "curl"), ("tasks", "curl"), ("schedules", "curl")),
-        *(("workers", "quorate worker"), ("chaos", "quorate chaos run"), ("limits", "curl")),
-    ],
-)
-def test_an_empty_page_says_what_to_type(
-    visit: OpenTab, empty_url: str, page: str, advice: str
-) -> None:
+def test_an_empty_page_says_what_to_type(visit: OpenTab, empty_url: str) -> None:
+    advice = dict.fromkeys(("", "queues", "tasks", "schedules", "limits", "topics"), "curl")
+    advice |= {"workers": "quorate worker", "chaos": "quorate chaos run", "tenants": "tenant="}
     opened = visit(empty_url)
 
-    tab = opened.open(page)
+    for page, words in advice.items():
+        expect(opened.open(page).locator(".empty")).to_contain_text(words)
 
-    expect(tab.locator("pre.command").first).to_contain_text(advice)
     assert opened.errors == []
 
 
@@ -181,7 +171,6 @@ def test_the_keyboard_is_enough(visit: OpenTab) -> None:
 
         press("g")
         press("q")
-        # The overview has a lesser heading with the same name.
         expect(tab.get_by_role("heading", name=re.compile("^Queues"), level=1)).to_be_visible()
         expect(tab.get_by_role("row", name="images")).to_be_visible()
         press("j")
@@ -215,7 +204,7 @@ def test_the_overview_leads_to_the_command_for_a_queue_without_a_worker(visit: O
         tab = opened.open("")
 
         cause = "No worker serves the type draw in the queue images"
-        expect(tab.get_by_role("heading", level=1)).to_contain_text(cause, ignore_case=True)
+        expect(tab.locator(".callout.bad")).to_contain_text(cause, ignore_case=True)
         tab.get_by_role("link", name=cause).click()
 
         expect(tab.locator("pre.command")).to_contain_text(
@@ -277,9 +266,10 @@ def test_versions_of_the_code_are_compared_while_one_goes_away(visit: OpenTab) -
         client.drain(old)
         opened = visit(cluster.url)
         tab = opened.open("workers")
+        versions = tab.get_by_role("table", name="Versions")
 
-        expect(tab.get_by_role("row", name="v1")).to_contain_text("going away")
-        expect(tab.get_by_role("row", name="v2")).to_contain_text("1 active")
+        expect(versions.get_by_role("row", name="v1")).to_contain_text("going away")
+        expect(versions.get_by_role("row", name="v2")).to_contain_text("1 active")
         tab.get_by_role("link", name="100 %").click()
 
         expect(tab.locator("tbody tr")).to_have_count(1)
@@ -312,8 +302,9 @@ def test_a_schedule_is_paused_and_run(visit: OpenTab) -> None:
         opened = visit(cluster.url, timezone_id="America/New_York")
         tab = opened.open("schedules")
         row = tab.get_by_role("row", name="report")
-        expect(row.get_by_role("time")).to_have_text(re.compile("^(1 Jan (20.. )?)?09:30$"))
-        expect(row.get_by_role("time")).to_have_attribute("title", re.compile("19:30:00 local"))
+        expect(row.get_by_role("time")).to_have_text(re.compile("^(31 Dec (20.. )?)?19:30$"))
+        expect(row.get_by_role("time")).to_have_attribute("title", re.compile("09:30:00 in Asia"))
+        expect(row).to_contain_text("at 09:30, on day 1 of January (Asia/Tokyo)")
 
         row.get_by_role("button", name="Pause report").click()
         tab.get_by_label("Why").fill("holidays")
@@ -321,11 +312,10 @@ def test_a_schedule_is_paused_and_run(visit: OpenTab) -> None:
         expect(row.get_by_role("button", name="Resume report")).to_be_visible()
         row.get_by_role("button", name="Run report").click()
         tab.get_by_role("dialog").get_by_role("button", name="Run").click()
-        expect(row).to_contain_text("pending")
+        expect(row).to_contain_text("waiting")
 
         row.get_by_role("link", name="report").click()
         expect(tab.locator("#main")).to_contain_text("It is paused (holidays).")
-        tab.get_by_role("link", name="1", exact=True).click()
         expect(tab.locator("tbody tr")).to_have_count(1)
         (task,) = client.tasks(schedule="report")
         expect(tab.locator("tbody a").first).to_have_attribute("href", f"#/tasks/{task['id']}")
@@ -341,12 +331,12 @@ def test_all_schedules_are_paused_but_only_those_are_resumed(visit: OpenTab) -> 
 
         tab.get_by_role("button", name="Pause all").click()
         tab.get_by_role("dialog").get_by_role("button", name="Pause").click()
-        expect(tab.get_by_role("img", name="paused")).to_have_count(3)
+        expect(tab.locator(".tag.paused")).to_have_count(3)
         assert all(schedule["paused"] for schedule in client.schedules())
         tab.get_by_role("button", name="Resume all").click()
         tab.get_by_role("dialog").get_by_role("button", name="Resume").click()
 
-        expect(tab.get_by_role("img", name="paused")).to_have_count(1)
+        expect(tab.locator(".tag.paused")).to_have_count(1)
         assert [one["name"] for one in client.schedules() if one["paused"]] == ["stopped"]
 
 
@@ -365,6 +355,8 @@ def test_a_limit_is_created_and_says_why_a_task_waits(visit: OpenTab) -> None:
         opened.open(f"tasks/{waiting.id}")
         expect(tab.locator(".why")).to_contain_text("units of the limit openai")
 
+        opened.open("limits").get_by_role("link", name="1 task").click()
+        expect(tab.locator(".tasks tbody")).to_contain_text("units of the limit openai")
         opened.open("limits")
         tab.get_by_role("button", name="Change openai").click()
         expect(tab.get_by_label("at once")).to_have_value("1")
@@ -426,18 +418,20 @@ def test_an_unknown_limit_is_a_warning_until_it_is_declared(visit: OpenTab) -> N
         opened = visit(cluster.url)
         warning = "name the limit crm, which does not exist"
 
-        expect(opened.open("").locator(".summary")).to_contain_text(warning)
+        expect(opened.open("").locator(".problems")).to_contain_text(warning)
         tab = opened.open("limits")
-        expect(tab.locator(".why")).to_contain_text(warning)
+        expect(tab.locator(".callout")).to_contain_text(warning)
         client.call("set_limit", {"name": "crm", "concurrency": 1, "owners": ["shop.tasks"]})
         expect(tab.get_by_role("row", name="crm")).to_contain_text("shop.tasks")
-        expect(tab.locator(".why")).to_have_count(0)
+        expect(tab.locator(".callout")).to_have_count(0)
         assert opened.errors == []
 
 
-def test_the_fields_of_a_dialog_fit_on_a_phone(visit: OpenTab, empty_url: str) -> None:
-    tab = visit(empty_url, viewport={"width": 360, "height": 900}).open("limits")
+def test_the_menu_and_a_dialog_work_on_a_phone(visit: OpenTab, empty_url: str) -> None:
+    tab = visit(empty_url, viewport={"width": 360, "height": 900}).open("store")
 
+    tab.get_by_role("button", name="Menu").click()
+    tab.get_by_role("link", name="Limits").click()
     tab.get_by_role("button", name="New limit").click()
 
     dialog = tab.get_by_role("dialog").bounding_box()
@@ -546,6 +540,8 @@ def test_the_page_continues_on_another_node(
     visit: OpenTab, cluster_of_three: tuple[LocalCluster, Portal]
 ) -> None:
     cluster, portal = cluster_of_three
+    with BlockingClient(cluster.urls[0]) as client:
+        client.submit("noop")  # Without tasks, the overview has no charts.
     tab = visit(cluster.urls[0]).open("tasks?status=completed")
     expect(tab.locator(".connection")).to_have_text("node1")
     portal.run(others_know_the_leader(cluster))

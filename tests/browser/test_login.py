@@ -90,3 +90,15 @@ def test_events_arrive_with_a_token(guarded: Guarded, tab: Page) -> None:
     with BlockingClient(guarded.url, token=guarded.tokens["submit"]) as client:
         client.submit("seen-at-once", 1)
     expect(tab.get_by_text("seen-at-once").first).to_be_visible()
+
+
+def test_a_large_value_is_downloaded_with_the_token(guarded: Guarded, tab: Page) -> None:
+    text = "x" * 1_100_000
+    with BlockingClient(guarded.url, token=guarded.tokens["submit"]) as client:
+        tab.goto(f"{guarded.url}/#/tasks/{client.submit('large', text).id}")
+    log_in(tab, guarded.tokens["read"])
+
+    with tab.expect_download() as download:
+        tab.get_by_role("link", name="Download").click()
+
+    assert download.value.path().read_text() == f'"{text}"'

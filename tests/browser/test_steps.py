@@ -7,19 +7,12 @@ import pytest
 from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import expect
 
-from quorate import BlockingClient
 from tests.browser.visits import HOSTILE, take_picture
 from tests.runs_by_hand import child, run_next
 
 pytestmark = pytest.mark.skipif(
     not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
 )
-
-
-@pytest.fixture
-def client(quorate_cluster):
-    with BlockingClient(quorate_cluster.url) as client:
-        yield client
 
 
 @pytest.fixture
@@ -124,8 +117,8 @@ def test_a_thousand_children_are_folded_and_failures_are_shown(visit, quorate_cl
 
     run_next(client, "broken", error="not a picture")
 
-    expect(tab.locator(".steps tbody tr")).to_contain_text("1 failed, 1,000 open")
-    step(tab, "resize").click()
+    expect(tab.locator(".steps tbody")).to_contain_text("1 failed, 1,000 open")
+    tab.locator(".graph").get_by_role("button", name="1 of 1,001 failed").click()
     expect(step(tab, "resize#700")).to_be_visible()
     take_picture(tab, "steps-of-a-thousand")
     tab.get_by_role("button", name="Show more").click()

@@ -18,7 +18,7 @@ pytestmark = pytest.mark.skipif(
 )
 
 NOW = datetime.now(UTC).isoformat()
-NO_HISTORY = {"leader_since": NOW, "steps": {"failed": [0], "retrying": [0]}}
+NO_HISTORY = {"steps": {"failed": [0]}}
 CALL = """async ([name, values]) => {
   const script = document.querySelector("script[type=module]").src;
   const verdicts = await import(new URL("verdicts.js", script));
@@ -63,8 +63,8 @@ def nodes(*changed: dict[str, object]) -> list[dict[str, object]]:
     return list(by_id.values())
 
 
-def queue(name: str, pending: int, *, paused: bool = False, oldest: int = 5) -> dict[str, object]:
-    return {"name": name, "depth": {"pending": pending}, "paused": paused, "oldest_seconds": oldest}
+def queue(*, oldest: int) -> dict[str, object]:
+    return {"name": "default", "oldest_seconds": oldest}
 
 
 def waiting(reason: str, detail: str) -> dict[str, object]:
@@ -92,7 +92,7 @@ def code(*sample: dict[str, object], **found: object) -> dict[str, object]:
 def test_a_dead_node_is_to_be_started_again(tab: Page) -> None:
     dead = {"id": "node3", "cluster": None, "error": "it does not answer"}
 
-    colour, text = verdict(tab, "ofCluster", nodes(dead), NO_HISTORY)
+    colour, text = verdict(tab, "ofCluster", nodes(dead))
 
     assert colour == "warn"
     assert text == (
@@ -104,18 +104,18 @@ def test_a_dead_node_is_to_be_started_again(tab: Page) -> None:
 def test_a_full_disk_names_its_limit(tab: Page) -> None:
     full = node("node1", unfinished_stored_bytes=99, unfinished_stored_bytes_max=100)
 
-    colour, text = verdict(tab, "ofCluster", nodes(full), NO_HISTORY)
+    colour, text = verdict(tab, "ofCluster", nodes(full))
 
     assert colour == "bad"
     assert "raise --disk-bytes-max" in text
 
 
 def test_a_full_memory_refuses_tasks(tab: Page) -> None:
-    colour, text = verdict(tab, "ofCluster", nodes(node("node1", unfinished_bytes=99)), NO_HISTORY)
-    nearly = verdict(tab, "ofCluster", nodes(node("node1", unfinished_bytes=85)), NO_HISTORY)
+    colour, text = verdict(tab, "ofCluster", nodes(node("node1", unfinished_bytes=99)))
+    nearly = verdict(tab, "ofCluster", nodes(node("node1", unfinished_bytes=85)))
 
     unlimited = [node("node1", unfinished_bytes_max=None)]
-    assert verdict(tab, "ofCluster", unlimited, NO_HISTORY)[0] == "good"
+    assert verdict(tab, "ofCluster", unlimited)[0] == "good"
     assert colour == "bad"
     assert "is full, so new tasks are refused. Add workers, purge a queue" in text
     assert nearly[0] == "warn"
@@ -133,46 +133,57 @@ def test_a_full_memory_refuses_tasks(tab: Page) -> None:
 def test_a_slow_disk_is_named(tab: Page, slow: list[str], cause: str, advice: str) -> None:
     listed = nodes(*(node(id_, sync_seconds=0.5) for id_ in slow))
 
-    colour, text = verdict(tab, "ofCluster", listed, NO_HISTORY)
+    colour, text = verdict(tab, "ofCluster", listed)
 
     assert colour == "warn"
-    assert text.startswith(f"{cause}: writes take up to 0.5 s.")
+    assert text.startswith(f"{cause}: writes take up to 500 ms.")
     assert advice in text
 
 
-def test_a_stuck_queue_is_paused_or_has_no_worker(tab: Page) -> None:
-    queues = [queue("default", 2), queue("images", 3, paused=True)]
-
-    reason = waiting("worker", "no worker serves the type charge in the queue default")
-
-    paused = verdict(tab, "ofQueues", queues, None)
-    unserved = verdict(tab, "ofQueues", queues, reason)
-
-    assert paused[0] == "warn"
-    assert "3 tasks are in the queue images, which is paused: resume it." in paused[1]
-    assert unserved[0] == "bad"
-    assert "No worker serves the type charge in the queue default: start one" in unserved[1]
-
-
 @pytest.mark.parametrize(
-    ("reason", "detail", "advice"),
+    ("reason", "detail", "colour", "advice"),
     [
-        ("limit:openai", "it takes 1 of the limit openai: 1 of 1 are in use", "raise the limit."),
-        ("slot", "no worker that can run this task has a free slot", "Start more workers."),
+        ("worker", "no worker serves the type charge", "bad", "start one that has its handler."),
+        ("slot", "no worker that can run this task has a free slot", "warn", "Start more workers."),
+        ("key", "task 7, which is failed, has the key 'a'", "warn", "retry or delete it."),
+        ("limit:a", "the task needs 2 units of the limit a, which has only 1", "warn", "never"),
+        ("key", "task 7, which is processing, has the key 'a'", "good", ""),
+        ("limit:a", "1 of 1 units of the limit a are in use, and the task needs 1", "good", ""),
+        ("paused", "the queue default is paused", "good", ""),
     ],
 )
-def test_a_queue_that_waits_for_long_says_for_what(
-    tab: Page, reason: str, detail: str, advice: str
+def test_a_long_wait_is_a_problem_unless_it_was_asked_for(
+    tab: Page, reason: str, detail: str, colour: str, advice: str
 ) -> None:
-    stuck = waiting(reason, detail)
+    found = verdict(tab, "ofQueues", [queue(oldest=120)], [waiting(reason, detail)])
 
-    soon = verdict(tab, "ofQueues", [queue("default", 9)], stuck)
-    colour, text = verdict(tab, "ofQueues", [queue("default", 9, oldest=120)], stuck)
+    assert found[0] == colour
+    assert advice in found[1]
 
-    assert soon == ("good", "9 tasks wait, the oldest for 5 s.")
-    assert colour == "warn"
-    assert f"In the queue default, tasks wait for up to 2 min: {detail}." in text
-    assert text.endswith(advice)
+
+def test_a_short_wait_for_a_slot_is_no_problem(tab: Page) -> None:
+    assert verdict(tab, "ofQueues", [queue(oldest=5)], [waiting("slot", "")])[0] == "good"
+
+
+@pytest.mark.parametrize(("failed", "colour"), [([9, 9, 0], "warn"), ([9, 0, 0], "good")])
+def test_a_deployment_is_a_problem_while_its_runs_fail(tab: Page, failed, colour) -> None:
+    type_ = {"type": "a", "change": {"verdict": "failing"}, "steps": {"failed_attempts": failed}}
+
+    assert verdict(tab, "ofDeployment", [type_])[0] == colour
+
+
+def test_cron_is_put_in_words_unless_they_would_mislead(tab: Page) -> None:
+    words = {
+        "@daily": "every day at 00:00",
+        "*/10 * * * * *": "every 10 seconds",
+        "30 8 * * mon-fri": "at 08:30, Monday to Friday",
+        "*/15 9-17 * * 1,7": "every 15 minutes from 09:00 to 17:59, Monday and Sunday",
+        "5 */6 * jan,jul *": "every 6 hours at :05, in January and July",
+        "0 9,18 L * *": "at 09:00 and 18:00, on the last day of the month",
+    } | {same: same for same in ("*/7 * * * *", "0 0 13 * fri", "0 0 * * 5#1", "0 0 */2 * *")}
+    call = CALL.replace("verdicts.js", "cron.js")
+
+    assert {cron: tab.evaluate(call, ["inWords", [cron]]) for cron in words} == words
 
 
 def test_a_type_that_fails_every_time_is_seen_before_an_attempt_was_the_last(tab: Page) -> None:
@@ -209,7 +220,7 @@ def test_a_node_that_does_not_vote_is_named_with_the_member_that_it_waits_for(ta
         node("node3", quorum=False, leader=None, members=members),
     ]
 
-    colour, text = verdict(tab, "ofCluster", listed, NO_HISTORY)
+    colour, text = verdict(tab, "ofCluster", listed)
 
     assert colour == "bad"
     assert text.startswith("node2 has an older copy of its data")
@@ -225,7 +236,7 @@ def test_a_node_that_does_not_vote_is_named_with_the_member_that_it_waits_for(ta
     ],
 )
 def test_lost_tasks_and_damaged_files_are_shown(tab: Page, field, colour, words) -> None:
-    found = verdict(tab, "ofCluster", nodes(node("node3", **{field: 1})), NO_HISTORY)
+    found = verdict(tab, "ofCluster", nodes(node("node3", **{field: 1})))
 
     assert found[0] == colour
     assert "node3" in found[1]

@@ -3,27 +3,29 @@
 import { get, part } from "../api.js";
 import { h } from "../dom.js";
 import { brief, duration, time } from "../format.js";
-import { command, empty, p, status, table } from "../parts.js";
+import { siblings } from "../navigation.js";
+import { command, empty, p, status, table, titled } from "../parts.js";
 
 const EVERY_MS = 10_000;
 const RUN = "quorate chaos run kill-the-leader";
 const COLUMNS = {
-	Verdict: "",
-	Experiment: "name",
+	Verdict: "state",
+	Experiment: "name lead",
 	"Most important finding": "grow",
 	"Longest time without a write": "n wider",
 	Began: "n",
 };
 
 export const chaos = {
-	title: () => "Chaos",
+	title: () => "Experiments",
 	events: () => null,
 	every: () => EVERY_MS,
 	load: () => get("dashboard/reports"),
 
 	view({ folder, reports }) {
 		return [
-			h("h1", "Chaos"),
+			titled("Experiments"),
+			siblings("chaos"),
 			h(
 				"p.hint",
 				"Experiments inject faults into small clusters of their own. They do not touch this cluster.",

@@ -5,10 +5,20 @@ import { act, agreed, ask, tell } from "../ask.js";
 import { h } from "../dom.js";
 import { bytes, duration, number } from "../format.js";
 import { logs, measured } from "../logs.js";
+import { siblings } from "../navigation.js";
 import { nodes, readNodes } from "../nodes.js";
-import { actionButton, command, mark, p, rowButton, titled } from "../parts.js";
-import { mayStop, ofCluster, upToDate } from "../verdicts.js";
-import { disk, memory } from "./overview.js";
+import {
+	actionButton,
+	callout,
+	command,
+	DANGER,
+	gauge,
+	mark,
+	p,
+	rowButton,
+	titled,
+} from "../parts.js";
+import { FILLING, isSlow, mayStop, ofCluster, upToDate } from "../verdicts.js";
 
 // Refresh often enough that the user can watch the logs grow.
 const EVERY_MS = 1_000;
@@ -42,9 +52,11 @@ export const cluster = {
 		const verdict = ofCluster(listed);
 		return [
 			titled(
-				h("span.summary", mark(verdict.colour), h("span", verdict.text)),
+				"Cluster",
 				verdict.colour !== "bad" && actionButton("Add a node", add, { role: "admin" }),
 			),
+			siblings("cluster"),
+			callout(verdict.colour, verdict.text),
 			logs(ends, hashes),
 			h(
 				"p.hint",
@@ -67,26 +79,35 @@ function column(node, listed) {
 		"section",
 		{ key: id, class: `view ${view ? "" : "silent"}`, "aria-label": id },
 		h("h2", id, id === nodes.own && h("small", "serves this page")),
-		h("p.role", view ? (leads ? "★ leader" : view.role) : [mark("bad"), " ", error]),
+		h(
+			"p.role",
+			view
+				? leads
+					? h("span.tag.accent", "★ leader")
+					: h("span.tag", view.role)
+				: [mark("bad"), " ", error],
+		),
 		view &&
 			h(
 				"dl",
 				row("Leader", view.leader ?? "none", !view.quorum && h("span.bad", " ✕ no majority")),
 				row("Term", number(view.term)),
-				row(
-					"Hears",
-					view.members
-						.filter((member) => member.id !== id)
-						.map((member) =>
-							h(
-								"span",
-								{ class: member.reachable ? "hears" : "hears bad" },
-								`${member.reachable ? "✓" : "✕"} ${member.id}`,
+				listed.length > 1 &&
+					row(
+						"Hears",
+						view.members
+							.filter((member) => member.id !== id)
+							.map((member) =>
+								h(
+									"span",
+									{ class: member.reachable ? "hears" : "hears bad" },
+									`${member.reachable ? "✓" : "✕"} ${member.id}`,
+								),
 							),
-						),
-				),
+					),
 				row("Disk sync", disk(view)),
 				row("Memory", memory(view.state_bytes ?? 0, view.state_bytes_max)),
+				row("Unfinished", memory(view.unfinished_bytes ?? 0, view.unfinished_bytes_max)),
 				row("Stored", memory(view.stored_bytes ?? 0, view.stored_bytes_max)),
 				row("Disk", bytes(view.disk_bytes ?? 0)),
 				row(
@@ -123,10 +144,23 @@ function column(node, listed) {
 				actionButton("Make leader", () => lead(id), { role: "admin" }),
 			listed.length > 1 &&
 				upToDate(listed).length > 0 &&
-				rowButton("Remove", id, () => remove(id, listed), { role: "admin" }),
+				rowButton("Remove", id, () => remove(id, listed), { ...DANGER, role: "admin" }),
 		),
 	);
 }
+
+const disk = (view) =>
+	view.sync_seconds
+		? [`≤ ${duration(view.sync_seconds)}`, isSlow(view) && h("span.tag.warn", "slow")]
+		: "–";
+
+const memory = (used, most) =>
+	most
+		? [
+				gauge(most, [used, used > most * FILLING ? "warn" : "accent"]),
+				`${bytes(used)} of ${bytes(most)}`,
+			]
+		: bytes(used);
 
 const lead = (id) =>
 	ask({

@@ -7,6 +7,7 @@ import { age, brief, counted, number } from "../format.js";
 import { changeAll } from "../many.js";
 import {
 	actionButton,
+	DANGER,
 	empty,
 	link,
 	p,
@@ -20,10 +21,10 @@ import { given } from "../route.js";
 
 const GROUPS = 1000;
 const COLUMNS = {
-	Tasks: "n",
-	Error: "grow",
-	Type: "type",
-	"Last hour": "wide",
+	Tasks: "n state",
+	Error: "grow lead",
+	Type: "name",
+	"Last hour": "wider",
 	First: "n wider",
 	Last: "n",
 	"": "actions",
@@ -42,7 +43,7 @@ export const failures = {
 		const total = groups.reduce((sum, group) => sum + group.count, others);
 		if (!total) {
 			return [
-				h("h1", "Failures"),
+				titled("Failures"),
 				empty(
 					"No task has failed for good",
 					p(
@@ -58,7 +59,7 @@ export const failures = {
 			titled(
 				["Failures", h("small", `${counted(total, "task")} in ${counted(groups.length, "group")}`)],
 				actionButton("Retry all", () => changeAll("retry", all)),
-				actionButton("Delete all", () => changeAll("delete", all)),
+				actionButton("Delete all", () => changeAll("delete", all), DANGER),
 			),
 			isFiltered && p(removable(["failures"], filter)),
 			table(
@@ -79,15 +80,15 @@ function cells({ type, error, count, steps, first_at: first, last_at: last }, fi
 	const same = { ...filter, status: "failed", type, error: error || " " };
 	const name = `${type}: ${brief(error, 60)}`;
 	return [
-		`${number(count)} ×`,
+		h("span.tag.bad", `${number(count)} ×`),
 		rowLink(["tasks"], brief(error, 200) || "no reason given", same),
 		link(["failures"], type, { ...filter, type }),
-		spark(steps, `${number(steps.reduce((sum, step) => sum + step))} in the last hour`),
+		spark(steps, `${number(steps.reduce((sum, step) => sum + step))} in the last hour`, "bad"),
 		age(first),
 		age(last),
 		[
 			rowButton("Retry", name, () => changeAll("retry", same)),
-			rowButton("Delete", name, () => changeAll("delete", same)),
+			rowButton("Delete", name, () => changeAll("delete", same), DANGER),
 		],
 	];
 }

@@ -6,23 +6,29 @@ import { h } from "../dom.js";
 import { counted, duration, number, since } from "../format.js";
 import {
 	actionButton,
+	callout,
+	DANGER,
 	declaredNote,
 	empty,
-	link,
+	gauge,
 	nextPage,
+	none,
 	p,
 	request,
 	rowButton,
+	rowLink,
 	table,
 	taskLink,
 	titled,
 } from "../parts.js";
+import { to } from "../route.js";
 import { unknownLimit } from "../verdicts.js";
 
 const COLUMNS = {
-	Limit: "grow",
-	"In use": "n",
-	Rate: "n",
+	Limit: "grow lead",
+	Waiting: "n",
+	"In use": "tight",
+	Rate: "tight",
 	"": "actions",
 };
 const NAMED = 3; // The most paused tenants to name in a row.
@@ -37,10 +43,9 @@ export const limits = {
 
 	view({ limits: listed, next, unknown }) {
 		return [
-			h("p.crumbs", link(["queues"], "Queues")),
-			titled("Limits", actionButton("New limit", create)),
+			titled("Limits", actionButton("New limit", create, { class: "main" })),
 			unknown.map((use) =>
-				h("p.why.warn", `! ${unknownLimit(use)} Latest: `, taskLink(use.task_id)),
+				callout("warn", [`${unknownLimit(use)} Latest: `, taskLink(use.task_id)]),
 			),
 			listed.length
 				? table(
@@ -60,32 +65,39 @@ export const limits = {
 
 const cells = (one) => [
 	[
-		one.name,
-		one.owners.map((owner) => h("span.tag.wide", { title: "Declared in" }, owner)),
+		rowLink(["tasks"], one.name, { needs_limit: one.name }),
+		one.owners.length > 0 && h("div.detail", `declared in ${one.owners.join(", ")}`),
 		one.pauses > 0 && paused(one),
 	],
+	one.waiting
+		? h(
+				"a.tag.accent",
+				{ href: to(["tasks"], { needs_limit: one.name, status: "pending" }) },
+				counted(one.waiting, "task"),
+			)
+		: none(one.waiting),
 	used(one),
-	one.rate ? [rated(one.rate), one.per && ` for each ${one.per}`] : "–",
+	one.rate ? [rated(one.rate), one.per && ` for each ${one.per}`] : none(),
 	[
 		one.pauses > 0 && rowButton("Resume", one.name, () => resume(one.name)),
 		rowButton("Change", one.name, () => set(one.name, one)),
-		rowButton("Delete", one.name, () => remove(one)),
+		rowButton("Delete", one.name, () => remove(one), DANGER),
 	],
 ];
 
 function paused({ per, pauses, paused_until: until, paused_tenants: tenants }) {
 	const left = (end) => `for ${duration(Math.max(0, -since(end)))} more`;
-	if (!per) return h("span.warn", ` ! paused ${left(until)}`);
+	if (!per) return h("div.warn", `paused ${left(until)}`);
 	const named = Object.entries(tenants).map(([name, end]) => `${name} ${left(end)}`);
 	const some = named.slice(0, NAMED).join(", ");
 	const which = some && `: ${some}${pauses > NAMED ? ", …" : ""}`;
-	return h("span.warn", ` ! paused for ${counted(pauses, "tenant", "tenants")}${which}`);
+	return h("div.warn", `paused for ${counted(pauses, "tenant", "tenants")}${which}`);
 }
 
 function used({ in_use: count, concurrency: most, per }) {
 	if (most === null) return number(count);
 	if (per) return `${number(count)}, at most ${number(most)} for each ${per}`;
-	return [`${number(count)} of ${number(most)}`, count >= most && h("span.warn", " ! used up")];
+	return [gauge(most, [count, "busy"]), `${number(count)} of ${number(most)}`];
 }
 
 /** Format a rate limit, such as `10 in 1 min`. */

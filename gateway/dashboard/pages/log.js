@@ -3,7 +3,9 @@
 import { get, read } from "../api.js";
 import { h } from "../dom.js";
 import { brief, counted, number, shortId, time } from "../format.js";
+import { siblings } from "../navigation.js";
 import {
+	block,
 	button,
 	empty,
 	link,
@@ -79,7 +81,7 @@ const OTHERS = {
 };
 
 export const log = {
-	title: ({ path }) => (path[1] ? `Log entry ${path[1]}` : "Log"),
+	title: ({ path }) => (path[1] ? `Log entry ${path[1]}` : "Raft log"),
 	events: ({ path, query }) => (path[1] || query.before ? null : {}),
 	every: ({ path, query }) => (path[1] || query.before ? STILL_MS : undefined),
 
@@ -103,11 +105,12 @@ export const log = {
 		const entry = entries.find(({ index }) => index === chosen);
 		return [
 			titled(
-				["Log", h("small", `entries ${number(page.first)} to ${number(page.last)}`)],
+				["Raft log", h("small", `entries ${number(page.first)} to ${number(page.last)}`)],
 				isLive
 					? button("Hold", () => go(["log"], { before: page.last + 1 }))
 					: link(["log"], "Newest, live"),
 			),
+			siblings("log"),
 			h(
 				"p.hint",
 				"All nodes apply the entries in the order of their numbers, so all get the same state.",
@@ -177,11 +180,7 @@ const missing = (chosen, { first, last }) =>
 	);
 
 const details = ({ index, commands }) =>
-	h(
-		"section.block.entry",
-		h("h2", `Entry ${number(index)}, as it is in the log`),
-		h("pre", { tabindex: "0" }, JSON.stringify(commands, null, 2)),
-	);
+	h("div.entry", block(`Entry ${number(index)}, as it is in the log`, commands));
 
 /** Put consecutive heartbeats into one group. All other entries have a group of their own. */
 function folded(entries, chosen) {
@@ -269,7 +268,7 @@ function changes({ events, term }, names, types) {
 		const [{ kind, worker_id: id, node, queue, schedule, error, count }] = group;
 		const ids = [...new Set(group.map((event) => event.task_id))];
 		const values = {
-			steps: listed([...new Set(group.map(({ step }) => brief(step, 40)))]),
+			steps: listed([...new Set(group.map(({ step, error }) => brief(step ?? error, 40)))]),
 			keys: listed(group.map(({ key }) => brief(key, 40))),
 			bucket: queue && link(["store", queue], queue),
 			was: ids.length > 1 ? "were" : "was",
@@ -292,7 +291,7 @@ function changes({ events, term }, names, types) {
 					(schedule ? `The schedule {schedule} was ${kind.slice(9)}` : ""),
 				values,
 			),
-			error && !kind.startsWith("limit_") && h("span.error", error),
+			error && !/^(limit_|owners_|step$)/.test(kind) && h("span.error", error),
 		);
 	});
 }

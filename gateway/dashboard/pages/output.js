@@ -3,10 +3,15 @@
 import { read } from "../api.js";
 import { h } from "../dom.js";
 import { counted } from "../format.js";
-import { p } from "../parts.js";
 
 const VALUES_MAX = 5_000; // The page shows only the newest values.
 const PAGES_MAX = 100; // For each refresh, because a busy task always has more.
+const LEVELS = new Map([
+	["debug", "quiet"],
+	["warning", "warn"],
+	["error", "bad"],
+	["critical", "bad"],
+]);
 const NONE = { values: [], earlier: 0, next: null };
 // Older nodes, and clusters that have not been upgraded yet, have no output and no logs.
 const UNSUPPORTED = ["not_found", "upgrade_pending"];
@@ -43,41 +48,52 @@ export const loadLogs = (id) =>
 	});
 
 /** Strings are joined, as the pieces of a text. Any other value gets a line of its own. */
-export function outputPart({ values, earlier }) {
+export function outputPart({ values, earlier }, isLive) {
 	let text = "";
 	for (const value of values)
 		if (typeof value === "string") text += value;
 		else text += `${text && !text.endsWith("\n") ? "\n" : ""}${JSON.stringify(value)}\n`;
 	return tail(
 		"Output",
+		isLive,
 		text,
 		earlier > 0 && counted(earlier, "earlier value is", "earlier values are"),
 	);
 }
 
-export function logsPart({ lines, dropped }) {
+export function logsPart({ lines, dropped }, isLive) {
 	const hasRetries = lines.some((line) => line.run > 1);
 	const text = lines.map(({ time, attempt, run, level, logger, message }, at) => {
 		const title = `Attempt ${attempt}${run === attempt ? "" : `, run ${run}`}\n`;
 		const heading = hasRetries && run !== lines[at - 1]?.run ? title : "";
 		const clock = new Date(time).toLocaleTimeString([], { hour12: false });
-		return `${heading}${clock} ${level.toUpperCase()} ${logger} ${message}\n`;
+		return [
+			heading && h("b", heading),
+			h("span.quiet", clock),
+			h("span", { class: LEVELS.get(level) ?? "busy" }, ` ${level.toUpperCase()} `),
+			h("span.quiet", logger),
+			` ${message}\n`,
+		];
 	});
 	return tail(
 		"Logs",
-		text.join(""),
+		isLive,
+		text,
 		dropped > 0 && counted(dropped, "earlier line is", "earlier lines are"),
 	);
 }
 
 /** A box that stays scrolled to the end of its text while that grows. */
-function tail(title, text, leftOut) {
-	if (!text && !leftOut) return null;
+function tail(title, isLive, text, leftOut) {
+	if (!text.length && !leftOut) return null;
 	return h(
 		"section",
-		{ key: title, class: "block tail" },
-		h("h2", title),
-		leftOut && p(`${leftOut} not shown.`),
+		{ key: title, class: "card block tail" },
+		h(
+			"header",
+			h("h2", title),
+			h("div", leftOut && `${leftOut} not shown.`, isLive && h("span.tag.busy", "live")),
+		),
 		h("pre", { tabindex: "0" }, h("span", text)),
 	);
 }

@@ -1,222 +1,152 @@
-// An overview of the cluster.
+// Whether the work gets done: the numbers first, and a sentence if something needs a person.
 
-import { read } from "../api.js";
-import { chart, niceDuration } from "../chart.js";
+import { spark } from "../chart.js";
 import { h } from "../dom.js";
-import { ago, bytes, compact, duration, number } from "../format.js";
-import { nodes, readNodes } from "../nodes.js";
-import { command, empty, fact, mark, p, request } from "../parts.js";
-import { to } from "../route.js";
+import { changeTag, failureRate, flowCharts, flowTiles } from "../figures.js";
+import { brief, compact, counted, duration } from "../format.js";
+import { readHealth } from "../health.js";
 import {
-	FILLING,
-	hasLostWorkers,
-	isRecent,
-	isServed,
-	isSlow,
-	ofCluster,
-	ofCode,
-	ofQueues,
-	ofWorkers,
-	worst,
-} from "../verdicts.js";
-import { readHistory } from "./queues.js";
+	callout,
+	card,
+	command,
+	empty,
+	link,
+	none,
+	p,
+	request,
+	rowLink,
+	status,
+	table,
+	titled,
+} from "../parts.js";
+import { marksOf, perSecond, rangeChoice, rangeOf, readStatistics } from "../statistics.js";
+import { ofDeployment, troubles } from "../verdicts.js";
+import { queueName, taskCount } from "./queues.js";
+import { worseFirst } from "./runs.js";
+import { usableSlots } from "./workers.js";
 
-const WAIT_SECONDS = 1; // The page asks why tasks wait only if they have waited longer than this.
-const STUCK = 3; // How many queues are examined.
-const SAMPLE = 20; // How many tasks each request reads.
-const TYPES = 3; // How many failing types are examined.
-// Labels for the charts' time spans, keyed by the number of ten-second intervals.
-const SPANS = { 60: "ten minutes", 180: "half hour", 360: "hour" };
-const WORDS = {
-	good: "Healthy.",
-	warn: "Working, but look at this:",
-	bad: "Something does not work:",
-};
+const EVERY_MS = 3_000;
+const ROWS = 5;
+const KINDS = "queue_paused,queue_resumed,worker_joined,worker_left,worker_lost,leader_changed";
+const QUEUES = { Queue: "grow lead", Waiting: "n", Running: "n", Completed: "n", "": "wider" };
+const TYPES = { Type: "grow lead", Runs: "n", Failed: "n", "Run p95": "n" };
 
 export const overview = {
 	title: () => "Overview",
-	events: () => ({}),
+	events: () => ({ kind: KINDS }),
+	every: () => EVERY_MS,
 
-	async load(_route, before) {
-		const [listed, history, { queues, next }, { workers }, { unknown }] = await Promise.all([
-			readNodes(),
-			readHistory(before),
-			read("queues"),
-			read("workers"),
-			read("limits", { limit: 1 }),
-		]);
-		// `queues` is only the first page. If there are more pages, read the tasks in any case.
-		const readIfAny = (state, ...request) =>
-			next || queues.some((queue) => queue.depth[state])
-				? read(...request)
-				: { tasks: [], total: 0 };
-		const [active, { total: dead }, failed, retrying] = await Promise.all([
-			readActive(queues, workers),
-			readIfAny("failed", "dlq/failed-tasks", { limit: 1 }),
-			readIfAny("failed", "tasks", { status: "failed", limit: 1 }),
-			readIfAny("retrying", "tasks", { status: "retrying", limit: SAMPLE }),
-		]);
-		const retried = retrying.tasks.filter((task) => task.waiting_for !== "snooze");
-		const failing = [...retried, ...failed.tasks].sort(byEnd);
-		const samples = await readSamples(failing);
-		const waiting = active.filter((task) => task.waiting_for && task.waiting_for !== "paused");
-		const stuck = waiting.find((task) => task.waiting_for === "worker") ?? waiting[0];
-		const killer = [...active, ...failing.filter(isRecent)].find(hasLostWorkers);
-		const code = { dead, latest: failing[0], samples, killer };
-		return { listed, history, queues, workers, stuck, unknown, code };
+	async load({ query }) {
+		const [health, figures] = await Promise.all([readHealth(), readFigures(query)]);
+		return {
+			...health,
+			...figures,
+			problems: troubles([...health.problems, ofDeployment(figures.types)]),
+		};
 	},
 
-	view({ listed, history, queues, workers, stuck, unknown, code }) {
-		const verdicts = [
-			["Cluster", ofCluster(listed, history)],
-			["Queues", ofQueues(queues, stuck, unknown)],
-			["Workers", ofWorkers(workers)],
-			["Your code", ofCode(code, history)],
-		];
-		const colour = worst(verdicts.map(([, verdict]) => verdict));
-		const first = verdicts
-			.map(([, verdict]) => verdict)
-			.filter((verdict) => verdict.colour === colour)
-			.reduce((one, other) => (other.isCause ? other : one)).text;
-		const summary = colour === "good" ? `${first} ${verdicts[1][1].text}` : first;
+	view(loaded, route) {
+		const { problems, queues, workers, history, range, flow, types } = loaded;
+		const isNew = !queues.length && !flow?.totals.submitted;
 		return [
-			h("h1.summary", mark(colour), h("span", h("b", WORDS[colour]), " ", summary)),
+			titled(
+				["Overview", !problems.length && status("active", "Healthy")],
+				flow && rangeChoice(range, route),
+			),
+			h("p.subtitle", notes(loaded)),
 			h(
-				"ul.verdicts",
-				verdicts.map(([name, verdict]) =>
-					h(
-						"li",
-						h(
-							"a",
-							{ href: to(verdict.path, verdict.query), "data-row": true, class: verdict.colour },
-							h("h2", mark(verdict.colour), name),
-							p(verdict.text, verdict.also && ` ${verdict.also}`),
-						),
-					),
+				"div.problems",
+				problems.map(({ colour, text, path, query }) =>
+					callout(colour, rowLink(path, text, query)),
 				),
 			),
-			!queues.length && start(),
-			h("h2", `The last ${SPANS[spanOf(history)]}`),
-			h("div.charts", charts(history)),
-			h("h2", "Nodes"),
-			h("ul.nodes", listed.map(node)),
+			flowTiles(queues, flow, { slots: usableSlots(workers) }),
+			isNew
+				? start()
+				: [
+						flow && flowCharts(flow, marksOf(types, history)),
+						h("div.pair", busiestTypes(types, range), busiestQueues(loaded)),
+					],
 		];
 	},
 };
 
-const byEnd = (one, other) => (one.started_at < other.started_at ? 1 : -1);
-
-/**
- * Read the tasks that have waited longest, first from queues that have no worker. If a worker was
- * lost, also read running tasks.
- */
-async function readActive(queues, workers) {
-	const stuck = queues
-		.filter((queue) => queue.oldest_seconds > WAIT_SECONDS && !queue.paused)
-		.sort(
-			(one, other) =>
-				isServed(one, workers) - isServed(other, workers) ||
-				other.oldest_seconds - one.oldest_seconds,
-		);
-	const wanted = stuck.slice(0, STUCK).map(({ name, oldest_seconds: seconds }) => ({
-		status: "pending",
-		queue: name,
-		created_before: ago(seconds - WAIT_SECONDS),
-	}));
-	if (workers.some((worker) => worker.status === "lost")) wanted.push({ status: "processing" });
-	const pages = wanted.map((query) => read("tasks", { ...query, limit: SAMPLE }));
-	return (await Promise.all(pages)).flatMap((page) => page.tasks);
+async function readFigures(query) {
+	const range = await rangeOf(query);
+	const [flow, runs] = await Promise.all([
+		readStatistics("", { range }),
+		readStatistics("/types", { range }),
+	]);
+	return { range, flow, types: runs?.types ?? [] };
 }
 
-/** For each failing type, read its newest failed task and the tasks submitted just before it. */
-function readSamples(failing) {
-	const types = [...new Set(failing.map((task) => task.type))].slice(0, TYPES);
-	return Promise.all(
-		types.map(async (type) => {
-			const ofType = failing.filter((task) => task.type === type);
-			const newest = Math.max(...ofType.map((task) => Date.parse(task.created_at)));
-			const before = new Date(newest + 1).toISOString();
-			const page = await read("tasks", { type, created_before: before, limit: SAMPLE });
-			return { latest: ofType[0], tasks: page.tasks };
-		}),
-	);
-}
-
-const spanOf = ({ steps }) =>
-	Object.keys(SPANS).find((span) => steps.submitted.length <= span) ?? 360;
-
-function charts({ steps, marks, until, step_seconds: step }) {
-	const common = { marks, until, step, span: Number(spanOf({ steps })) };
-	const rate = (values) => values.map((count) => (count === null ? null : count / step));
-	// Count all failed attempts, including those that were retried.
-	const failures = steps.failed.map((count, at) =>
-		count === null ? null : count + steps.retrying[at],
-	);
-	const failed = failures.some(Boolean) && { name: "failed", kind: "bad", values: rate(failures) };
+/** What is good to know, but no problem. */
+function notes({ listed, workers, queues, dead, hasMoreQueues }) {
+	const paused = queues.filter((queue) => queue.paused);
 	return [
-		chart({
-			...common,
-			title: "Tasks per second",
-			written: compact,
-			lines: [
-				{ name: "in", kind: "second", values: rate(steps.submitted) },
-				{ name: "out", kind: "first", values: rate(steps.completed) },
-				failed,
-			].filter(Boolean),
-		}),
-		chart({
-			...common,
-			title: "Waiting tasks",
-			written: compact,
-			lines: [{ name: "now", kind: "first", values: steps.waiting }],
-		}),
-		chart({
-			...common,
-			title: "The oldest waits for",
-			written: duration,
-			round: niceDuration,
-			lines: [{ name: "now", kind: "first", values: steps.oldest_seconds }],
-		}),
-	];
-}
-
-function node({ id, url, cluster, error }) {
-	const title = h("h3", id === nodes.own ? id : h("a", { href: url ?? to(["cluster"]) }, id));
-	if (!cluster) return h("li", { key: id, class: "bad" }, title, p(mark("bad"), ` ${error}`));
-	const leads = cluster.role === "leader";
-	const behind = cluster.commit_index - cluster.applied_index;
-	return h(
-		"li",
-		{ key: id, class: leads ? "leads" : "" },
-		title,
-		h("span.role", leads ? "★ leader" : cluster.role),
-		h(
-			"dl",
-			fact("Lag", behind ? `${number(behind)} entries` : "none"),
-			cluster.sync_seconds !== undefined && fact("Disk sync", disk(cluster)),
-			cluster.state_bytes !== undefined &&
-				fact("Memory", memory(cluster.state_bytes, cluster.state_bytes_max)),
-			cluster.unfinished_bytes_max * FILLING < cluster.unfinished_bytes &&
-				cluster.unfinished_bytes_max &&
-				fact("Unfinished", memory(cluster.unfinished_bytes, cluster.unfinished_bytes_max)),
-			cluster.stored_bytes_max &&
-				fact("Stored", memory(cluster.stored_bytes, cluster.stored_bytes_max)),
+		link(["cluster"], counted(listed.length, "node")),
+		link(
+			["workers"],
+			counted(workers.filter((worker) => worker.status === "active").length, "worker"),
 		),
+		paused.length > 0 &&
+			link(
+				["queues"],
+				paused.length > 1
+					? `${paused.length} queues are paused`
+					: `the queue ${brief(paused[0].name, 30)} is paused`,
+			),
+		dead > 0 && link(["failures"], `${counted(dead, "failed task")} to review`),
+		hasMoreQueues &&
+			link(["queues"], `only the first ${counted(queues.length, "queue")} are examined`),
+	];
+}
+
+function busiestTypes(types, range) {
+	const rows = worseFirst(types)
+		.slice(0, ROWS)
+		.map((one) => ({
+			key: one.type,
+			cells: [
+				h("div.named", rowLink(["types", one.type], one.type, { range }), changeTag(one)),
+				compact(one.attempts),
+				failureRate(one),
+				one.run ? duration(one.run.p95_seconds) : none(),
+			],
+		}));
+	return card(
+		"Busiest task types",
+		link(["types"], "All types"),
+		rows.length
+			? table("Busiest types", TYPES, rows)
+			: h("p.inside.quiet", "No run has ended in this time."),
 	);
 }
 
-/** Show how long a node's disk takes to sync a write. */
-export const disk = (cluster) =>
-	cluster.sync_seconds
-		? [`≤ ${duration(cluster.sync_seconds)}`, isSlow(cluster) && h("span.warn", " ! slow")]
-		: "–";
-
-export function memory(used, most) {
-	if (!most) return bytes(used);
-	return [
-		h("meter", { min: 0, max: most, high: most * FILLING, value: used, "aria-label": "used" }),
-		`${bytes(used)} of ${bytes(most)}`,
-	];
+function busiestQueues({ queues, workers, flow }) {
+	const flows = new Map(flow?.queues.map((one) => [one.queue, one]));
+	const work = ({ name, depth }) => depth.pending + (flows.get(name)?.totals.completed ?? 0);
+	const rows = queues
+		.toSorted((one, other) => work(other) - work(one))
+		.slice(0, ROWS)
+		.map((queue) => {
+			const { totals, steps } = flows.get(queue.name) ?? {};
+			return {
+				key: queue.name,
+				cells: [
+					queueName(queue, workers),
+					taskCount(queue, "pending"),
+					taskCount(queue, "processing"),
+					totals ? compact(totals.completed) : none(),
+					steps && spark(perSecond(steps.completed, flow), "Completed over time", "good"),
+				],
+			};
+		});
+	return card(
+		"Busiest queues",
+		link(["queues"], "All queues"),
+		table("Busiest queues", QUEUES, rows),
+	);
 }
 
 function start() {

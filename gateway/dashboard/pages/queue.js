@@ -2,79 +2,68 @@
 
 import { change, part, read } from "../api.js";
 import { ask } from "../ask.js";
-import { chart } from "../chart.js";
 import { h } from "../dom.js";
-import { compact, duration, number } from "../format.js";
+import { flowCharts, flowTiles, timeCharts } from "../figures.js";
+import { counted, duration, number } from "../format.js";
 import {
 	actionButton,
+	card,
+	crumbs,
 	declaredNote,
 	fact,
 	link,
 	ownersFact,
 	pausedTag,
-	STATUSES,
 	startWorker,
-	status,
 	titled,
 } from "../parts.js";
-import { to } from "../route.js";
+import { marksOf, rangeChoice, rangeOf, readStatistics } from "../statistics.js";
 import { isServed } from "../verdicts.js";
 import { asked, entered, rated } from "./limits.js";
-import { buttons, readHistory } from "./queues.js";
+import { buttons } from "./queues.js";
+import { statusTabs } from "./tasks.js";
+import { usableSlots } from "./workers.js";
 
 export const queue = {
 	title: ({ path }) => `Queue ${path[1]}`,
 	events: ({ path }) => ({ queue: path[1] }),
 
-	async load({ path }, before) {
-		const [one, workers, history] = await Promise.all([
-			read(`queues/${part(path[1])}`),
+	async load({ path: [, name], query }) {
+		const range = await rangeOf(query);
+		const [one, { workers }, flow, runs] = await Promise.all([
+			read(`queues/${part(name)}`),
 			read("workers"),
-			readHistory(before),
+			readStatistics("", { range, queue: name }),
+			readStatistics("/types", { range, queue: name }),
 		]);
-		const serving = workers.workers.filter((worker) => isServed(one, [worker]));
-		return { one, serving, history };
+		return { one, serving: workers.filter((worker) => isServed(one, [worker])), flow, runs };
 	},
 
-	view({ one, serving, history }) {
-		const waiting = one.depth.pending;
+	view({ one, serving, flow, runs }, route) {
+		const [waiting, filter, marks] = [one.depth.pending, { queue: one.name }, marksOf(runs?.types)];
 		return [
-			h("p.crumbs", link(["queues"], "Queues")),
+			crumbs(link(["queues"], "Queues")),
 			titled(
 				[one.name, one.paused && pausedTag()],
 				actionButton("Limit", () => limit(one)),
 				buttons(one),
+				flow && rangeChoice(flow.range, route),
 			),
 			h("p.why", why(one, waiting, serving)),
 			waiting > 0 && !serving.length && h("div.remedy", startWorker(one.name)),
-			h(
-				"ul.counts",
-				STATUSES.map((state) =>
-					h(
-						"li",
-						h(
-							"a",
-							{ href: to(["tasks"], { queue: one.name, status: state }), "data-row": true },
-							h("b", number(one.depth[state])),
-							status(state),
-						),
-					),
+			flowTiles([one], flow, { filter, slots: usableSlots(serving) }),
+			statusTabs(filter, [one]),
+			flow && runs && [flowCharts(flow, marks), timeCharts(runs, marks)],
+			card(
+				"Settings",
+				null,
+				h(
+					"dl.facts.inside",
+					fact("Served by", link(["workers"], counted(serving.length, "worker"), filter)),
+					limited(one.settings),
+					ownersFact(one),
 				),
 			),
-			h(
-				"dl.facts",
-				fact(
-					"Served by",
-					serving.length
-						? serving.map((worker) => h("a.tag", { href: to(["workers", worker.id]) }, worker.name))
-						: "no worker",
-				),
-				fact("Submitted", rate(one.submitted_per_second)),
-				fact("Completed", rate(one.completed_per_second)),
-				limited(one.settings),
-				ownersFact(one),
-			),
-			waited(one.name, history),
 		];
 	},
 };
@@ -109,25 +98,6 @@ const limit = ({ name, settings, owners }) =>
 		},
 		done: `${name} is changed.`,
 	});
-
-const rate = (value) => (value === null ? "–" : `${compact(value)} / s`);
-
-function waited(name, { queues, marks }) {
-	const values = queues?.waiting[name];
-	if (!values || values.filter((value) => value !== null).length < 2) return null;
-	return [
-		h("h2", "The last hour"),
-		chart({
-			title: "Waiting tasks",
-			lines: [{ name: "highest in the last 2 min", kind: "first", values }],
-			marks,
-			until: queues.until,
-			step: queues.step_seconds,
-			span: values.length,
-			written: compact,
-		}),
-	];
-}
 
 function why(one, waiting, serving) {
 	if (!waiting && one.depth.blocked && !one.paused) return "No task waits for a worker.";

@@ -1,14 +1,17 @@
 // All queues: how many tasks wait, for how long, and the buttons that pause or empty a queue.
 
-import { change, get, part, read } from "../api.js";
+import { change, part, read } from "../api.js";
 import { act, ask } from "../ask.js";
 import { spark } from "../chart.js";
 import { h } from "../dom.js";
-import { compact, counted, number, rough, since } from "../format.js";
+import { queueCharts } from "../figures.js";
+import { compact, counted, number, rough } from "../format.js";
 import { follow } from "../many.js";
 import {
+	DANGER,
 	empty,
 	link,
+	none,
 	p,
 	pausedTag,
 	request,
@@ -19,41 +22,40 @@ import {
 	unservedTag,
 } from "../parts.js";
 import { to } from "../route.js";
+import { rangeChoice, rangeName, rangeOf, readStatistics } from "../statistics.js";
 import { isServed } from "../verdicts.js";
 
 const COLUMNS = {
-	Queue: "grow",
+	Queue: "grow lead",
 	Waiting: "n",
-	"Last hour": "wider",
+	Trend: "wider",
 	Oldest: "n",
-	"In / s": "n wide",
-	"Out / s": "n wide",
-	Running: "n wide",
+	Running: "n",
 	Retrying: "n wider",
 	Scheduled: "n wider",
 	Blocked: "n wide",
 	Failed: "n",
-	Completed: "n wide",
-	"": "actions wide",
+	"In, out / s": "n wide",
+	"": "actions",
 };
 
 export const queues = {
 	title: () => "Queues",
 	events: () => ({}),
 
-	async load(_route, before) {
-		const [listed, { workers }, history] = await Promise.all([
+	async load({ query }) {
+		const [listed, { workers }, flow] = await Promise.all([
 			read("queues"),
 			read("workers"),
-			readHistory(before),
+			rangeOf(query).then((range) => readStatistics("", { range, limit: 100 })),
 		]);
-		return { ...listed, workers, history };
+		return { ...listed, workers, flow };
 	},
 
-	view({ queues: listed, next, workers, history }) {
+	view({ queues: listed, next, workers, flow }, route) {
 		if (!listed.length) {
 			return [
-				titled("Queues", link(["store"], "Store")),
+				titled("Queues"),
 				empty(
 					"No queue has tasks",
 					p("A queue exists as soon as a task names it:"),
@@ -63,53 +65,45 @@ export const queues = {
 		}
 		const rows = listed.map((queue) => ({
 			key: queue.name,
-			class: queue.paused ? "paused" : "",
-			cells: cells(queue, workers, history.queues?.waiting ?? {}),
+			cells: cells(queue, workers, flow),
 		}));
 		return [
 			titled(
 				["Queues", h("small", `${number(listed.length)}${next ? " and more" : ""}`)],
-				link(["limits"], "Limits"),
-				link(["store"], "Store"),
+				flow && rangeChoice(flow.range, route),
 			),
 			table("Queues", COLUMNS, rows),
 			next && p(`Only the first ${number(listed.length)} queues are shown.`),
+			flow && queueCharts(flow),
 		];
 	},
 };
 
-const HISTORY_SECONDS = 11; // The history gets a new step every ten seconds.
+export const queueName = (queue, workers) =>
+	h(
+		"div.named",
+		rowLink(["queues", queue.name], queue.name),
+		queue.paused
+			? pausedTag()
+			: queue.depth.pending > 0 && !isServed(queue, workers) && unservedTag(),
+	);
 
-/** The history of the last hour, loaded again only if there is a new step. */
-export function readHistory(before) {
-	const isNew = before?.history && since(before.history.until) < HISTORY_SECONDS;
-	return isNew ? before.history : get("cluster/history");
-}
+export const taskCount = ({ name, depth }, status) =>
+	depth[status] ? link(["tasks"], number(depth[status]), { queue: name, status }) : none("0");
 
-function cells(queue, workers, waiting) {
-	const { name, depth, paused, oldest_seconds: oldest, dead_letters: dead = depth.failed } = queue;
-	const tasks = (count, state) =>
-		count ? link(["tasks"], number(count), { queue: name, status: state }) : h("span.none", "0");
+function cells(queue, workers, flow) {
+	const { name, depth, oldest_seconds: oldest, dead_letters: dead = depth.failed } = queue;
+	const steps = flow?.queues.find((one) => one.queue === name)?.steps;
 	return [
-		[
-			paused && pausedTag(),
-			depth.pending > 0 && !paused && !isServed(queue, workers) && unservedTag(),
-			rowLink(["queues", name], name),
-		],
-		tasks(depth.pending, "pending"),
-		waiting[name] &&
-			spark(waiting[name], `At most ${number(Math.max(...waiting[name]))} waited in the last hour`),
-		oldest === null ? h("span.none", "–") : rough(oldest),
-		rate(queue.submitted_per_second),
-		rate(queue.completed_per_second),
-		tasks(depth.processing, "processing"),
-		tasks(depth.retrying, "retrying"),
-		tasks(depth.scheduled, "scheduled"),
-		tasks(depth.blocked, "blocked"),
-		dead
-			? h("a.bad", { href: to(["failures"], { queue: name }) }, `✕ ${number(dead)}`)
-			: h("span.none", "0"),
-		tasks(depth.completed, "completed"),
+		queueName(queue, workers),
+		taskCount(queue, "pending"),
+		steps && spark(steps.waiting, `Waiting tasks in the last ${rangeName(flow.range)}`),
+		oldest === null ? none() : rough(oldest),
+		...["processing", "retrying", "scheduled", "blocked"].map((state) => taskCount(queue, state)),
+		dead ? h("a.tag.bad", { href: to(["failures"], { queue: name }) }, number(dead)) : none("0"),
+		queue.submitted_per_second === null
+			? none()
+			: [rate(queue.submitted_per_second), none(" → "), rate(queue.completed_per_second)],
 		buttons(queue),
 	];
 }
@@ -121,13 +115,13 @@ export function buttons({ name, depth, paused }) {
 		paused
 			? rowButton("Resume", name, () => resume(name))
 			: rowButton("Pause", name, () => pause(name, depth)),
-		rowButton("Purge", name, () => purge(name, depth), { disabled: isEmpty }),
+		rowButton("Purge", name, () => purge(name, depth), { ...DANGER, disabled: isEmpty }),
 	];
 }
 
 const waitingIn = (depth) => depth.pending + depth.scheduled + depth.retrying + depth.blocked;
 
-const rate = (value) => (value ? compact(value) : h("span.none", value === 0 ? "0" : "–"));
+const rate = (value) => (value ? compact(value) : none("0"));
 
 const path = (name, ending) => `queues/${part(name)}/${ending}`;
 

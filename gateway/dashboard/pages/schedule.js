@@ -1,42 +1,74 @@
-// One schedule: its next due times, why it did not run, and its definition.
+// One schedule: its next due times, its past runs, why it did not run, and its definition.
 
 import { part, read } from "../api.js";
 import { h } from "../dom.js";
 import { brief, counted, moment, number, since } from "../format.js";
-import { block, fact, link, OPEN, ownersFact, pausedTag, titled } from "../parts.js";
+import { block, card, crumbs, fact, link, OPEN, ownersFact, pausedTag, titled } from "../parts.js";
 import { given } from "../route.js";
 import { buttons, lastTask, when } from "./schedules.js";
+import { taskTable } from "./task_table.js";
 
+const RUNS = 10;
 const LATE_SECONDS = 10;
 
 export const schedule = {
 	title: ({ path }) => `Schedule ${path[1]}`,
 	events: ({ path }) => ({ schedule: path[1] }),
-	load: ({ path }) => read(`schedules/${part(path[1])}`),
+	pauseMax: 60_000, // To find the past runs, the node may have to examine all tasks.
 
-	view(one) {
+	async load({ path: [, name] }) {
+		const one = await read(`schedules/${part(name)}`);
+		const limit = Math.min(RUNS, one.submitted);
+		return { one, runs: limit ? (await read("tasks", { schedule: name, limit })).tasks : [] };
+	},
+
+	view({ one, runs }) {
 		const { name, paused, note, next, queued, backlog, last, ...others } = one;
 		const { submitted, missed, skipped, owners, ...definition } = others;
 		const why = reasons(one).filter(Boolean);
 		return [
-			h("p.crumbs", link(["schedules"], "Schedules")),
+			crumbs(link(["schedules"], "Schedules")),
 			titled([name, paused && pausedTag()], buttons(one)),
-			h(
-				"dl.facts",
-				fact("When", when(one)),
-				fact("Next", next.length ? next.map((each) => h("div", moment(each, one))) : "–"),
-				fact("Last task", lastTask(one)),
-				fact("Tasks", link(["tasks"], number(submitted), { schedule: name })),
-				fact("Missed", number(missed)),
-				fact("Skipped", number(skipped)),
-				ownersFact({ owners }),
+			h("p.why", "Due ", when(one), "."),
+			why.length > 0 &&
+				card(
+					"Why did it not run?",
+					null,
+					h(
+						"div.inside",
+						why.map((reason) => h("p", reason)),
+					),
+				),
+			card(
+				"Past runs",
+				link(["tasks"], "All its tasks", { schedule: name }),
+				runs.length
+					? taskTable(runs)
+					: h(
+							"p.inside.quiet",
+							submitted ? "None is among the recent tasks." : "It has not run yet.",
+						),
 			),
-			h("h2", "Why did it not run?"),
-			(why.length
-				? why
-				: [submitted ? "Every due time had a task." : "No due time has come yet."]
-			).map((reason) => h("p.why", reason)),
-			block("Definition", given(definition)),
+			h(
+				"div.pair",
+				card(
+					"Details",
+					null,
+					h(
+						"dl.facts.rows",
+						fact(
+							"Next, in your time",
+							next.length ? next.map((each) => h("div", moment(each, one))) : "–",
+						),
+						fact("Last task", lastTask(one)),
+						fact("Tasks", number(submitted)),
+						fact("Missed", number(missed)),
+						fact("Skipped", number(skipped)),
+						ownersFact({ owners }),
+					),
+				),
+				block("Definition", given(definition)),
+			),
 		];
 	},
 };

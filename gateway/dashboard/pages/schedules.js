@@ -2,10 +2,12 @@
 
 import { change, part, read } from "../api.js";
 import { act, agreed, ask, tell } from "../ask.js";
+import { inWords } from "../cron.js";
 import { h } from "../dom.js";
-import { brief, counted, duration, moment, number } from "../format.js";
+import { brief, counted, duration, moment, number, relative, since } from "../format.js";
 import {
 	actionButton,
+	DANGER,
 	empty,
 	link,
 	nextPage,
@@ -25,13 +27,13 @@ const AT_ONCE = 50; // How many schedules are changed at the same time.
 // "Pause all" sets this note, and "Resume all" resumes only the schedules that have it.
 const TOGETHER = "paused with all others";
 const COLUMNS = {
-	Schedule: "grow",
-	When: "wide name",
-	Next: "n",
+	Schedule: "grow lead",
+	"Next, in your time": "tight",
 	"Last task": "",
-	Missed: "n wide",
-	Skipped: "n wide",
-	"": "actions wide",
+	Tasks: "n",
+	Missed: "n wider",
+	Skipped: "n wider",
+	"": "actions",
 };
 
 export const schedules = {
@@ -40,7 +42,7 @@ export const schedules = {
 	load: ({ query }) => read("schedules", { cursor: query.cursor, limit: ROWS }),
 
 	view({ schedules: listed, next }, { query }) {
-		if (!listed.length) return [h("h1", "Schedules"), none()];
+		if (!listed.length) return [titled("Schedules"), none()];
 		return [
 			titled(
 				"Schedules",
@@ -73,18 +75,28 @@ const none = () =>
 	);
 
 const cells = (one) => [
-	[one.paused && pausedTag(), rowLink(["schedules", one.name], one.name)],
-	when(one),
-	one.next.length ? moment(one.next[0], one) : "–",
+	[
+		h("div.named", rowLink(["schedules", one.name], one.name), one.paused && pausedTag()),
+		h("div.detail", when(one)),
+	],
+	one.next.length ? [moment(one.next[0], one), h("div.detail", relative(since(one.next[0])))] : "–",
 	lastTask(one),
+	link(["tasks"], number(one.submitted), { schedule: one.name }),
 	number(one.missed),
 	number(one.skipped),
 	buttons(one),
 ];
 
-/** Describe when a schedule runs, such as `0 9 * * * Europe/Berlin` or `every 5 min`. */
-export const when = ({ cron, every, timezone }) =>
-	cron ? `${[cron].flat().join(" or ")} ${timezone}` : `every ${duration(every)}`;
+/** Describe when a schedule runs, such as `every day at 09:00 (Europe/Berlin)` or `every 5 min`. */
+export function when({ cron, every, timezone }) {
+	if (!cron) return `every ${duration(every)}`;
+	const all = [cron].flat();
+	return h(
+		"span.reason",
+		{ title: all.join("\n") },
+		`${all.map(inWords).join("; ")} (${timezone})`,
+	);
+}
 
 export function lastTask({ last }) {
 	if (!last) return "–";
@@ -94,8 +106,12 @@ export function lastTask({ last }) {
 
 /** The buttons that run, pause, resume and delete a schedule. */
 export const buttons = (one) =>
-	[["Run", run], one.paused ? ["Resume", resume] : ["Pause", pause], ["Delete", remove]].map(
-		([verb, does]) => rowButton(verb, one.name, () => does(one), { key: verb }),
+	[
+		["Run", run],
+		one.paused ? ["Resume", resume] : ["Pause", pause],
+		["Delete", remove, DANGER],
+	].map(([verb, does, options]) =>
+		rowButton(verb, one.name, () => does(one), { key: verb, ...options }),
 	);
 
 const path = (name, ending) => `schedules/${part(name)}/${ending}`;

@@ -1,15 +1,27 @@
-// The steps of a task on a time line. Opening the step of another task shows that task's steps too.
+// The runs and steps of a task on one time axis. Opening a child shows that task's steps too.
 
 import { part, read } from "../api.js";
 import { h } from "../dom.js";
 import { ago, brief, bytes, counted, duration, number, time } from "../format.js";
-import { button, exception, fact, link, rowButton, status, table, taskLink } from "../parts.js";
+import { icon } from "../icons.js";
+import { button, card, exception, fact, link, none, rowButton, status, table } from "../parts.js";
+import { multiples, roundSeconds, share } from "../scales.js";
+import { download } from "./values.js";
 
 const ROWS = 25; // For each list, until the user asks for more.
 const PAGES_MAX = 100; // For each refresh, because a busy task always has more.
 const BARS = 200; // A row has at most one bar for each of this many places and each status.
 const URGENT_FIRST = ["failed", "open", "cancelled", "completed"];
-const COLUMNS = { Step: "step", Status: "", Outcome: "grow", "Time line": "track", Took: "n wide" };
+const COLUMNS = { Step: "step lead", Status: "state", Time: "track", Took: "n wide" };
+const RUNS_MAX = 6; // More runs share a row.
+const DEPENDENCIES = 4; // How many are read for the graph.
+const LEGEND = {
+	pending: "waiting",
+	idle: "delayed or blocked",
+	open: "running",
+	completed: "completed",
+	failed: "failed",
+};
 
 /**
  * Read the steps that have changed since `before`, and the tasks whose steps the user has opened.
@@ -36,53 +48,164 @@ export async function loadSteps(one, before) {
 	return tree;
 }
 
-/** The ancestors of a task, the oldest first. One that is gone has only its id. */
-export async function loadAncestors({ parent }, known = []) {
+/** The tasks that this one comes from. One that is gone has only its id. */
+export async function loadRelatives(one) {
+	const [ancestors, origin, dependencies] = await Promise.all([
+		loadAncestors(one),
+		one.origin && one.origin !== one.parent && loadTask(one.origin),
+		Promise.all(one.depends_on.slice(0, DEPENDENCIES).map(loadTask)),
+	]);
+	return { ancestors, origin, dependencies };
+}
+
+const loadTask = async (id) => (await read(`tasks/${part(id)}`).catch(unlessGone)) ?? { id };
+
+/** The oldest ancestor comes first. */
+async function loadAncestors({ parent }, known = []) {
 	if (!parent || known.some(({ id }) => id === parent)) return known;
-	const one = (await read(`tasks/${part(parent)}`).catch(unlessGone)) ?? { id: parent };
+	const one = await loadTask(parent);
 	return loadAncestors(one, [one, ...known]);
 }
 
 function unlessGone(problem) {
-	if (problem.code !== "task_unknown") throw problem;
+	if (!["task_unknown", "body_unavailable"].includes(problem.code)) throw problem;
 	return null;
 }
 
 /** `retryFrom` takes a step's name; leave it out if the task cannot be retried. */
-export function stepsPart(tree, { draw, retryFrom }) {
+export function stepsPart(tree, { phases, draw, retryFrom }) {
 	const { one, restarts } = tree;
 	const steps = inOrder(tree);
-	if (!steps.length) return null;
-	const began = restarts ? steps[0].created_at : one.created_at;
+	const began = restarts && steps.length ? steps[0].created_at : one.created_at;
 	const ends = [
 		one.finished_at ?? ago(0),
 		...steps.map((step) => step.finished_at ?? step.created_at),
 	];
 	const [start, end] = [Date.parse(began), Math.max(...ends.map(Date.parse))];
-	const about = `${counted(steps.length, "step")} in ${duration((end - start) / 1000)}`;
 	const hasChildren = steps.some((step) => step.task_id && !isDependency(step));
-	const place = { tree, key: "", depth: 0, start, end, draw, retryFrom };
-	return h(
-		"section.block",
-		{ key: "steps" },
+	const place = {
+		tree,
+		key: "",
+		depth: 0,
+		start,
+		end,
+		draw,
+		retryFrom,
+		starts: startsOf(steps, phases.runs),
+	};
+	const about = [
 		h(
-			"h2",
-			"Steps",
-			h("small", about, restarts > 0 && `, after ${counted(restarts, "restart")}`),
-			hasChildren && h("small", link(["tasks"], "List the children", { parent: one.id })),
+			"span",
+			steps.length > 0 && `${counted(steps.length, "step")} in `,
+			duration((end - start) / 1000),
+			restarts > 0 && `, after ${counted(restarts, "restart")}`,
 		),
-		table("Steps", COLUMNS, rowsOf(place)),
+		hasChildren && link(["tasks"], "List the children", { parent: one.id }),
+	];
+	const seconds = Math.max(1, end - start) / 1000;
+	const tick = roundSeconds(seconds / 6);
+	const ticks = multiples(tick, seconds).filter((at) => at < 0.95 * seconds);
+	const axis = h(
+		"div",
+		ticks.map((at) => h("span", { style: { left: share(at / seconds) } }, duration(at))),
+	);
+	const rows = [...runRows(phases, place), ...rowsOf(place)];
+	return card(
+		"Time line",
+		about,
+		h(
+			"div",
+			{ style: { "--tick": share(tick / seconds) } },
+			table("Steps", COLUMNS, rows, (name) => name === "Time" && axis),
+		),
+		h(
+			"p.legend",
+			Object.entries(LEGEND).map(([state, word]) =>
+				h("span", h("i", { class: `phase ${state}` }), word),
+			),
+		),
 	);
 }
 
+/** The first row has the task's whole life. If it has a few runs and no steps, each gets a row. */
+function runRows({ runs, waits }, place) {
+	const { one, steps } = place.tree;
+	const all = [...waits, ...runs]
+		.filter(({ until }) => until >= place.start)
+		.sort((a, b) => a.from - b.from);
+	const first = row(
+		"task",
+		place,
+		[h("b", "This task"), none(counted(one.deliveries, "run"))],
+		status(one.status),
+		...bars(all, place),
+	);
+	if (steps.size || runs.length < 2 || runs.length > RUNS_MAX) return [first];
+	const each = runs.map((run, at) => {
+		const { kind = "processing", error } = run.ending ?? {};
+		const name = [
+			h("span", `Run\u00a0${at + 1}`),
+			h("span.detail", { title: error }, brief(error ?? "", 120)),
+		];
+		return row(
+			`run ${at}`,
+			{ ...place, depth: 1 },
+			name,
+			status(kind === "retrying" ? "failed" : kind),
+			...bars([run], place),
+		);
+	});
+	return [first, ...each];
+}
+
+/**
+ * A function is stored only when it has ended. Estimate when each began: with its run, or when the
+ * step before it ended.
+ */
+function startsOf(steps, runs) {
+	const starts = new Map();
+	let previous = 0;
+	for (const step of steps) {
+		const [stored, ended] = [Date.parse(step.created_at), Date.parse(step.finished_at)];
+		const run = step.kind === "function" && runs.findLast(({ from }) => from <= stored);
+		if (run) starts.set(step, Math.max(run.from, previous <= stored ? previous : 0));
+		if (step.kind !== "signal") previous = ended;
+	}
+	return starts;
+}
+
+/** Open the row of these steps, and move the focus to it. */
+export function reveal({ opened, lengths, steps: all }, steps, draw) {
+	const key = steps.length > 1 ? `group ${groupOf(steps[0])}` : keyOf(steps[0]);
+	const toggleOf = () => [...document.querySelectorAll(".toggle")].find(({ name }) => name === key);
+	opened.add(key);
+	if (!toggleOf()) lengths.set("", all.size);
+	draw();
+	toggleOf().focus();
+}
+
+/** The step that made a task fail: the one that its error names. */
+export const failedStep = (tree) =>
+	inOrder(tree).findLast(
+		({ name, status: state }) =>
+			state === "failed" &&
+			tree.one.error
+				?.split(name)
+				.slice(1)
+				.some((rest) => !/^\d/.test(rest)),
+	);
+
 const keyOf = ({ name }) => `step ${name}`;
 const inOrder = ({ steps }) => [...steps.values()].sort((one, other) => one.added - other.added);
-const isDependency = ({ name }) => name.startsWith("dependency:");
-const groupOf = (step) => (isDependency(step) ? "dependencies" : step.name.replace(/#\d+$/, ""));
+export const isDependency = ({ name }) => name.startsWith("dependency:");
+export const groupOf = (step) =>
+	isDependency(step) ? "dependencies" : step.name.replace(/#\d+$/, "");
 const urgency = (steps) => Math.min(...steps.map((step) => URGENT_FIRST.indexOf(step.status)));
 
-const rowsOf = (place) =>
-	listed([...Map.groupBy(inOrder(place.tree), groupOf).values()], "", place);
+export const mostUrgent = (steps) => URGENT_FIRST[urgency(steps)];
+export const groupsOf = (tree) => [...Map.groupBy(inOrder(tree), groupOf).values()];
+
+const rowsOf = (place) => listed(groupsOf(place.tree), "", place);
 
 /** The rows of these groups of steps. If they are too many, failed and open ones are preferred. */
 function listed(groups, key, place) {
@@ -111,9 +234,15 @@ function folded(steps, place) {
 	const first = row(
 		key,
 		place,
-		toggle(key, [name, h("span.quiet", ` ×\u00a0${number(steps.length)}`)], place),
+		[
+			toggle(key, [name, h("span.quiet", ` ×\u00a0${number(steps.length)}`)], place),
+			states.length > 1 &&
+				h(
+					"span.detail",
+					states.map((state) => `${number(byStatus.get(state).length)} ${state}`).join(", "),
+				),
+		],
 		status(states[0]),
-		states.map((state) => `${number(byStatus.get(state).length)} ${state}`).join(", "),
 		...timed(steps, place),
 	);
 	if (!place.tree.opened.has(key)) return first;
@@ -124,14 +253,19 @@ function folded(steps, place) {
 function single(step, place) {
 	const key = keyOf(step);
 	const name = isDependency(step) ? `dependency …${step.task_id.slice(-4)}` : step.name;
-	const cells = [status(step.status), outcome(step), ...timed([step], place)];
-	const first = row(key, place, toggle(key, name, place), ...cells);
+	const cells = [status(step.status), ...timed([step], place)];
+	const first = row(
+		key,
+		place,
+		[toggle(key, name, place), h("span.detail", outcome(step))],
+		...cells,
+	);
 	if (!place.tree.opened.has(key)) return first;
 	const tree = place.tree.below.get(step.task_id);
 	const inner = { ...place, key: first.key, depth: place.depth + 1 };
 	return [
 		first,
-		row("details", inner, details(step, tree, place.retryFrom)),
+		row("details", inner, details(step, tree, place)),
 		...(tree ? rowsOf({ ...inner, tree, retryFrom: null }) : []),
 	];
 }
@@ -149,13 +283,11 @@ function toggle(key, label, { tree: { opened }, draw }) {
 		document.dispatchEvent(new Event("changed"));
 	};
 	const isOpen = opened.has(key);
-	const sign = h("span.sign", { "aria-hidden": "true" }, isOpen ? "▾" : "▸");
-	const options = { class: "toggle", "aria-expanded": String(isOpen), "data-row": true };
-	return button([sign, h("span", label)], turn, options);
+	const options = { class: "toggle", name: key, "aria-expanded": String(isOpen), "data-row": true };
+	return button([icon("next"), h("span", label)], turn, options);
 }
 
-const outcome = ({ kind, task_id: id, until, error, result, result_bytes: size }) => [
-	id && [taskLink(id), " "],
+const outcome = ({ kind, until, error, result, result_bytes: size }) => [
 	until && ["sleep until ", time(until)],
 	kind === "cancel" && "the request to cancel the task",
 	error && h("span.bad", brief(error, 120)),
@@ -163,33 +295,50 @@ const outcome = ({ kind, task_id: id, until, error, result, result_bytes: size }
 	result !== null && h("code.data", brief(result, 120)),
 ];
 
-/** The cells with the bars and the duration. A function is stored only when it has ended. */
-function timed(steps, { start, end }) {
+function timed(steps, place) {
+	const spans = steps.map((step) => ({
+		from: place.starts.get(step) ?? Date.parse(step.created_at),
+		until: Date.parse(step.finished_at) || Infinity,
+		state: step.until ? "idle" : step.status,
+	}));
+	const [drawn, took] = bars(spans, place);
+	return [
+		drawn,
+		[
+			place.starts.has(steps[0]) && h("span.quiet", { title: "Since the step before it" }, "≈ "),
+			took,
+		],
+	];
+}
+
+/** The cells with the bars and the duration of some spans of time, which are in order. */
+function bars(spans, { start, end }) {
 	const placeOf = (ms) =>
 		Math.round(BARS * Math.min(1, Math.max(0, (ms - start) / (end - start || 1))));
-	const bars = new Map(URGENT_FIRST.toReversed().map((state) => [state, new Map()]));
-	let [ms, covered] = [0, 0]; // Steps that overlap count once.
-	for (const step of steps) {
-		const [from, until] = [Date.parse(step.created_at), Date.parse(step.finished_at) || end];
-		const ends = bars.get(step.status);
+	const layers = new Map(
+		["idle", "pending", ...URGENT_FIRST.toReversed()].map((state) => [state, new Map()]),
+	);
+	let [ms, covered] = [0, start]; // Spans that overlap count once.
+	for (const { from, state, ...span } of spans) {
+		const [until, ends] = [Math.min(end, span.until), layers.get(state)];
 		ends.set(placeOf(from), Math.max(placeOf(until), ends.get(placeOf(from)) ?? 0));
 		ms += Math.max(0, until - Math.max(from, covered));
 		covered = Math.max(covered, until);
 	}
-	const drawn = [...bars].map(([state, ends]) =>
+	const drawn = [...layers].map(([state, ends]) =>
 		[...ends].map(([from, until]) =>
-			h("i", { class: state, style: { "--from": from / BARS, "--until": until / BARS } }),
+			h("i", {
+				class: `phase ${state}`,
+				style: { "--from": from / BARS, "--until": until / BARS },
+			}),
 		),
 	);
-	const label = `from ${duration((Date.parse(steps[0].created_at) - start) / 1000)} on`;
-	return [
-		h("div", { role: "img", "aria-label": label, title: label }, drawn),
-		ms ? duration(ms / 1000) : h("span.none", "–"),
-	];
+	const label = `from ${duration(((spans[0]?.from ?? start) - start) / 1000)} to ${duration((covered - start) / 1000)}`;
+	return [h("div", { role: "img", "aria-label": label, title: label }, drawn), duration(ms / 1000)];
 }
 
 /** `other` has the step's task. It is null if that is gone, and undefined until it is loaded. */
-function details(step, other, retryFrom) {
+function details(step, other, { tree, retryFrom }) {
 	const { name, error, result } = step;
 	const one = other?.one;
 	const text = error ?? (result === null ? "" : JSON.stringify(result, null, 2));
@@ -205,6 +354,7 @@ function details(step, other, retryFrom) {
 			one?.waiting_detail && fact("Why it waits", one.waiting_detail),
 		),
 		text && h("pre", { tabindex: "0", class: error && "bad" }, text),
+		step.result_bytes && download(tree.one.id, "result", step.result_bytes, name),
 		step.exception && exception(step.exception),
 		retryFrom && rowButton("Retry from this step", name, () => retryFrom(name)),
 	];

@@ -4,8 +4,11 @@ import { change, part, read } from "../api.js";
 import { ask } from "../ask.js";
 import { h } from "../dom.js";
 import { bytes, number, time } from "../format.js";
+import { siblings } from "../navigation.js";
 import {
 	block,
+	crumbs,
+	DANGER,
 	empty,
 	link,
 	nextPage,
@@ -17,8 +20,8 @@ import {
 	titled,
 } from "../parts.js";
 
-const BUCKETS = { Bucket: "grow", Keys: "n", Size: "n" };
-const KEYS = { Key: "grow", Version: "n wide", Size: "n", Expires: "wide", "": "actions" };
+const BUCKETS = { Bucket: "grow lead", Keys: "n", Size: "n" };
+const KEYS = { Key: "grow lead", Version: "n wide", Size: "n", Expires: "n wide", "": "actions" };
 
 const urlOf = (path) => path.map(part).join("/");
 
@@ -29,13 +32,12 @@ export const store = {
 		read(urlOf(path), { cursor: query.cursor, values: path.length === 2 ? "false" : null }),
 
 	view({ buckets, entries, next, value, version }, { path }) {
-		const above = path[1]
-			? link(path.slice(0, -1), path[2] ? path[1] : "Store")
-			: link(["queues"], "Queues");
 		const rows = buckets?.map(bucketRow) ?? entries?.map((one) => keyRow([...path, one.key], one));
 		return [
-			h("p.crumbs", above),
+			path[1] &&
+				crumbs(link(["store"], "Store"), ...(path[2] ? [link(path.slice(0, 2), path[1])] : [])),
 			titled(store.title({ path })),
+			!path[1] && siblings("store"),
 			!rows && block(`Version ${version}`, value),
 			rows?.length > 0 && table("Store", buckets ? BUCKETS : KEYS, rows),
 			rows?.length === 0 &&
@@ -64,7 +66,7 @@ const keyRow = (path, one) => ({
 		String(one.version),
 		bytes(one.bytes),
 		one.expires_at ? time(one.expires_at) : "never",
-		rowButton("Delete", one.key, () => remove(path), { role: "store" }),
+		rowButton("Delete", one.key, () => remove(path), { ...DANGER, role: "store" }),
 	],
 });
 

@@ -2,19 +2,35 @@
 
 import { get, part, read } from "../api.js";
 import { h } from "../dom.js";
-import { bytes, counted, duration, shortId, since, time } from "../format.js";
-import { block, exception, fact, link, p, startWorker, status, table, titled } from "../parts.js";
+import { brief, counted, duration, since, time } from "../format.js";
+import {
+	actionButton,
+	block,
+	callout,
+	card,
+	crumbs,
+	exception,
+	fact,
+	link,
+	startWorker,
+	status,
+	table,
+	titled,
+} from "../parts.js";
 import { to } from "../route.js";
 import { hasLostWorkers } from "../verdicts.js";
+import { graphPart } from "./graph.js";
 import { loadLogs, loadOutput, logsPart, outputPart } from "./output.js";
-import { loadAncestors, loadSteps, stepsPart } from "./steps.js";
+import { phasesOf, timeOf } from "./phases.js";
+import { failedStep, loadRelatives, loadSteps, stepsPart } from "./steps.js";
 import { actions, canRetry, retryFrom } from "./task_actions.js";
-import { dataOf, took } from "./tasks.js";
+import { dataOf, progressBar, reasonOf, took } from "./task_table.js";
+import { valueBlock } from "./values.js";
 
 const COLUMNS = {
-	When: "n",
+	When: "n state",
 	After: "n wide",
-	What: "grow",
+	What: "grow lead",
 	Attempt: "n wide",
 	"Log entry": "n wider",
 };
@@ -52,81 +68,125 @@ export const task = {
 			logs,
 			queue: one.status === "pending" ? await read(`queues/${part(one.queue)}`) : null,
 			tree: await loadSteps(one, before?.tree),
-			ancestors: before?.ancestors ?? (await loadAncestors(one)),
+			relatives: await loadRelatives(one),
 			path: before?.path ?? askPath(id),
 			workers: await named(ids, before?.workers),
 		};
 	},
 
-	view({ one, events, output, logs, queue, tree, ancestors, path, workers }, _route, draw) {
-		const latest = one.exceptions.find((each) => each.lease_token === one.lease_token);
+	view({ one, events, output, logs, queue, tree, relatives, path, workers }, _route, draw) {
+		const retry = canRetry(one) && ((name) => retryFrom(one, name));
+		const step = one.status === "failed" && failedStep(tree);
+		const isLive = one.status === "processing";
 		return [
-			h("p.crumbs", link(["tasks"], "Tasks"), " / ", link(["tasks"], one.type, { type: one.type })),
+			crumbs(link(["tasks"], "Tasks"), link(["types", one.type], one.type)),
 			titled([one.type, status(one.status)], actions(one)),
-			h("p.why", isUndoing(one) && "It is being cancelled. ", why(one, queue, workers)),
+			step
+				? callout(
+						"bad",
+						["It failed at the step ", h("b", step.name), `: ${brief(step.error, 200)}`],
+						retry && actionButton(`Retry from ${brief(step.name, 24)}`, () => retry(step.name)),
+					)
+				: h("p.why", isUndoing(one) && "It is being cancelled. ", why(one, queue, workers)),
 			one.waiting_for === "worker" && h("div.remedy", startWorker(one.queue, one.requires)),
-			one.status === "processing" && progress(one.last_progress),
+			one.status !== "completed" && progressBar(one.last_progress),
+			stepsPart(tree, { phases: phasesOf(one, events), draw, retryFrom: retry }),
+			graphPart(tree, relatives, draw),
 			h(
-				"dl.facts",
-				fact("Id", h("code", one.id)),
-				fact("Queue", link(["tasks"], one.queue, { queue: one.queue })),
-				one.schedule && fact("Schedule", link(["schedules", one.schedule], one.schedule)),
-				ancestors.length > 0 &&
-					fact(
-						"Child of",
-						ancestors.map(({ id, type }, at) => [
-							at > 0 && " › ",
-							link(["tasks", id], type ?? shortId(id)),
-						]),
-					),
-				one.notify?.on.length > 0 &&
-					fact(
-						"Notifies",
-						link(["tasks"], one.notify.type, { type: one.notify.type, origin: one.id }),
-					),
-				one.origin &&
-					one.origin !== one.parent &&
-					fact("Origin", link(["tasks", one.origin], `Task …${one.origin.slice(-6)}`)),
-				one.deliveries > 0 &&
-					fact("Origin of", link(["tasks"], "Tasks that it submitted", { origin: one.id })),
-				one.tenant && fact("Tenant", link(["tasks"], one.tenant, { tenant: one.tenant })),
-				one.key && fact("Key", link(["tasks"], one.key, { key: one.key })),
-				Object.entries(one.limits ?? {}).map(([name, share]) =>
-					fact("Limit", link(["limits"], share > 1 ? `${share} of ${name}` : name)),
+				"div.split",
+				{ key: "split" },
+				h(
+					"div",
+					failure(one),
+					outputPart(output, isLive),
+					logsPart(logs, isLive),
+					values(one),
+					card("What happened", null, timeline(one, events, { path, workers })),
 				),
-				fact("Priority", one.priority),
-				fact("Submitted", time(one.created_at)),
-				fact(one.step_counts ? "Last run took" : "Took", took(one)),
-				fact("Failed attempts", `${one.attempts} of ${one.max_attempts}`),
-				one.worker_id && fact("Worker", workerLink(one.worker_id, workers)),
-				one.code_version && fact("Version", one.code_version),
-				one.timeout !== null && fact("Timeout", duration(one.timeout)),
-				one.requires.length > 0 && fact("Requires", one.requires.join(", ")),
-				Object.entries(one.meta).map(([name, value]) =>
-					fact(name, link(["tasks"], value, { [`meta.${name}`]: value })),
-				),
+				card("Details", null, facts(one, workers)),
 			),
-			one.error && block(one.status === "failed" ? "Error" : "Last error", one.error, "error"),
-			one.error && latest && exception(latest, { open: !one.step_counts?.failed }),
-			stepsPart(tree, { draw, retryFrom: canRetry(one) && ((name) => retryFrom(one, name)) }),
-			h(
-				"div.columns",
-				valueBlock("Data", dataOf(one), one.data_bytes),
-				one.result !== null || one.status === "completed"
-					? valueBlock("Result", one.result, one.result_bytes)
-					: one.progress !== null &&
-							typeof one.progress !== "number" &&
-							block("Progress", one.progress),
-			),
-			one.data?.celery?.envelope &&
-				h("details.exception", h("summary", "Celery's message"), block("Message", one.data.celery)),
-			outputPart(output),
-			logsPart(logs),
-			h("h2", "What happened"),
-			timeline(one, events, { path, workers }),
 		];
 	},
 };
+
+/** Whether the task's error is its present state. Otherwise it is only among its events. */
+const isFailing = (one) =>
+	Boolean(one.error) &&
+	!["completed", "processing", "blocked"].includes(one.status) &&
+	one.waiting_for !== "snooze";
+
+function failure(one) {
+	if (!isFailing(one)) return null;
+	const latest = one.exceptions.find((each) => each.lease_token === one.lease_token);
+	const [name, kind] = one.status === "failed" ? ["Error", "error"] : ["Last error", "text"];
+	return block(
+		name,
+		one.error,
+		kind,
+		latest && exception(latest, { open: !one.step_counts?.failed }),
+	);
+}
+
+function values(one) {
+	const { id, last_progress: told, checkpoint } = one;
+	const isInBar =
+		progressBar(told) && Object.keys(told).every((name) => /^(done|total|percent)$/.test(name));
+	return [
+		h(
+			"div.columns",
+			{ key: "values" },
+			valueBlock("Data", id, dataOf(one), one.data_bytes),
+			one.result !== null || one.status === "completed"
+				? valueBlock("Result", id, one.result, one.result_bytes)
+				: [
+						told !== null && !isInBar && block("Progress", told),
+						checkpoint !== null && block("Checkpoint", checkpoint),
+					],
+		),
+		one.data?.celery?.envelope &&
+			h("details.exception", h("summary", "Celery's message"), block("Message", one.data.celery)),
+	];
+}
+
+/** Celery retries and replaces a task by submitting another one. */
+const hasGoneOn = ({ data, result }) =>
+	data?.celery?.envelope && typeof result === "string" && /^(Retry|Ignore)\b/.test(result);
+
+const facts = (one, workers) =>
+	h(
+		"dl.facts.rows",
+		fact("Id", h("code", one.id)),
+		fact("Queue", link(["queues", one.queue], one.queue)),
+		one.schedule && fact("Schedule", link(["schedules", one.schedule], one.schedule)),
+		hasGoneOn(one) &&
+			fact(
+				"Went on as",
+				link(["tasks"], "Later attempts", { "meta.celery_id": one.meta.celery_id ?? one.id }),
+			),
+		one.notify?.on.length > 0 &&
+			fact("Notifies", link(["tasks"], one.notify.type, { type: one.notify.type, origin: one.id })),
+		one.origin &&
+			one.origin !== one.parent &&
+			fact("Origin", link(["tasks", one.origin], `Task …${one.origin.slice(-6)}`)),
+		one.deliveries > 0 &&
+			fact("Origin of", link(["tasks"], "Tasks that it submitted", { origin: one.id })),
+		one.tenant && fact("Tenant", link(["tenants", one.tenant], one.tenant)),
+		one.key && fact("Key", link(["tasks"], one.key, { key: one.key })),
+		Object.entries(one.limits ?? {}).map(([name, share]) =>
+			fact("Limit", link(["limits"], share > 1 ? `${share} of ${name}` : name)),
+		),
+		fact("Priority", one.priority),
+		fact("Submitted", time(one.created_at)),
+		fact(one.step_counts ? "Last run took" : "Took", took(one)),
+		fact("Failed attempts", `${one.attempts} of ${one.max_attempts}`),
+		one.worker_id && fact("Worker", workerLink(one.worker_id, workers)),
+		one.code_version && fact("Version", one.code_version),
+		one.timeout !== null && fact("Timeout", duration(one.timeout)),
+		one.requires.length > 0 && fact("Requires", one.requires.join(", ")),
+		Object.entries(one.meta).map(([name, value]) =>
+			fact(name, link(["tasks"], value, { [`meta.${name}`]: value })),
+		),
+	);
 
 /** Read the workers with these ids. A worker that has left is null. `known` has earlier results. */
 async function named(ids, known = new Map()) {
@@ -155,29 +215,6 @@ function askPath(id) {
 	return path;
 }
 
-/**
- * Read the finished fraction from a progress report, if possible. Examples of reports are `0.4`,
- * `{percent: 40}` and `{done: 2, total: 5}`.
- */
-function shareOf(told) {
-	const { percent, done, total } = told ?? {};
-	const share =
-		typeof told === "number" ? told : percent === undefined ? done / total : percent / 100;
-	return share >= 0 && share <= 1 ? share : null;
-}
-
-function progress(told) {
-	const share = shareOf(told);
-	return (
-		share !== null &&
-		h(
-			"p.progress",
-			h("progress", { value: share, "aria-label": "Progress" }),
-			`${Math.round(share * 100)} %`,
-		)
-	);
-}
-
 const isUndoing = (one) => one.cancel_requested && one.step_counts && !one.finished_at;
 
 /** Why the task has its status, in a sentence. */
@@ -188,7 +225,14 @@ function why(one, queue, workers) {
 	switch (one.status) {
 		case "pending":
 			return [
-				`It waits, because ${one.waiting_detail}. `,
+				"It waits, because ",
+				reasonOf(one),
+				". ",
+				one.waiting_for?.startsWith("limit:") &&
+					link(["tasks"], "See the tasks that use the limit", {
+						needs_limit: one.waiting_for.slice(6),
+						status: "processing",
+					}),
 				one.waiting_for === "worker" && link(["workers"], "See the workers"),
 				queue?.paused && [" ", link(["queues", one.queue], "Go to the paused queue")],
 				one.waiting_for === "slot" &&
@@ -196,7 +240,7 @@ function why(one, queue, workers) {
 					`${counted(others, "other task waits", "other tasks wait")} in its queue.`,
 			];
 		case "blocked":
-			return `T${one.waiting_detail.slice(1)}.`;
+			return ["T", reasonOf({ waiting_detail: one.waiting_detail.slice(1) }), "."];
 		case "scheduled":
 			return ["It is not due yet. It runs at ", tried(one.run_at)];
 		case "retrying":
@@ -227,12 +271,12 @@ function why(one, queue, workers) {
 }
 
 function timeline(one, { events, dropped }, { path, workers }) {
-	const began = events[0]?.time;
-	const at = (event) => new Date(Date.parse(one.created_at) + event.time - began).toISOString();
+	const at = (event) => new Date(timeOf(event, one, events)).toISOString();
 	const raised = new Map(one.exceptions.map((each) => [each.lease_token, each]));
 	const versionOf = ({ lease_token: token, worker_id: id }) =>
 		(token === one.lease_token ? one : (raised.get(token) ?? workers.get(id)))?.code_version;
-	const earlier = ({ lease_token: token }) => token !== one.lease_token && raised.get(token);
+	const earlier = ({ lease_token: token }) =>
+		(token !== one.lease_token || !isFailing(one)) && raised.get(token);
 	const rows = events.map((event, number) => ({
 		key: `${event.index}-${event.kind}-${number}`,
 		cells: [
@@ -247,7 +291,7 @@ function timeline(one, { events, dropped }, { path, workers }) {
 	}));
 	return [
 		table("Events", COLUMNS, rows),
-		dropped > 0 && p(`${dropped} events after the first are no longer kept.`),
+		dropped > 0 && h("p.inside.quiet", `${dropped} events after the first are no longer kept.`),
 	];
 }
 
@@ -274,9 +318,4 @@ function what(event, workers, version, reported) {
 		error && h("span.error", error),
 		error && reported && exception(reported),
 	];
-}
-
-/** The data or the result of a task. Of a large value, only the size is known. */
-function valueBlock(name, value, size) {
-	return size ? block(name, `${bytes(size)}, too large to show`, "size") : block(name, value);
 }

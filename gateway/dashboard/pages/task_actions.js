@@ -1,14 +1,23 @@
-// The buttons of a task's page: retry, signal and cancel.
+// The buttons of a task's page: retry, run again, signal and cancel.
 
-import { change, part } from "../api.js";
-import { act, agreed, ask } from "../ask.js";
-import { actionButton, OPEN } from "../parts.js";
+import { change, part, readWhole } from "../api.js";
+import { act, agreed, ask, tell } from "../ask.js";
+import { actionButton, DANGER, OPEN } from "../parts.js";
+import { given, go } from "../route.js";
 
 /** Only its parent can run a child again. */
 export const canRetry = (one) =>
 	["failed", "cancelled", "expired"].includes(one.status) && !one.parent;
 
-export function actions(one) {
+export const actions = (one) => [
+	// The data of a Celery task is only a description of its message.
+	!one.data_bytes &&
+		!one.data?.celery?.envelope &&
+		actionButton("Run again with other data", () => runAgain(one), { role: "submit" }),
+	changes(one),
+];
+
+function changes(one) {
 	if (canRetry(one)) return actionButton("Retry", () => retry(one), { class: "main" });
 	return (
 		OPEN.includes(one.status) && [
@@ -19,7 +28,7 @@ export function actions(one) {
 				}),
 			!one.cancel_requested && actionButton("Cancel", () => cancel(one)),
 			(one.cancel_requested || isWorkflow(one)) &&
-				actionButton("Cancel by force", () => force(one)),
+				actionButton("Cancel by force", () => force(one), DANGER),
 		]
 	);
 }
@@ -94,6 +103,38 @@ const signal = (one) =>
 			change("POST", `${path(one)}/signals/${part(name)}`, `{"data": ${data || null}}`),
 		done: "The signal was sent.",
 	});
+
+// The options that a copy of a task keeps.
+const COPIED =
+	"type argument queue priority max_attempts backoff timeout ttl retention requires meta key key_on_failure tenant limits notify".split(
+		" ",
+	);
+
+async function runAgain(one) {
+	let text;
+	try {
+		text = await (await readWhole(`${path(one)}/data`)).text();
+		// Parsing would round large numbers, and turn 1.0 into 1.
+		if (!/\d{16}|\.0\b/.test(text)) text = JSON.stringify(JSON.parse(text), null, 2);
+	} catch (problem) {
+		return tell(`The data cannot be read: ${problem.message}.`, { isError: true });
+	}
+	const options = JSON.stringify(
+		given(Object.fromEntries(COPIED.map((name) => [name, one[name]]))),
+	);
+	await ask({
+		question: "Run again with other data",
+		detail:
+			"This submits a new task with the same type and options, but without a delay, dependencies or deduplication.",
+		fields: [["data", "Data, as JSON", "null", true, text, mistakeInJson, 8]],
+		verb: "Submit",
+		async run({ data }) {
+			const { id } = await change("POST", "tasks", `{"data": ${data}, ${options.slice(1)}`);
+			go(["tasks", id]);
+		},
+		done: "The new task was submitted.",
+	});
+}
 
 function mistakeInJson(text) {
 	try {

@@ -3,66 +3,70 @@
 import { may } from "../access.js";
 import { read } from "../api.js";
 import { h } from "../dom.js";
-import { age, ago, brief, bytes, duration, number, since } from "../format.js";
-import { changeAll } from "../many.js";
+import { ago, compact } from "../format.js";
+import { changeAll, changeEach } from "../many.js";
 import {
 	actionButton,
+	button,
+	DANGER,
 	empty,
 	link,
 	nextPage,
+	OPEN,
 	p,
 	previousPage,
 	removable,
 	request,
-	rowLink,
 	STATUSES,
-	status,
-	table,
+	tabs,
 	titled,
+	wordFor,
 } from "../parts.js";
 import { given, go, to } from "../route.js";
+import { sum } from "../verdicts.js";
+import { canRetry } from "./task_actions.js";
+import { taskTable } from "./task_table.js";
 
 const ROWS = 50;
 // After this time, the page shows what was found, and a link that continues the search.
 const SEARCH_MS = 3_000;
 const SEARCH_EVERY_MS = 60_000; // A text search is expensive, because it examines all tasks.
-const COLUMNS = {
-	Status: "",
-	Type: "type",
-	"Data, or error": "grow wide",
-	Queue: "wide name",
-	Runs: "n wider",
-	Took: "n wider",
-	Submitted: "n",
-};
 
 export const tasks = {
-	title: ({ query }) => (query.status ? `Tasks: ${query.status}` : "Tasks"),
+	title: ({ query }) => (query.status ? `Tasks: ${wordFor(query.status)}` : "Tasks"),
 	events: ({ query }) =>
 		query.cursor || isSearch(query)
 			? null
 			: given({ queue: query.queue, schedule: query.schedule }),
 	every: ({ query }) => (isSearch(query) ? SEARCH_EVERY_MS : undefined),
 
-	async load({ query }) {
-		const found = [];
-		let cursor = query.cursor;
-		const until = performance.now() + SEARCH_MS;
-		do {
-			const page = await read("tasks", { ...filters(query), cursor, limit: ROWS - found.length });
-			found.push(...page.tasks);
-			cursor = page.next;
-		} while (cursor && found.length < ROWS && performance.now() < until);
-		return { found, next: cursor };
+	async load({ query }, before) {
+		const address = to([], query);
+		const held = before?.address === address ? before : { chosen: new Set() };
+		// Only queues know their counts. For other filters, the node would have to examine all tasks.
+		const isCounted = Object.keys(query).every((name) => /^(status|queue|cursor)$/.test(name));
+		const [page, counts] = await Promise.all([
+			held.chosen.size ? held : find(query),
+			isCounted && read("queues"),
+		]);
+		const queues =
+			counts && !counts.next && counts.queues.filter(({ name }) => name === (query.queue ?? name));
+		// The rows stay while some are selected, even if the selection began during this request.
+		return { ...(held.chosen.size ? held : page), address, queues, chosen: held.chosen };
 	},
 
-	view({ found, next }, { query }) {
+	view({ found, next, queues, chosen }, { query }, draw) {
 		const isFiltered = Object.values(filters(query)).some(Boolean);
-		const rows = found.map((task) => ({ key: task.id, cells: cells(task) }));
 		return [
-			titled("Tasks", may("operate") && isFiltered && rows.length > 0 && all(query)),
+			titled(
+				"Tasks",
+				may("operate") && isFiltered && found.length > 0 && !chosen.size && all(query),
+			),
+			statusTabs(filters(query), queues, query.status ?? ""),
 			form(query),
-			rows.length ? table("Tasks", COLUMNS, rows) : nothing(isFiltered, next),
+			found.length
+				? taskTable(found, may("operate") ? { chosen, draw } : null)
+				: nothing(isFiltered, next),
 			h(
 				"p.pages",
 				query.cursor && link(["tasks"], "Newest", filters(query)),
@@ -71,12 +75,63 @@ export const tasks = {
 					nextPage(
 						["tasks"],
 						{ ...filters(query), cursor: next },
-						rows.length ? "Older →" : "Continue the search →",
+						found.length ? "Older →" : "Continue the search →",
 					),
 			),
+			chosen.size > 0 && selected(found, chosen, draw),
 		];
 	},
 };
+
+async function find(query) {
+	const found = [];
+	let cursor = query.cursor;
+	const until = performance.now() + SEARCH_MS;
+	do {
+		const page = await read("tasks", { ...filters(query), cursor, limit: ROWS - found.length });
+		found.push(...page.tasks);
+		cursor = page.next;
+	} while (cursor && found.length < ROWS && performance.now() < until);
+	return { found, next: cursor };
+}
+
+/** A link to the tasks of each status, with their number if the `queues` are given. */
+export function statusTabs(filter, queues, current) {
+	const count = (state) =>
+		state ? sum(queues, ({ depth }) => depth[state] ?? 0) : sum(STATUSES, count);
+	return tabs(
+		"Status",
+		["", ...STATUSES].map((state) => [
+			[h("span", wordFor(state) || "all"), " ", queues && h("small", compact(count(state)))],
+			to(["tasks"], { ...filter, status: state }),
+			state === current,
+		]),
+	);
+}
+
+/** The actions on the selected tasks. Each applies to those whose status allows it. */
+function selected(found, chosen, draw) {
+	const clear = () => {
+		chosen.clear();
+		draw();
+		document.dispatchEvent(new Event("changed"));
+	};
+	const action = (verb, isMeant, options) => {
+		const ids = found.filter((task) => chosen.has(task.id) && isMeant(task)).map(({ id }) => id);
+		const run = async () => (await changeEach(verb.toLowerCase(), ids)) && clear();
+		return ids.length > 0 && button(`${verb} ${ids.length}`, run, options);
+	};
+	return h(
+		"div.selection",
+		{ role: "group", "aria-label": "Selected tasks" },
+		h("b", `${chosen.size} selected`),
+		h("span.quiet.wide", "The list is not updated meanwhile."),
+		action("Retry", canRetry),
+		action("Cancel", (task) => OPEN.includes(task.status)),
+		action("Delete", (task) => task.status !== "processing", DANGER),
+		button("Clear", clear, { class: "plain" }),
+	);
+}
 
 const isSearch = (query) =>
 	Object.keys(query).some((name) =>
@@ -96,7 +151,7 @@ function all(query) {
 		h("span.hint", "All that match:"),
 		(!state || (isOver && state !== "completed")) && actionButton("Retry", run("retry")),
 		!isOver && actionButton("Cancel", run("cancel")),
-		state !== "processing" && actionButton("Delete", run("delete")),
+		state !== "processing" && actionButton("Delete", run("delete"), DANGER),
 	);
 }
 
@@ -141,27 +196,14 @@ function form(query) {
 		if (value.length) set(`meta.${name.trim()}`, value.join("=").trim());
 	};
 	const tags = Object.keys(wanted).filter((name) =>
-		/^(worker|schedule|tenant|key|origin|parent|error|meta\..*)$/.test(name),
+		/^(worker|schedule|needs_limit|key|origin|parent|error|meta\..*)$/.test(name),
 	);
 	return h(
 		"form.filters",
 		{ onsubmit: (event) => event.preventDefault() },
-		h(
-			"div.choices",
-			{ role: "group", "aria-label": "Status" },
-			["", ...STATUSES].map((state) =>
-				h(
-					"a",
-					{
-						href: to(["tasks"], { ...wanted, status: state }),
-						"aria-current": (query.status ?? "") === state && "true",
-					},
-					state ? status(state) : "all",
-				),
-			),
-		),
 		field("type", "Type"),
 		field("queue", "Queue"),
+		field("tenant", "Tenant"),
 		field("text", "Text"),
 		h(
 			"details",
@@ -218,30 +260,4 @@ function nothing(isFiltered, next) {
 		"There are no tasks",
 		request("tasks", '{"type": "process", "data": "Hello World"}'),
 	);
-}
-
-/** The message of a Celery task is left out, because it has what `argsrepr` hides. */
-export const dataOf = ({ data }) =>
-	data?.celery?.envelope ? { ...data, celery: undefined } : data;
-
-function cells(task) {
-	return [
-		status(task.status),
-		[task.parent && h("span.tag", "child"), rowLink(["tasks", task.id], task.type)],
-		task.status === "blocked"
-			? h("span.data", brief(task.waiting_detail, 120))
-			: task.error
-				? h("span.error", brief(task.error, 120))
-				: h("code.data", task.data_bytes ? bytes(task.data_bytes) : brief(dataOf(task), 120)),
-		link(["tasks"], task.queue, { queue: task.queue }),
-		task.deliveries > 1 ? number(task.deliveries) : h("span.none", task.deliveries),
-		took(task),
-		age(task.created_at),
-	];
-}
-
-export function took({ started_at: started, finished_at: finished, status: state }) {
-	if (started && finished) return duration((Date.parse(finished) - Date.parse(started)) / 1000);
-	if (started && state === "processing") return h("span.busy", duration(since(started)));
-	return h("span.none", "–");
 }

@@ -1,19 +1,34 @@
-// The workers page. It draws each slot as a block, and compares the workers' code versions.
+// The workers as a table, a comparison of their code versions, and the page of one worker.
 
 import { change, part, read } from "../api.js";
 import { ask } from "../ask.js";
 import { h } from "../dom.js";
-import { age, counted, duration, number, rough, since } from "../format.js";
-import { command, empty, link, p, rowButton, rowLink, status, table } from "../parts.js";
-import { to } from "../route.js";
+import { tiles } from "../figures.js";
+import { age, counted, duration, number, since } from "../format.js";
+import {
+	card,
+	command,
+	crumbs,
+	empty,
+	fact,
+	finder,
+	gauge,
+	link,
+	none,
+	p,
+	removable,
+	rowButton,
+	rowLink,
+	status,
+	table,
+	titled,
+} from "../parts.js";
+import { go, to } from "../route.js";
 import { sum } from "../verdicts.js";
 
-const LARGE_MAX = 6; // If there are more workers, they are shown in less detail.
-const BLOCKS_MAX = 64;
-const BLOCKS_LARGE = 16;
 const UNSTATED = "no version";
 const COLUMNS = {
-	Version: "grow",
+	Version: "grow lead",
 	Workers: "n",
 	"Slots busy": "n wide",
 	Runs: "n wide",
@@ -21,53 +36,87 @@ const COLUMNS = {
 	"First started": "n wide",
 };
 
+const WORKERS = {
+	Worker: "name lead",
+	Status: "state",
+	Slots: "tight",
+	"Runs now": "grow",
+	Version: "short wide",
+	Runs: "n wider",
+	Failed: "n wider",
+	"": "actions",
+};
+
 export const workers = {
 	title: () => "Workers",
-	events: () => ({}),
+	events: () => ({ kind: "worker_joined,worker_draining,worker_left,worker_lost" }),
 	load: () => read("workers"),
 
 	view({ workers: all, next }, { path: [, chosen], query }) {
+		const one = all.find(({ id }) => id === chosen);
+		if (one) return single(one);
+		if (chosen || !all.length) return [titled("Workers"), chosen ? gone() : absent()];
 		const versions = byVersion(all);
-		const shown = all.filter(
-			(worker) =>
-				(!chosen || worker.id === chosen) &&
-				(!query.version || versionOf(worker) === query.version),
-		);
-		if (!shown.length) return [h("h1", "Workers"), all.length ? gone() : none()];
-		const isLarge = shown.length <= LARGE_MAX;
-		const groups = byVersion(shown);
+		const rows = all
+			.filter((worker) => matches(worker, query))
+			.sort(byStatus)
+			.map(row);
+		const filters = ["version", "queue"].filter((name) => query[name]);
 		return [
-			h(
-				"h1",
+			titled(
 				"Workers",
-				h(
-					"small",
-					chosen || query.version
-						? link(["workers"], "show all")
-						: `${states(all)}, ${busy(all)} slots busy`,
+				removable(["workers"], query, filters),
+				finder("Name, queue, type or tag", query.text, (text) =>
+					go(["workers"], { ...query, text }),
 				),
 			),
-			!chosen && versions.length > 1 && comparison(versions),
-			groups.map(({ version, members }) => [
-				groups.length > 1 && h("h2", { key: `of ${version}` }, version),
-				h(
-					"ul",
-					{ key: version, class: isLarge ? "workers" : "workers small" },
-					members.sort(byStatus).map((worker) => card(worker, isLarge)),
-				),
-			]),
+			totals(all, { name: "Workers", value: number(all.length), note: states(all) }),
+			versions.length > 1 && comparison(versions),
+			rows.length ? table("Workers", WORKERS, rows) : empty("No worker matches"),
 			next && p(`Only the first ${number(all.length)} workers are shown.`),
 		];
 	},
 };
 
+/** A worker that drains takes no more tasks, and a handler that does not stop blocks its slot. */
+const freeSlots = (one) =>
+	one.status === "active" ? Math.max(0, one.slots - one.blocked_slots - one.running.length) : 0;
+
+/** The slots that run a task, or could. */
+export const usableSlots = (listed) => sum(listed, (one) => one.running.length + freeSlots(one));
+
+const matches = (one, { version, queue, text = "" }) =>
+	(!version || versionOf(one) === version) &&
+	(!queue || one.queues.includes(queue)) &&
+	[one.name, one.queues, one.types, one.tags].flat().some((name) => name.includes(text));
+
+function totals(listed, first) {
+	const total = (of) => sum(present(listed), of);
+	const slots = total((one) => one.slots);
+	return tiles(
+		first,
+		{
+			name: "Busy slots",
+			value: number(total((one) => one.running.length)),
+			note: `of ${number(slots)}`,
+		},
+		{ name: "Free slots", value: number(total(freeSlots)), note: "can take a task" },
+		{
+			name: "Unusable slots",
+			value: number(Math.max(0, slots - usableSlots(listed))),
+			note: "blocked or draining",
+		},
+	);
+}
+
 const ORDER = ["active", "draining", "lost"];
 const byStatus = (one, other) =>
-	ORDER.indexOf(one.status) - ORDER.indexOf(other.status) || one.name.localeCompare(other.name);
+	ORDER.indexOf(one.status) - ORDER.indexOf(other.status) ||
+	one.name.localeCompare(other.name, "en", { numeric: true });
 
 const present = (listed) => listed.filter((worker) => worker.status !== "lost");
 const busy = (listed) =>
-	`${number(sum(present(listed), (one) => one.current_tasks.length))} of ${number(sum(present(listed), (one) => one.slots))}`;
+	`${number(sum(present(listed), (one) => one.running.length))} of ${number(sum(present(listed), (one) => one.slots))}`;
 const versionOf = (worker) => worker.code_version ?? UNSTATED;
 
 /** Count the workers by status, such as `34 active, 6 draining`. */
@@ -112,7 +161,7 @@ function comparison(versions) {
 			return {
 				key: version,
 				cells: [
-					[rowLink(["workers"], version, { version }), isLeaving && h("span.tag", "◑ going away")],
+					[rowLink(["workers"], version, { version }), isLeaving && h("span.tag", "going away")],
 					states(members),
 					busy(members),
 					number(runs),
@@ -126,7 +175,7 @@ function comparison(versions) {
 								},
 								`${Math.round(1000 * share) / 10} %`,
 							)
-						: h("span.none", runs ? "0 %" : "–"),
+						: none(runs ? "0 %" : "–"),
 					age(began),
 				],
 			};
@@ -140,7 +189,7 @@ const gone = () =>
 		p("Lost workers are listed for an hour. ", link(["workers"], "Show all workers")),
 	);
 
-const none = () =>
+const absent = () =>
 	empty(
 		"No worker is connected",
 		p("Tasks wait until one comes. To start one for the built-in types:"),
@@ -148,47 +197,70 @@ const none = () =>
 		p("For your own handlers, name their module: ", h("code", "quorate worker my_tasks"), "."),
 	);
 
-function card(worker, isLarge) {
-	const { id, name, running, tasks_processed: runs, attempts_failed: failed } = worker;
-	const isLost = worker.status === "lost";
-	const isWide = isLarge && worker.slots <= BLOCKS_LARGE;
-	return h(
-		"li",
-		{ key: id, class: isLost ? "gone" : "" },
-		h(
-			"header",
-			h("h2", rowLink(["workers", id], name || id.slice(0, 8))),
-			(isLarge || worker.status !== "active") && status(worker.status),
-			worker.status === "active" && rowButton("Drain", name, () => drain(worker)),
-		),
-		!isLost && h(isWide ? "div" : "div.small", slots(worker, isWide)),
-		h(
-			"p.line",
-			isLost ? ["Not heard since ", age(worker.last_heartbeat)] : !isLarge && kinds(running),
-			isLarge && [
-				!isLost && `${running.length} of ${worker.slots} slots busy`,
-				` · ${counted(runs, "run")}${failed ? `, ${number(failed)} failed` : ""} · started `,
-				age(worker.started_at),
-				` · on ${worker.node}`,
-				worker.code_version && ` · version ${worker.code_version}`,
-			],
-		),
-		isLarge && [
-			tags("Queues", worker.queues, (queue) => to(["tasks"], { queue })),
-			tags("Types", worker.types, (type) => to(["tasks"], { type })),
-			tags("Tags", worker.tags),
-			p(link(["tasks"], "Tasks that it runs or ran last", { worker: id })),
-		],
-	);
-}
+const nameOf = ({ id, name }) => name || id.slice(0, 8);
+const drainButton = (one) =>
+	one.status === "active" && rowButton("Drain", nameOf(one), () => drain(one));
 
-const tags = (label, names, link) =>
-	names.length > 0 &&
-	h(
-		"p.line",
-		`${label} `,
-		names.map((name) => h(link ? "a" : "span", { class: "tag", href: link?.(name) }, name)),
-	);
+const row = (one) => ({
+	key: one.id,
+	cells: [
+		rowLink(["workers", one.id], nameOf(one)),
+		status(one.status),
+		slots(one),
+		one.status === "lost" ? none(["last heard ", age(one.last_heartbeat)]) : kinds(one.running),
+		one.code_version ?? none(),
+		number(one.tasks_processed),
+		one.attempts_failed ? number(one.attempts_failed) : none("0"),
+		drainButton(one),
+	],
+});
+
+function single(one) {
+	const tags = (label, names, page) =>
+		names.length > 0 &&
+		fact(
+			label,
+			names.map((name) => h(page ? "a.tag" : "span.tag", { href: page && to([page, name]) }, name)),
+		);
+	const rows = one.running.map(({ id, type, started_at: started }) => ({
+		key: id,
+		cells: [rowLink(["tasks", id], type), started ? duration(since(started)) : none()],
+	}));
+	return [
+		crumbs(link(["workers"], "Workers")),
+		titled([nameOf(one), status(one.status)], drainButton(one)),
+		totals([one], {
+			name: "Runs",
+			value: number(one.tasks_processed),
+			note: `${number(one.attempts_failed)} failed`,
+		}),
+		h(
+			"div.pair",
+			card(
+				"Runs now",
+				link(["tasks"], "All its tasks", { worker: one.id }),
+				rows.length
+					? table("Running", { Task: "grow lead", For: "n state" }, rows)
+					: h("p.inside.quiet", "No task."),
+			),
+			card(
+				"Details",
+				null,
+				h(
+					"dl.facts.rows",
+					fact("Slots", slots(one)),
+					fact("Version", versionOf(one)),
+					fact("Started", age(one.started_at)),
+					fact("Last heard", age(one.last_heartbeat)),
+					fact("Node", one.node),
+					tags("Queues", one.queues, "queues"),
+					tags("Types", one.types, "types"),
+					tags("Tags", one.tags),
+				),
+			),
+		),
+	];
+}
 
 /** List the types of the running tasks, most frequent first: `3 × send-mail, resize-image`. */
 function kinds(running) {
@@ -196,35 +268,27 @@ function kinds(running) {
 	for (const { type } of running) counts.set(type, (counts.get(type) ?? 0) + 1);
 	const sorted = [...counts].sort(([, one], [, other]) => other - one);
 	return (
-		sorted.map(([type, count]) => (count > 1 ? `${count} × ${type}` : type)).join(", ") || "idle"
+		sorted.map(([type, count]) => (count > 1 ? `${count} × ${type}` : type)).join(", ") ||
+		none("idle")
 	);
 }
 
-function slots({ running, slots: total, blocked_slots: blocked }, isLarge) {
-	const free = Math.max(0, Math.min(total, BLOCKS_MAX) - running.length - blocked);
-	const empty = (kind, count, title) =>
-		Array.from({ length: count }, (_, at) => h("li", { key: `${kind}${at}`, class: kind, title }));
-	return h(
-		"ol.slots",
-		{ "aria-label": `${running.length} of ${total} slots busy` },
-		running.slice(0, BLOCKS_MAX).map((task) => slot(task, isLarge)),
-		empty("blocked", Math.min(blocked, BLOCKS_MAX), "blocked by a handler that does not stop"),
-		empty("free", free, "free"),
-	);
-}
-
-function slot({ id, type, started_at: started }, isLarge) {
-	const lasting = duration(since(started));
-	return h(
-		"li",
-		{ key: id, class: "taken" },
-		h(
-			"a",
-			{ href: to(["tasks", id]), title: `${type}, for ${lasting}` },
-			isLarge && h("b", type),
-			h("i", isLarge ? lasting : rough(since(started))),
+function slots(one) {
+	const {
+		slots: total,
+		blocked_slots: blocked,
+		running: { length: taken },
+	} = one;
+	return [
+		gauge(
+			total,
+			[taken, "busy"],
+			[Math.max(0, total - taken - freeSlots(one)), `striped ${blocked ? "bad" : "quiet"}`],
 		),
-	);
+		`${taken} of ${total}`,
+		blocked > 0 &&
+			h("span.tag.bad", { title: "By handlers that do not stop" }, `${blocked} blocked`),
+	];
 }
 
 const drain = ({ id, name, current_tasks: current }) =>

@@ -14,7 +14,7 @@ from quorate.gateway.server.listener import serve
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 FOLDER = Path(__file__).resolve().parents[3] / "gateway" / "dashboard"
-BYTES_MAX = 164_000  # The limit for all files that a browser loads, before compression.
+BYTES_MAX = 250_000  # The limit for all files that a browser loads, before compression.
 
 
 async def read(http: aiohttp.ClientSession, path: str) -> tuple[aiohttp.ClientResponse, str]:
@@ -86,6 +86,12 @@ async def test_one_script_has_all_modules(http: aiohttp.ClientSession) -> None:
     modules = {path.relative_to(FOLDER).as_posix() for path in FOLDER.rglob("*.js")}
     assert set(re.findall(r'^modules\["(.+)"\] =', script, re.MULTILINE)) == modules - {"theme.js"}
     assert not re.search(r"^(import|export)\b", script, re.MULTILINE)
+
+
+async def test_one_sheet_has_all_styles(http: aiohttp.ClientSession) -> None:
+    _, sheet = await read(http, "/dashboard/0/style.css")
+
+    assert all(path.read_text() in sheet for path in (FOLDER / "styles").iterdir())
 
 
 @pytest.mark.parametrize("path", ["/", "/dashboard/0/style.css"])

@@ -1,0 +1,69 @@
+// Cron expressions in words. An expression that would need a long sentence is left as it is.
+
+const DAYS = "Sunday Monday Tuesday Wednesday Thursday Friday Saturday Sunday".split(" ");
+const MONTHS =
+	" January February March April May June July August September October November December".split(
+		" ",
+	);
+const SHORTHANDS = {
+	"@hourly": "0 * * * *",
+	"@daily": "0 0 * * *",
+	"@weekly": "0 0 * * 0",
+	"@monthly": "0 0 1 * *",
+	"@yearly": "0 0 1 1 *",
+};
+const NUMBERS = /^\d+(,\d+){0,3}$/;
+
+/** For example, `30 8 * * mon-fri` is `at 08:30, Monday to Friday`. */
+export function inWords(expression) {
+	const fields = (SHORTHANDS[expression] ?? expression).toLowerCase().split(/\s+/);
+	if (fields.length < 5) return expression;
+	const [second, minute, hour, day, month, weekday] = ["0", ...fields].slice(-6);
+	const [clock, dates] = [clockOf(second, minute, hour), datesOf(day, month, weekday)];
+	if (!clock || dates === null) return expression;
+	if (dates) return `${clock}, ${dates}`;
+	return clock.startsWith("at") ? `every day ${clock}` : clock;
+}
+
+const two = (digits) => digits.padStart(2, "0");
+const listed = (words) => words.join(", ").replace(/, ([^,]*)$/, " and $1");
+
+/** A step that does not divide `whole` gives uneven intervals, so it has no such words. */
+function every(field, unit, whole) {
+	const step = field === "*" ? 1 : Number(/^\*\/(\d+)$/.exec(field)?.[1]);
+	return whole % step === 0 && (step === 1 ? `every ${unit}` : `every ${step} ${unit}s`);
+}
+
+function clockOf(second, minute, hour) {
+	if (second !== "0") return minute === "*" && hour === "*" && every(second, "second", 60);
+	const [, from, until] = /^(\d+)-(\d+)$/.exec(hour) ?? [];
+	const often = every(minute, "minute", 60);
+	if (often)
+		return from ? `${often} from ${two(from)}:00 to ${two(until)}:59` : hour === "*" && often;
+	if (!/^\d+$/.test(minute)) return null;
+	const at = (each) => `${two(each)}:${two(minute)}`;
+	if (NUMBERS.test(hour)) return `at ${listed(hour.split(",").map(at))}`;
+	if (from) return `every hour from ${at(from)} to ${at(until)}`;
+	const hourly = every(hour, "hour", 24);
+	return hourly && `${hourly} at :${two(minute)}`;
+}
+
+function datesOf(day, month, weekday) {
+	const months = month === "*" ? "the month" : named(month, MONTHS);
+	if (!months || (day !== "*" && weekday !== "*")) return null;
+	if (day === "l") return `on the last day of ${months}`;
+	if (day !== "*")
+		return NUMBERS.test(day) ? `on day ${listed(day.split(","))} of ${months}` : null;
+	const days = weekday === "*" ? "" : named(weekday, DAYS);
+	return days === null || month === "*" ? days : `${days} in ${months}`.trim();
+}
+
+function named(field, names) {
+	const nameOf = (each) =>
+		names[Number(each)] ?? names.find((name) => name.slice(0, 3).toLowerCase() === each);
+	const ranges = field
+		.replace("0-7", "0-6")
+		.split(",")
+		.map((range) => range.split("-").map(nameOf));
+	return ranges.flat().every(Boolean) ? listed(ranges.map((ends) => ends.join(" to "))) : null;
+}

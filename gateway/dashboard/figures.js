@@ -1,0 +1,185 @@
+// The numbers and charts that the overview and the pages of queues, types and tenants share.
+
+import { chart, spark } from "./chart.js";
+import { h } from "./dom.js";
+import { brief, compact, duration, percent } from "./format.js";
+import { icon } from "./icons.js";
+import { none } from "./parts.js";
+import { to } from "./route.js";
+import { roundCount, roundSeconds } from "./scales.js";
+import { perSecond, rangeName } from "./statistics.js";
+import { sum } from "./verdicts.js";
+
+/** Large numbers. Each is `{ name, value, note, href, values, colour }`; `values` is its trend. */
+export const tiles = (...all) =>
+	h(
+		"ul.tiles",
+		all.map(({ name, value, note, href, values, colour }) =>
+			h(
+				"li",
+				h(
+					href ? "a" : "div",
+					{ href, "data-row": Boolean(href) },
+					h("span", name),
+					h("b", value),
+					h("small", note),
+					values && spark(values, `${name} over time`, colour),
+				),
+			),
+		),
+	);
+
+/** What waits and runs in `queues` now, and what has ended in the range of `flow`, if that exists. */
+export function flowTiles(queues, flow, { filter = {}, slots }) {
+	const depth = (state, among = queues) => sum(among, (queue) => queue.depth[state]);
+	const tasks = (status) => to(["tasks"], { ...filter, status });
+	const paused = depth(
+		"pending",
+		queues.filter((queue) => queue.paused),
+	);
+	const [slowest] = queues
+		.filter((queue) => queue.oldest_seconds && (filter.queue || !queue.paused))
+		.sort((one, other) => other.oldest_seconds - one.oldest_seconds);
+	const ended = (name, state, colour) => ({
+		name,
+		value: [compact(flow?.totals[state] ?? depth(state)), flow?.previous && trend(flow, state)],
+		note: flow ? `in the last ${rangeName(flow.range)}` : "and still kept",
+		href: tasks(state),
+		values: flow && perSecond(flow.steps[state], flow),
+		colour,
+	});
+	return tiles(
+		{
+			name: "Waiting",
+			value: compact(depth("pending")),
+			note: paused ? `${compact(paused)} of them paused` : "due, but not started",
+			href: tasks("pending"),
+			values: flow?.steps.waiting,
+		},
+		{
+			name: "Running",
+			value: compact(depth("processing")),
+			note: `on ${compact(slots)} slots`,
+			href: tasks("processing"),
+			values: flow?.steps.running,
+			colour: "busy",
+		},
+		ended("Completed", "completed", "good"),
+		ended("Failed", "failed", "bad"),
+		{
+			name: "Longest wait",
+			value: duration(slowest?.oldest_seconds ?? 0),
+			note: slowest
+				? `in the queue ${slowest.name}`
+				: paused
+					? "outside paused queues"
+					: "no task waits",
+			href: to(["tasks"], { queue: slowest?.name ?? filter.queue, status: "pending" }),
+			values: flow?.steps.oldest_seconds,
+		},
+	);
+}
+
+function trend({ totals, previous, range }, state) {
+	const growth = totals[state] / previous[state] - 1;
+	if (!Number.isFinite(growth) || Math.abs(growth) < 0.01) return null;
+	const title = `${compact(previous[state])} in the ${rangeName(range)} before`;
+	return h("span.trend", { title }, growth > 0 ? "+" : "−", percent(Math.abs(growth)));
+}
+
+export function flowCharts(flow, marks) {
+	const common = { period: flow, marks, written: compact };
+	const rate = (name) => perSecond(flow.steps[name], flow);
+	return h(
+		"div.pair",
+		chart({
+			...common,
+			title: "Tasks per second",
+			lines: [
+				{ name: "submitted", colour: "quiet", isDashed: true, values: rate("submitted") },
+				{ name: "completed", colour: "good", values: rate("completed") },
+				{ name: "failed attempts", colour: "bad", values: rate("failed_attempts") },
+			],
+		}),
+		chart({
+			...common,
+			title: "Waiting and running",
+			round: roundCount,
+			lines: [
+				{ name: "waiting", colour: "accent", values: flow.steps.waiting },
+				{ name: "running", colour: "busy", values: flow.steps.running },
+			],
+		}),
+	);
+}
+
+const COLOURS = ["accent", "good", "warn", "busy", "quiet"];
+
+/** The busiest queues side by side. */
+export function queueCharts(flow) {
+	const shown = flow.queues
+		.slice(0, COLOURS.length)
+		.sort((one, other) => one.queue.localeCompare(other.queue));
+	const of = (title, valuesOf, round) => {
+		const lines = shown.map(({ queue, steps }, at) => ({
+			name: brief(queue, 24),
+			colour: COLOURS[at],
+			isPlain: true,
+			values: valuesOf(steps),
+		}));
+		return chart({ title, lines, period: flow, marks: [], written: compact, round });
+	};
+	return (
+		shown.length > 0 &&
+		h(
+			"div.pair",
+			of("Waiting tasks", (steps) => steps.waiting, roundCount),
+			of("Completed per second", (steps) => perSecond(steps.completed, flow)),
+		)
+	);
+}
+
+/** How long the runs took, and how long their tasks had waited. */
+export function timeCharts(period, marks) {
+	const of = (title, part, colour) => {
+		const values = (name) => period.steps.map((step) => step?.[part]?.[name] ?? null);
+		const lines = [
+			{ name: "median", colour, values: values("median_seconds") },
+			{ name: "95th percentile", colour, isDashed: true, values: values("p95_seconds") },
+		];
+		return chart({ title, lines, period, marks, written: duration, round: roundSeconds });
+	};
+	return h("div.pair", of("Run time", "run", "busy"), of("Wait before a run", "wait", "accent"));
+}
+
+export const failureRate = ({ failure_rate: rate }) =>
+	rate
+		? h("span", { class: rate >= 0.1 ? "bad" : "" }, percent(rate))
+		: none(rate === 0 ? percent(0) : "–");
+
+/** Whether a type runs differently with its newest version of the code than with the one before. */
+export function changeTag({ change }) {
+	if (!change) return null;
+	const { verdict, run_median_ratio: median, run_p95_ratio: p95 } = change;
+	const times = (ratio) => `${compact(ratio)}×`;
+	const [colour, sign, text] =
+		{
+			failing: ["bad", "up", "fails more"],
+			slower: ["warn", "up", `${times(median > 1.2 ? median : p95)} slower`],
+			faster: ["good", "down", median ? `${times(1 / median)} faster` : "faster"],
+		}[verdict] ?? [];
+	const [now, before] = [change.code_version, change.previous_version].map(
+		(name) => name ?? "no version",
+	);
+	const title = `${now} compared with ${before}`;
+	return (
+		text &&
+		h(
+			"span",
+			{ class: `tag ${colour}`, title },
+			icon(sign),
+			text,
+			h("span.since", ` in ${brief(now, 12)}`),
+		)
+	);
+}

@@ -1,0 +1,52 @@
+// The menu: which pages there are, in which order, and the keys that lead to them.
+
+import { h } from "./dom.js";
+import { icon } from "./icons.js";
+import { tabs } from "./parts.js";
+import { to } from "./route.js";
+
+// A page with `under` is a tab of that page, and has no entry in the menu.
+export const PAGES = [
+	{ name: "Overview", path: "", key: "o", sign: "overview" },
+	{ name: "Tasks", path: "tasks", key: "t" },
+	{ name: "Task types", path: "types", key: "y" },
+	{ name: "Tenants", path: "tenants", key: "e" },
+	{ name: "Failures", path: "failures", key: "f", sign: "warning" },
+	{ name: "Queues", path: "queues", key: "q", begins: "Flow" },
+	{ name: "Limits", path: "limits", key: "i" },
+	{ name: "Schedules", path: "schedules", key: "s" },
+	{ name: "Workers", path: "workers", key: "w", begins: "System" },
+	{ name: "Store", path: "store", key: "k", tab: "Keys" },
+	{ name: "Topics", path: "topics", key: "m", under: "store" },
+	{ name: "Cluster", path: "cluster", key: "c", tab: "Nodes" },
+	{ name: "Raft log", path: "log", key: "l", under: "cluster" },
+	{ name: "Experiments", path: "chaos", key: "x", under: "cluster" },
+];
+
+const sectionOf = (here) => PAGES.find(({ path }) => path === here)?.under ?? here;
+
+export const menu = (here) =>
+	h(
+		"nav",
+		{ "aria-label": "Pages" },
+		PAGES.filter(({ under }) => !under).map(({ name, path, sign, begins }) => [
+			begins && h("p", begins),
+			h(
+				"a",
+				{ href: to([path]), "aria-current": path === sectionOf(here) && "page" },
+				icon(sign ?? path),
+				name,
+			),
+		]),
+	);
+
+/** The tabs of the pages that share an entry of the menu with this one. */
+export const siblings = (here) =>
+	tabs(
+		"Views",
+		PAGES.filter(({ path }) => sectionOf(path) === sectionOf(here)).map(({ name, path, tab }) => [
+			tab ?? name,
+			to([path]),
+			path === here,
+		]),
+	);

@@ -1,0 +1,224 @@
+// The figures of runs, by task type or by tenant: the list of all, and the page of one.
+
+import { read } from "../api.js";
+import { spark } from "../chart.js";
+import { h } from "../dom.js";
+import { changeTag, failureRate, tiles, timeCharts } from "../figures.js";
+import { age, compact, counted, duration, number } from "../format.js";
+import {
+	card,
+	crumbs,
+	empty,
+	finder,
+	link,
+	none,
+	OPEN,
+	p,
+	rowLink,
+	table,
+	titled,
+} from "../parts.js";
+import { go, to } from "../route.js";
+import {
+	marksOf,
+	perSecond,
+	rangeChoice,
+	rangeName,
+	rangeOf,
+	readStatistics,
+} from "../statistics.js";
+import { taskTable } from "./task_table.js";
+
+const EVERY_MS = 5_000;
+const USUAL = "24h"; // Long enough to include the last deployment.
+const OPEN_MAX = 3; // How many unfinished tasks of each status are shown.
+// Each column's value for sorting, and how it is shown if it is no duration.
+const FIGURES = {
+	Runs: [(one) => one.attempts, (one) => number(one.attempts)],
+	"Failure rate": [(one) => one.failure_rate, failureRate],
+	"Wait p50": [(one) => one.wait?.median_seconds],
+	"Wait p95": [(one) => one.wait?.p95_seconds],
+	"Run p50": [(one) => one.run?.median_seconds],
+	"Run p95": [(one) => one.run?.p95_seconds],
+};
+const COLUMNS = Object.fromEntries(
+	Object.keys(FIGURES).map((name) => [name, name === "Wait p50" ? "n wide" : "n"]),
+);
+const TYPES = {
+	title: "Task types",
+	column: "Type",
+	field: "type",
+	list: "types",
+	hint: "A type is listed when one of its runs has ended.",
+};
+const TENANTS = {
+	title: "Tenants",
+	column: "Tenant",
+	field: "tenant",
+	list: "tenants",
+	hint: 'To see each customer here, submit tasks with .using(tenant="name").',
+};
+
+export const types = listOf(TYPES);
+export const tenants = listOf(TENANTS);
+export const type = pageOf(TYPES);
+export const tenant = pageOf(TENANTS);
+
+const seconds = (value) => (value === undefined ? none() : duration(value));
+const cells = (one) =>
+	Object.values(FIGURES).map(([of, shown]) => shown?.(one) ?? seconds(of(one)));
+const isWorse = ({ change }) => ["failing", "slower"].includes(change?.verdict);
+
+/** Types that a deployment has made worse come first. Otherwise the order stays. */
+export const worseFirst = (rows) => rows.toSorted((one, other) => isWorse(other) - isWorse(one));
+
+const unsupported = () =>
+	empty(
+		"There are no statistics yet",
+		p("They begin when the upgrade of the cluster has finished."),
+	);
+
+function listOf(kind) {
+	const { title, field, list, hint } = kind;
+	return {
+		title: () => title,
+		events: () => null,
+		every: () => EVERY_MS,
+
+		async load({ query }) {
+			const range = await rangeOf(query, USUAL);
+			return { range, answer: await readStatistics(`/${list}`, { range }) };
+		},
+
+		view({ range, answer }, route) {
+			if (!answer) return [titled(title), unsupported()];
+			const open = (name) => name && go([list, name], { range: route.query.range });
+			return [
+				titled(title, finder(`Open a ${field}`, "", open), rangeChoice(range, route)),
+				answer[list].length
+					? [listing(kind, answer, route), timeCharts(answer, marksOf(answer.types))]
+					: empty(`No runs in the last ${rangeName(range)}`, p(hint)),
+			];
+		},
+	};
+}
+
+function listing({ title, column, field, list }, answer, { path, query }) {
+	const of = FIGURES[query.sort]?.[0];
+	const sorted = of
+		? answer[list].toSorted((one, other) => (of(other) ?? 0) - (of(one) ?? 0))
+		: worseFirst(answer[list]);
+	const rows = sorted.map((one) => ({
+		key: `of ${one[field]}`,
+		cells: [
+			h(
+				"div.named",
+				rowLink([list, one[field]], one[field], { range: query.range }),
+				changeTag(one),
+			),
+			...cells(one),
+			spark(one.steps.run_mean_seconds, "Mean run time", isWorse(one) ? "warn" : "busy"),
+		],
+	}));
+	if (answer.other)
+		rows.push({ key: "other", cells: [none("all others"), ...cells(answer.other), ""] });
+	const sorting = (sort) =>
+		sort in FIGURES &&
+		h(
+			"a",
+			{ href: to(path, { ...query, sort }), title: "Sort" },
+			sort,
+			query.sort === sort && " ↓",
+		);
+	return table(title, { [column]: "grow lead", ...COLUMNS, "Run time": "wider" }, rows, sorting);
+}
+
+function pageOf({ title, field, list }) {
+	return {
+		title: ({ path }) => path[1],
+		events: () => null,
+		every: () => EVERY_MS,
+		pauseMax: 60_000, // The node may have to examine all unfinished tasks.
+
+		async load({ path, query }) {
+			const [range, filter] = [await rangeOf(query, USUAL), { [field]: path[1] }];
+			const [answer, ...pages] = await Promise.all([
+				readStatistics(`/${list}`, { range, ...filter }),
+				...OPEN.map((status) => read("tasks", { ...filter, status, limit: OPEN_MAX })),
+			]);
+			return { range, filter, answer, unfinished: pages.flatMap((page) => page.tasks) };
+		},
+
+		view({ range, filter, answer, unfinished }, route) {
+			const one = answer?.[list][0];
+			return [
+				crumbs(link([list], title)),
+				titled(
+					[filter[field], one && changeTag(one)],
+					h("a.button", { href: to(["tasks"], filter) }, "All its tasks"),
+					rangeChoice(range, route),
+				),
+				one && totals(one, answer, filter),
+				one?.versions && versions(one),
+				unfinished.length > 0 &&
+					card("Unfinished tasks", "the newest of each status", taskTable(unfinished)),
+				!answer && unsupported(),
+				answer &&
+					(one
+						? timeCharts(answer, marksOf(answer.types))
+						: empty(`No run has ended in the last ${rangeName(range)}`)),
+			];
+		},
+	};
+}
+
+function totals(one, answer, filter) {
+	const timed = (name, part, colour) => ({
+		name,
+		value: seconds(one[part]?.median_seconds),
+		note: ["95 % within ", seconds(one[part]?.p95_seconds)],
+		values: answer.steps.map((step) => step?.[part]?.median_seconds ?? null),
+		colour,
+	});
+	return tiles(
+		{
+			name: "Runs",
+			value: compact(one.attempts),
+			note: `${counted(one.completed, "task")} completed`,
+			href: to(["tasks"], { ...filter, status: "completed" }),
+			values: perSecond(one.steps.attempts, answer),
+			colour: "good",
+		},
+		{
+			name: "Failure rate",
+			value: failureRate(one),
+			note: `${counted(one.failed, "task")} failed for good`,
+			href: to(["tasks"], { ...filter, status: "failed" }),
+			values: answer.steps.map((step) => step?.failure_rate ?? null),
+			colour: "bad",
+		},
+		timed("Median run", "run", "busy"),
+		timed("Median wait", "wait", "accent"),
+	);
+}
+
+function versions({ type: name, versions: all }) {
+	if (!all.some((each) => each.code_version))
+		return h("p.hint", "To compare deployments, start the workers with --code-version.");
+	const rows = all.map(({ code_version: version, ...one }) => ({
+		key: version ?? "",
+		cells: [
+			version ? rowLink(["tasks"], version, { type: name, code_version: version }) : "no version",
+			...cells(one),
+			age(one.first_seen),
+			age(one.last_seen),
+		],
+	}));
+	const columns = {
+		Version: "grow lead",
+		...COLUMNS,
+		"First run": "n wide",
+		"Last run": "n wider",
+	};
+	return card("Versions of the code", null, table("Versions", columns, rows));
+}

@@ -1,0 +1,97 @@
+// A table of tasks. Each row says what matters in its status: the error, the reason or the progress.
+
+import { h } from "../dom.js";
+import { age, brief, bytes, duration, number, percent, relative, since } from "../format.js";
+import { link, none, rowLink, status, table, wordFor } from "../parts.js";
+
+const COLUMNS = {
+	Status: "state",
+	Task: "grow lead",
+	Tenant: "short",
+	Queue: "short",
+	Id: "wider",
+	Took: "n wide",
+	Submitted: "n",
+};
+
+/** With a `selection`, each row has a check box. `chosen` is the set of the selected ids. */
+export function taskTable(tasks, selection) {
+	const box = (label, meant) =>
+		h("input", {
+			type: "checkbox",
+			"aria-label": label,
+			checked: meant.every(({ id }) => selection.chosen.has(id)),
+			onchange({ target }) {
+				for (const { id } of meant) selection.chosen[target.checked ? "add" : "delete"](id);
+				selection.draw();
+			},
+		});
+	const rows = tasks.map((task) => ({
+		key: task.id,
+		class: selection?.chosen.has(task.id) && "chosen",
+		cells: selection ? [box(`Select ${task.id}`, [task]), ...cells(task)] : cells(task),
+	}));
+	const columns = selection ? { "": "check", ...COLUMNS } : COLUMNS;
+	return table("Tasks", columns, rows, (head) => !head && box("Select all on this page", tasks));
+}
+
+const cells = (task) => [
+	status(task.status),
+	[
+		h(
+			"div.named",
+			rowLink(["tasks", task.id], task.type),
+			task.parent && h("span.tag", "child"),
+			task.attempts > 0 &&
+				task.status !== "failed" &&
+				h("span.tag", `attempt ${number(task.attempts + 1)}`),
+			task.body_unavailable &&
+				h("span.tag.bad", { title: "No node can read its data or its result." }, "data lost"),
+		),
+		h("div.detail", detail(task)),
+	],
+	task.tenant ? link(["tenants", task.tenant], task.tenant) : none(),
+	link(["queues", task.queue], task.queue),
+	h("code.quiet", { title: task.id }, `…${task.id.slice(-6)}`),
+	took(task),
+	age(task.created_at),
+];
+
+function detail(task) {
+	if (task.waiting_detail) return h("span.reason", reasonOf(task));
+	if (task.status === "scheduled") return `due ${relative(since(task.run_at))}`;
+	if (task.error && task.status !== "completed") return h("span.bad", brief(task.error, 160));
+	if (task.body_unavailable) return null;
+	const bar = task.status === "processing" && progressBar(task.last_progress);
+	return (
+		bar || h("code.data", task.data_bytes ? bytes(task.data_bytes) : brief(dataOf(task) ?? "", 160))
+	);
+}
+
+/** Why a task waits, with a link to each task that the reason names. */
+export const reasonOf = ({ waiting_detail: text }) =>
+	text
+		.replace(/(?<=^task \S+, which is )\w+/, wordFor)
+		.split(/(?<=task |dependency )([0-9a-f-]{36})/)
+		.map((piece, at) => (at % 2 ? link(["tasks", piece], `…${piece.slice(-6)}`) : piece));
+
+/** A bar for a report such as `0.4`, `{percent: 40}` or `{done: 2, total: 5}`, or else null. */
+export function progressBar(told) {
+	const { percent: hundredths, done, total } = told ?? {};
+	const value =
+		typeof told === "number" ? told : hundredths === undefined ? done / total : hundredths / 100;
+	if (!(value >= 0 && value <= 1)) return null;
+	const count =
+		[done, total].every(Number.isInteger) && h("span.quiet", `${number(done)} of ${number(total)}`);
+	return h("p.progress", h("progress", { value, "aria-label": "Progress" }), percent(value), count);
+}
+
+/** The message of a Celery task is left out, because it has what `argsrepr` hides. */
+export const dataOf = ({ data }) =>
+	data?.celery?.envelope ? { ...data, celery: undefined } : data;
+
+export function took({ started_at: started, finished_at: finished, status: state }) {
+	if (started && finished) return duration((Date.parse(finished) - Date.parse(started)) / 1000);
+	if (started && state === "processing") return h("span.busy", duration(since(started)));
+	return none();
+}

@@ -1,0 +1,39 @@
+// The data and the results of a task. A large value is offered as a file.
+
+import { token } from "../access.js";
+import { readWhole } from "../api.js";
+import { tell } from "../ask.js";
+import { h } from "../dom.js";
+import { bytes } from "../format.js";
+import { icon } from "../icons.js";
+import { block, card } from "../parts.js";
+import { search } from "../route.js";
+
+/** `name` is "Data" or "Result". Of a large value, only the `size` is known. */
+export const valueBlock = (name, id, value, size) =>
+	size
+		? card(name, null, h("p.inside", download(id, name.toLowerCase(), size)))
+		: block(name, value);
+
+export function download(id, what, size, step) {
+	const [href, file] = [`tasks/${id}/${what}${search({ step })}`, `${id}-${what}.json`];
+	const onclick = (event) => {
+		if (!token()) return;
+		event.preventDefault(); // A link cannot send the token.
+		save(href, file).catch((problem) =>
+			tell(`The download failed: ${problem.message}.`, { isError: true }),
+		);
+	};
+	return h(
+		"a.button",
+		{ href, download: file, onclick },
+		icon("download"),
+		`Download ${bytes(size)}`,
+	);
+}
+
+async function save(path, file) {
+	const href = URL.createObjectURL(await readWhole(path));
+	Object.assign(document.createElement("a"), { href, download: file }).click();
+	setTimeout(() => URL.revokeObjectURL(href), 60_000);
+}

@@ -1,0 +1,47 @@
+// The search field. It opens what has this id or name, or else searches the text of all tasks.
+
+import { read } from "./api.js";
+import { h } from "./dom.js";
+import { icon } from "./icons.js";
+import { go } from "./route.js";
+
+export const searchField = () =>
+	h(
+		"form",
+		{ role: "search", onsubmit: search },
+		icon("search"),
+		h("input", {
+			id: "search",
+			type: "search",
+			placeholder: "Id, name or text",
+			"aria-label": "Search",
+			autocomplete: "off",
+		}),
+		h("kbd", { "aria-hidden": "true" }, "/"),
+	);
+
+async function search(event) {
+	event.preventDefault();
+	const field = document.getElementById("search");
+	const text = field.value.trim();
+	if (!text) return;
+	field.value = "";
+	field.blur();
+	go(...(await destination(text)));
+}
+
+async function destination(text) {
+	const listed = (name, query) =>
+		read(name, query).then(
+			(page) => page[name],
+			() => [],
+		);
+	const workers = await listed("workers");
+	const worker = workers.find(({ id, name }) => id === text || name === text);
+	if (worker) return [["workers", worker.id]];
+	if (/^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i.test(text)) return [["tasks", text]];
+	if ((await listed("queues")).some(({ name }) => name === text)) return [["queues", text]];
+	if (workers.some(({ types }) => types.includes(text))) return [["types", text]];
+	if ((await listed("tasks", { tenant: text, limit: 1 })).length) return [["tenants", text]];
+	return [["tasks"], { text }];
+}

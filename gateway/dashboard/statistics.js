@@ -1,0 +1,115 @@
+// Reads the statistics of a range of time. They change slowly, so answers are used for a while.
+
+import { get, read } from "./api.js";
+import { brief } from "./format.js";
+import { tabs } from "./parts.js";
+import { given, search, to } from "./route.js";
+
+// The label of each range, its name in a sentence, and for how many seconds an answer is used.
+const RANGES = new Map([
+	["10m", ["10 min", "10 min", 5]],
+	["1h", ["1 h", "hour", 10]],
+	["6h", ["6 h", "6 hours", 30]],
+	["24h", ["24 h", "24 hours", 30]],
+	["7d", ["7 days", "7 days", 30]],
+]);
+const STEPS_MIN = 13;
+const HISTORY_SECONDS = 10;
+// Older nodes, and clusters that have not been upgraded yet, have no statistics.
+const UNSUPPORTED = ["not_found", "upgrade_pending"];
+const EVENTS = {
+	leader_changed: (node) => `${node} was elected`,
+	quorum_lost: () => "no leader was heard",
+	node_lost: (node) => `${node} stopped answering`,
+	node_back: (node) => `${node} answers again`,
+};
+const answers = new Map();
+
+async function remembered(key, seconds, load) {
+	if (answers.has(key)) return answers.get(key);
+	const answer = await load();
+	answers.set(key, answer);
+	setTimeout(() => answers.delete(key), seconds * 1000);
+	return answer;
+}
+
+/** Read `/statistics` and then `ending`. The answer is null if the cluster has no statistics. */
+export const readStatistics = (ending, query) =>
+	remembered(ending + search(query), RANGES.get(query.range)[2], () =>
+		read(`statistics${ending}`, query)
+			.then(ending ? null : recorded)
+			.catch((problem) => {
+				if (UNSUPPORTED.includes(problem.code)) return null;
+				throw problem;
+			}),
+	);
+
+/** Leave out the time before a new cluster began, so that its first minutes fill the charts. */
+function recorded(flow) {
+	const { submitted } = flow.steps;
+	const first = Math.min(submitted.lastIndexOf(null) + 1, submitted.length - STEPS_MIN);
+	const cut = (one) => ({
+		...one,
+		steps: Object.fromEntries(
+			Object.entries(one.steps).map(([name, all]) => [name, all.slice(first)]),
+		),
+	});
+	const since = new Date(Date.parse(flow.since) + first * flow.step_seconds * 1000).toISOString();
+	return { ...cut(flow), since, queues: flow.queues.map(cut) };
+}
+
+/** What this node has seen in the last hour, with elections and lost nodes. */
+export const readHistory = () =>
+	remembered("history", HISTORY_SECONDS, () => get("cluster/history"));
+
+/** The range in the address. Without one it is `usual`, or less if the cluster is new. */
+export async function rangeOf(query, usual = "1h") {
+	if (RANGES.has(query.range)) return query.range;
+	const hour = await remembered("age", 60, () => readStatistics("", { range: "1h", limit: 1 }));
+	const minutes = hour?.steps.submitted.filter((count) => count !== null).length;
+	if (minutes <= 15) return "10m";
+	return minutes < 60 ? "1h" : usual;
+}
+
+export const rangeName = (range) => RANGES.get(range)[1];
+
+export const rangeChoice = (chosen, { path, query }) =>
+	tabs(
+		"Range of time",
+		[...RANGES].map(([range, [label]]) => [
+			label,
+			to(path, given({ ...query, range })),
+			range === chosen,
+		]),
+		"segments",
+	);
+
+/** Convert the counts of steps to rates. The last step is in progress, and may be too short. */
+export function perSecond(counts, { since, until, step_seconds: step }) {
+	const seconds = (Date.parse(until) - Date.parse(since)) / 1000;
+	return counts.map((count, at) => {
+		const length = Math.min(step, seconds - at * step);
+		return count === null || length < 5 ? null : count / length;
+	});
+}
+
+/** The marks of charts: when each version of the code first ran, and events of the cluster. */
+export function marksOf(types = [], history = { marks: [] }) {
+	const newer = types.flatMap(({ versions }) => versions.slice(0, -1));
+	const deployments = [
+		...Map.groupBy(newer, (each) => brief(each.code_version ?? "no version", 16)),
+	].map(([label, seen]) => ({
+		time: Math.min(...seen.map((each) => Date.parse(each.first_seen))),
+		kind: "deployment",
+		text: `${label} first ran`,
+		label,
+	}));
+	const events = history.marks
+		.filter(({ kind }) => kind in EVENTS)
+		.map(({ time, kind, node }) => ({
+			time: Date.parse(time),
+			kind: "cluster",
+			text: EVENTS[kind](node),
+		}));
+	return [...deployments, ...events].sort((one, other) => one.time - other.time);
+}

@@ -1,0 +1,117 @@
+"""What developers ask of the dashboard every day. `QUORATE_TEST_BROWSER=1` runs these tests."""
+
+import os
+
+import pytest
+from axe_playwright_python.sync_playwright import Axe
+from playwright.sync_api import expect
+
+from quorate import Context, GiveUp, task
+from tests.browser.visits import HOSTILE
+
+pytestmark = pytest.mark.skipif(
+    not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
+)
+
+
+@pytest.fixture
+def opened(visit, quorate_cluster):
+    opened = visit(quorate_cluster.url)
+    yield opened
+    assert opened.errors == []
+    opened.tab.close()
+
+
+def test_which_type_got_worse_after_a_deployment(opened, client):
+    for version, end in (("v1", client.complete), ("v2", client.fail)):
+        for _ in range(20):
+            client.submit("resize", max_attempts=1)
+        worker_id = client.register(code_version=version, slots=20)["worker_id"]
+        for lease in client.lease(worker_id, slots=20):
+            end(lease["id"], lease["lease_token"], "text")
+    tab = opened.open("types")
+
+    expect(tab.get_by_role("row", name="resize")).to_contain_text("fails more in v2")
+    tab.keyboard.press("j")
+    tab.keyboard.press("Enter")
+    expect(tab.locator(".versions tbody a")).to_have_text(["v2", "v1"])
+    tab.get_by_role("group", name="Run time").press("ArrowLeft")
+    expect(tab.locator(".tip")).to_contain_text("95th percentile")
+    assert Axe().run(tab).response["violations"] == []
+
+
+def test_a_paused_queue_is_healthy_and_explains_a_customers_task(opened, quorate_cluster, client):
+    client.pause_queue("exports")
+    client.submit("export", queue="exports", tenant="acme")
+    quorate_cluster.serve(task("other")(lambda: None))
+    tab = opened.open("")
+
+    expect(tab.get_by_role("heading", level=1)).to_contain_text("Healthy")
+    expect(tab.locator(".subtitle")).to_contain_text("the queue exports is paused")
+    tab.keyboard.type("/acme\n")
+    expect(tab.locator(".tasks .reason")).to_have_text("the queue exports is paused")
+
+
+def test_a_workflow_is_retried_from_the_step_that_failed(opened, quorate_cluster, client):
+    calls = []
+
+    def call(name):
+        calls.append(name)
+        if len(calls) == 2:
+            raise GiveUp("declined")
+
+    @task("order")
+    async def order(context: Context) -> None:
+        for name in ("reserve", "charge"):
+            await context.step(name, call, name)
+
+    quorate_cluster.serve(order)
+    tab = opened.open(f"tasks/{client.submit(order).id}")
+
+    expect(tab.locator(".callout")).to_contain_text("It failed at the step charge#1: declined")
+    expect(tab.locator(".graph b")).to_have_text(["order", "reserve", "charge"])
+    tab.get_by_role("button", name="Retry from charge#1").click()
+    tab.get_by_role("dialog").get_by_role("button", name="Retry").click()
+
+    expect(tab.get_by_role("heading", level=1)).to_contain_text("completed")
+    assert calls == ["reserve", "charge", "charge"]
+
+
+def test_only_the_selected_tasks_are_changed(opened, client):
+    kept, *_ = (client.submit("mail", number).id for number in range(3))
+    tab = opened.open("tasks")
+
+    for action, shown in (("Cancel 2", "cancelled 2"), ("Delete 2", "all 1")):
+        tab.locator("#main").focus()
+        tab.keyboard.type("jxjx")
+        tab.get_by_role("button", name=action).click()
+        tab.get_by_role("button", name=f"{action} tasks").click()
+        expect(tab.locator(".tabs")).to_contain_text(shown)
+        expect(tab.locator(".selection")).to_have_count(0)
+
+    assert [(each["id"], each["status"]) for each in client.tasks()] == [(kept, "pending")]
+
+
+def test_a_task_shows_its_progress_and_runs_again_with_other_data(opened, client):
+    first = client.submit("import", 9007199254740993, tenant="acme", max_attempts=7).id
+    (lease,) = client.lease(client.register()["worker_id"])
+    client.progress(first, lease["lease_token"], {"done": 1, "total": 4})
+    tab = opened.open(f"tasks/{first}")
+    expect(tab.get_by_role("progressbar")).to_have_attribute("value", "0.25")
+
+    tab.get_by_role("button", name="Run again with other data").click()
+    expect(tab.get_by_label("Data, as JSON")).to_have_value("9007199254740993")
+    tab.get_by_label("Data, as JSON").fill("9007199254740995")
+    tab.get_by_role("button", name="Submit").click()
+
+    expect(tab.get_by_role("status")).to_contain_text("The new task was submitted.")
+    (copy,) = (each for each in client.tasks(tenant="acme") if each["id"] != first)
+    assert (copy["type"], copy["data"], copy["max_attempts"]) == ("import", 9007199254740995, 7)
+
+
+def test_messages_of_topics_appear_as_text(opened, client):
+    tab = opened.open("topics")
+
+    client.publish("news", HOSTILE)
+
+    expect(tab.get_by_role("row", name="news")).to_contain_text(HOSTILE[:-1])
