@@ -18,7 +18,7 @@ unexport PYTHONDONTWRITEBYTECODE
 export COMPILE_LIBRARIES := $(PYTHONDONTWRITEBYTECODE)
 
 .DEFAULT_GOAL := help
-.PHONY: help demo test integrations pythons search cover check bench compiled wheel clean
+.PHONY: help demo test integrations pythons search cover check bench picture compiled wheel clean
 
 help: ## Show this list
 	@sed -n 's/^\([a-z]*\):.*## \(.*\)/  make \1\t\2/p' $(firstword $(MAKEFILE_LIST)) | expand -t 22
@@ -62,6 +62,9 @@ check: $(VENV)/.for-development ## Check lint rules, formatting and types
 bench: $(VENV)/.for-development ## Measure how fast tasks are submitted and run, and compare with the targets
 	@scripts/timed 'make bench' $(bin)/python benchmarks/tasks.py --json \
 		--only submit_sdk_64_per_second drain_tasks_per_second
+
+picture: $(VENV)/.for-development ## Take the README's picture of the dashboard, in eleven minutes
+	@$(bin)/python -m scripts.showcase --picture docs/images/dashboard.png
 
 compiled: $(VENV)/.for-development ## Compile the busiest modules; needs a C compiler
 	@scripts/make-venv '$(VENV)' '.[dev]' '$(PYTHON)' compiled
