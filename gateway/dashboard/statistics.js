@@ -67,7 +67,7 @@ export async function rangeOf(query, usual = "1h") {
 	if (RANGES.has(query.range)) return query.range;
 	const hour = await remembered("age", 60, () => readStatistics("", { range: "1h", limit: 1 }));
 	const minutes = hour?.steps.submitted.filter((count) => count !== null).length;
-	if (minutes <= 15) return "10m";
+	if (minutes <= 10) return "10m";
 	return minutes < 60 ? "1h" : usual;
 }
 
@@ -84,12 +84,13 @@ export const rangeChoice = (chosen, { path, query }) =>
 		"segments",
 	);
 
-/** Convert the counts of steps to rates. The last step is in progress, and may be too short. */
+/** Convert the counts of steps to rates. A step that has just begun is joined to the one before. */
 export function perSecond(counts, { since, until, step_seconds: step }) {
 	const seconds = (Date.parse(until) - Date.parse(since)) / 1000;
 	return counts.map((count, at) => {
+		if (count === null) return null;
 		const length = Math.min(step, seconds - at * step);
-		return count === null || length < 5 ? null : count / length;
+		return length < 5 ? (count + counts[at - 1]) / (length + step) : count / length;
 	});
 }
 

@@ -54,15 +54,16 @@ async def show(data: Path, *, port: int, nodes: int, picture: Path | None) -> No
             await client.pause_queue("exports")
             for month in range(1, 13):
                 await client.submit(handlers.export.using(tenant="museum"), month)
-            await client.submit(handlers.publish.using(tenant="bookshop"), 41)
-            await asyncio.sleep(370 if picture else 45)
+            failed = await client.submit(handlers.publish.using(tenant="bookshop"), 41)
+            await asyncio.sleep(390 if picture else 45)
             await deploy(cluster, client, handlers.VERSIONS[1])
             await client.submit(handlers.publish.using(tenant="cinema"), 42)
             for pages in () if picture else (1, 3_600, 7_200, 5):
                 await client.submit(handlers.sync.using(tenant="florist"), pages)
-            await asyncio.sleep(260 if picture else 30)
+            await asyncio.sleep(230 if picture else 30)
             print("Ready.", flush=True)
             if picture:
+                await failed.retry()
                 await take_picture(cluster.urls[0], picture)
                 load.cancel()
 

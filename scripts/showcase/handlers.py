@@ -12,7 +12,7 @@ IS_NEW = os.environ.get("QUORATE_CODE_VERSION") == VERSIONS[-1]
 
 log = logging.getLogger("newsletter")
 crm = Limit("crm", concurrency=2, per="tenant")
-smtp = Limit("smtp", concurrency=12)
+smtp = Limit("smtp", concurrency=13)
 
 
 async def work(seconds: float) -> None:
@@ -32,7 +32,7 @@ async def resize(file: str) -> str:
     return f"small/{file}"
 
 
-@task("clicks.record")
+@task("clicks.record", queue="events")
 async def record_click(link: int) -> int:
     await work(0.04)
     return link

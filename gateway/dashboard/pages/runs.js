@@ -146,10 +146,11 @@ function pageOf({ title, field, list }) {
 				readStatistics(`/${list}`, { range, ...filter }),
 				...OPEN.map((status) => read("tasks", { ...filter, status, limit: OPEN_MAX })),
 			]);
-			return { range, filter, answer, unfinished: pages.flatMap((page) => page.tasks) };
+			const isPartial = pages.some((page) => page.next && !page.tasks.length);
+			return { range, filter, answer, isPartial, unfinished: pages.flatMap((page) => page.tasks) };
 		},
 
-		view({ range, filter, answer, unfinished }, route) {
+		view({ range, filter, answer, isPartial, unfinished }, route) {
 			const one = answer?.[list][0];
 			return [
 				crumbs(link([list], title)),
@@ -162,6 +163,12 @@ function pageOf({ title, field, list }) {
 				one?.versions && versions(one),
 				unfinished.length > 0 &&
 					card("Unfinished tasks", "the newest of each status", taskTable(unfinished)),
+				isPartial &&
+					h(
+						"p.hint",
+						"Only the newest tasks were searched. ",
+						link(["tasks"], "Search all", filter),
+					),
 				!answer && unsupported(),
 				answer &&
 					(one

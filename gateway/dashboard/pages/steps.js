@@ -18,7 +18,7 @@ const DEPENDENCIES = 4; // How many are read for the graph.
 const LEGEND = {
 	pending: "waiting",
 	idle: "delayed or blocked",
-	open: "running",
+	open: "running or open",
 	completed: "completed",
 	failed: "failed",
 };

@@ -79,7 +79,7 @@ export const task = {
 		const step = one.status === "failed" && failedStep(tree);
 		const isLive = one.status === "processing";
 		return [
-			crumbs(link(["tasks"], "Tasks"), link(["types", one.type], one.type)),
+			crumbs(link(["tasks"], "Tasks"), link(["types", one.type], brief(one.type, 40))),
 			titled([one.type, status(one.status)], actions(one)),
 			step
 				? callout(

@@ -47,6 +47,7 @@ const cells = (task) => [
 				h("span.tag", `attempt ${number(task.attempts + 1)}`),
 			task.body_unavailable &&
 				h("span.tag.bad", { title: "No node can read its data or its result." }, "data lost"),
+			h("code.detail", task.data_bytes ? bytes(task.data_bytes) : brief(dataOf(task) ?? "", 160)),
 		),
 		h("div.detail", detail(task)),
 	],
@@ -61,11 +62,7 @@ function detail(task) {
 	if (task.waiting_detail) return h("span.reason", reasonOf(task));
 	if (task.status === "scheduled") return `due ${relative(since(task.run_at))}`;
 	if (task.error && task.status !== "completed") return h("span.bad", brief(task.error, 160));
-	if (task.body_unavailable) return null;
-	const bar = task.status === "processing" && progressBar(task.last_progress);
-	return (
-		bar || h("code.data", task.data_bytes ? bytes(task.data_bytes) : brief(dataOf(task) ?? "", 160))
-	);
+	return task.status === "processing" && progressBar(task.last_progress);
 }
 
 /** Why a task waits, with a link to each task that the reason names. */

@@ -43,16 +43,19 @@ export const tasks = {
 	async load({ query }, before) {
 		const address = to([], query);
 		const held = before?.address === address ? before : { chosen: new Set() };
+		// The rows stay while some are selected, or while the user aims at a check box.
+		const isAiming = () =>
+			matchMedia("(hover: hover)").matches && document.querySelector("td.check:hover");
+		const isHeld = () => held === before && (held.chosen.size > 0 || isAiming());
 		// Only queues know their counts. For other filters, the node would have to examine all tasks.
 		const isCounted = Object.keys(query).every((name) => /^(status|queue|cursor)$/.test(name));
 		const [page, counts] = await Promise.all([
-			held.chosen.size ? held : find(query),
+			isHeld() ? held : find(query),
 			isCounted && read("queues"),
 		]);
 		const queues =
 			counts && !counts.next && counts.queues.filter(({ name }) => name === (query.queue ?? name));
-		// The rows stay while some are selected, even if the selection began during this request.
-		return { ...(held.chosen.size ? held : page), address, queues, chosen: held.chosen };
+		return { ...(isHeld() ? held : page), address, queues, chosen: held.chosen };
 	},
 
 	view({ found, next, queues, chosen }, { query }, draw) {

@@ -44,7 +44,7 @@ const WORKERS = {
 	Version: "short wide",
 	Runs: "n wider",
 	Failed: "n wider",
-	"": "actions",
+	"": "actions wide",
 };
 
 export const workers = {
@@ -109,9 +109,10 @@ function totals(listed, first) {
 	);
 }
 
-const ORDER = ["active", "draining", "lost"];
+const ORDER = ["lost", "draining", "active"];
 const byStatus = (one, other) =>
 	ORDER.indexOf(one.status) - ORDER.indexOf(other.status) ||
+	other.blocked_slots - one.blocked_slots ||
 	one.name.localeCompare(other.name, "en", { numeric: true });
 
 const present = (listed) => listed.filter((worker) => worker.status !== "lost");
@@ -121,7 +122,8 @@ const versionOf = (worker) => worker.code_version ?? UNSTATED;
 
 /** Count the workers by status, such as `34 active, 6 draining`. */
 const states = (listed) =>
-	ORDER.map((state) => [listed.filter((worker) => worker.status === state).length, state])
+	ORDER.toReversed()
+		.map((state) => [listed.filter((worker) => worker.status === state).length, state])
 		.filter(([count]) => count)
 		.map(([count, state]) => `${number(count)} ${state}`)
 		.join(", ");
