@@ -60,7 +60,14 @@ function recorded(flow) {
 
 /** What this node has seen in the last hour, with elections and lost nodes. */
 export const readHistory = () =>
-	remembered("history", HISTORY_SECONDS, () => get("cluster/history"));
+	remembered("history", HISTORY_SECONDS, () => get("cluster/history").catch(ofOwnQueues));
+
+/** A token that is limited to queues may not read the history, but their statistics. */
+async function ofOwnQueues(problem) {
+	if (problem.status !== 403) throw problem;
+	const flow = await readStatistics("", { range: "10m" });
+	return { marks: [], steps: flow?.steps ?? { failed: [] } };
+}
 
 /** The range in the address. Without one it is `usual`, or less if the cluster is new. */
 export async function rangeOf(query, usual = "1h") {

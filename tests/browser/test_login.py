@@ -21,7 +21,7 @@ expect.set_options(timeout=PATIENCE_MS)
 
 
 class Guarded(NamedTuple):
-    """A node, and a token for each role."""
+    """A node, and a token for each role. The one that may operate is limited to a queue."""
 
     url: str
     tokens: dict[str, str]
@@ -33,7 +33,9 @@ def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Guarded]:
     path = tmp_path_factory.mktemp("tokens") / "tokens.toml"
     path.write_text(
         "\n".join(
-            described(token_of(role, digest_of(token), [role], []))
+            described(
+                token_of(role, digest_of(token), [role], ["mail"] if role == "operate" else [])
+            )
             for role, token in tokens.items()
         )
     )
@@ -71,6 +73,8 @@ def test_a_page_asks_for_a_token_and_shows_what_it_allows(guarded: Guarded, tab:
     tab.get_by_role("button", name="Pause mail").click()
     tab.get_by_role("button", name="Pause", exact=True).click()
     expect(tab.get_by_role("button", name="Resume mail")).to_be_visible()
+    tab.get_by_role("link", name="Overview").click()
+    expect(tab.locator(".subtitle")).to_contain_text("the queue mail is paused")
 
 
 def test_events_arrive_with_a_token(guarded: Guarded, tab: Page) -> None:
