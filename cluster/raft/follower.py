@@ -26,6 +26,7 @@ class Follower(Elector):
         # A pair (term, index). Up to `index`, this log is known to match the log of the leader of
         # `term`.
         self._matched = (0, 0)
+        self._conflict_term = 0  # The newest term whose leader has another entry than this log.
         self._wanted_until = -math.inf
         super().__init__(settings)
 
@@ -129,6 +130,8 @@ class Follower(Elector):
             message["prevLogTerm"] = log.term_at(log.first_index)
         previous, previous_term = message["prevLogIdx"], message["prevLogTerm"]
         if log.term_at(previous) != previous_term:
+            if previous <= log.last_index:
+                self._conflict_term = message["term"]
             return  # pysyncobj rejects the append and truncates nothing.
         matched = previous + len(entries)
         self._matched = max(self._matched, (message["term"], matched))
@@ -179,11 +182,14 @@ class Follower(Elector):
     def answer(self, peer: str, next_index: int | None) -> None:
         """Answer an append.
 
-        If the logs do not match, ask for all entries after this node's commit index (defect D11).
+        If the logs conflict, ask for all entries after this node's commit index (defect D11). If
+        this log may only be shorter, ask for those after its end: after a restart, the commit index
+        is so old that the leader might have to send a snapshot.
         """
         is_reset = next_index is None
         if next_index is None:
-            next_index = max(self.commit_index, self.log.first_index) + 1
+            held = self.commit_index if self._conflict_term == self.term else self.log.last_index
+            next_index = max(held, self.log.first_index) + 1
         answer = {"type": "next_node_idx", "next_node_idx": next_index, "reset": is_reset}
         if not is_reset and self.clock() >= self._wanted_until:
             answer["may_lag"] = True

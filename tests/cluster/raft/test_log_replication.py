@@ -148,3 +148,18 @@ def test_a_follower_says_once_that_somebody_waits(make_stand: MakeStand) -> None
     follower.engine.want_entries()
 
     assert follower.says("entries_wanted") == ["node2"]
+
+
+def test_a_follower_asks_for_entries_that_it_has_only_after_a_conflict(make_stand) -> None:
+    follower = make_stand("node1")
+
+    def asks_for(index, term, *entries):
+        previous = {"prevLogIdx": index, "prevLogTerm": term}
+        follower.hears(
+            "node2", "append_entries", commit_index=1, entries=entries, term=2, **previous
+        )
+        return follower.outbox.sent[-1][1]["next_node_idx"]
+
+    assert asks_for(1, 0, (b"\0a", 2, 1), (b"\0b", 3, 1)) == 4
+
+    assert [asks_for(9, 2), asks_for(3, 2), asks_for(9, 2)] == [4, 2, 2]
