@@ -255,6 +255,8 @@ class Simulation:
         while self.world.now < deadline and not self.world.is_halted:
             self._run_until(self.world.now + COMPARISON_SECONDS)
             engines = [engine_of(node) for node in self.cluster.living]
+            for each in filter(None, engines):
+                each.want_entries()  # While schedules run, an unwatched follower always lags.
             indexes = {None if each is None else each.applied_index for each in engines}
             is_equal = indexes == {max(self.judge.ledger, default=0)}
             unsettled = self.judge.unsettled()

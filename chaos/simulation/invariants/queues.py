@@ -101,6 +101,8 @@ class _Begun(NamedTuple):
                 return False
             wanted = command.filter
             is_wanted = wanted.queue in (None, queue) and wanted.status in (None, status)
+            if not task.spec.type:  # It came and went in one entry, so nothing more is known.
+                return is_wanted and status in _CHANGED_BY[command.action]
             is_wanted &= set(wanted.meta) <= set(task.meta)
             has_text = (wanted.text or "").encode() in task.payload  # No result has the text.
             return is_wanted and has_text and status in _CHANGED_BY[command.action]
