@@ -105,7 +105,10 @@ def _sources(state: State) -> list[_Source]:
                 choosers[pool.only or pool] = None
         else:
             sources.append(source)
-    sources.extend(sorted(choosers, key=_by_identity) if len(choosers) > 1 else choosers)
+    in_order = list(choosers)
+    if len(in_order) > 1:
+        in_order.sort(key=_by_identity)
+    sources.extend(in_order)
     return sources
 
 
