@@ -83,6 +83,11 @@ class Elector(DiskComparison):
         self._transfer_until = self.clock() + self.timing.election_min
         return True
 
+    @property
+    def heir(self) -> str | None:
+        """The member to which this node is transferring leadership."""
+        return self._transfer_to
+
     def campaigns(self) -> None:
         self._votes.clear()
 

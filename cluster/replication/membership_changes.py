@@ -94,11 +94,15 @@ class MembershipChanges:
                 f"{to} cannot become the leader now" if to else "no other member can become leader"
             )
         self._driver.wake()
-        try:
+        engine, heir = self._engine, self._engine.heir
+        with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(HAND_OVER_SECONDS):
-                await self._until(lambda: not self._engine.is_leader)
-        except TimeoutError:
-            raise ChangeRefused(f"{to or 'the chosen member'} did not take over in time") from None
+                # If the whole cluster is being stopped, that member may be gone already.
+                await self._until(
+                    lambda: not (engine.is_leader and heir in engine.connected_voters())
+                )
+        if engine.is_leader:
+            raise ChangeRefused(f"{to or 'the chosen member'} did not take over in time")
 
     def give_way(self, to: Sequence[str]) -> None:
         """As the leader, start a leadership transfer to the first member in *to* that can lead."""
