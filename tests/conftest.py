@@ -74,6 +74,10 @@ NO_AUTHORITIES = {"SSL_CERT_FILE": os.devnull}
 StartCluster = Callable[..., Awaitable[LocalCluster]]
 
 
+def pytest_collection_finish():
+    gc.freeze()  # The collected tests stay to the end.
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport():
     """Escape lone surrogates in captured output. They would end a run with several processes."""

@@ -23,6 +23,7 @@ from quorate.cluster.state_machine.scope import (
     UsesQueue,
     UsesRecord,
     UsesTask,
+    UsesTasks,
     UsesWorker,
 )
 from quorate.cluster.state_machine.searches.failures import ListFailures
@@ -47,7 +48,7 @@ def scope_of(request):
         (Cancel("a"), [UsesTask("a")]),
         (Drain("w"), [UsesWorker("w")]),
         (Submit((TASK,)), [AddsTasks((TASK,))]),
-        (CompleteBatch((("a", 1, b""), ("b", 2, b""))), [UsesTask("a"), UsesTask("b")]),
+        (CompleteBatch((("a", 1, b""), ("b", 2, b""))), [UsesTasks(["a", "b"])]),
         (
             ActOnTasks("id", OperationKind.CANCEL, IN_SHOP),
             [UsesQueue("shop"), ChoosesName(GetOperation("id"), "id", Refusal.OPERATION_CONFLICT)],
