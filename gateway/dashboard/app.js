@@ -59,6 +59,7 @@ function open() {
 	if (route.query.left) return arrive(route);
 	const page = pageOf(route.path);
 	shown.live?.stop();
+	clearInterval(shown.clock);
 	const wasOpen = shown.path !== null;
 	const isSame = shown.page === page && String(shown.path) === String(route.path);
 	const view = { page, path: route.path, data: isSame ? shown.data : null };
@@ -92,7 +93,10 @@ function load(view, route) {
 				main.ariaBusy = "false";
 				draw();
 				header();
+				clearInterval(view.clock);
+				if (page.hasClock?.(data)) view.clock = setInterval(() => document.hidden || draw(), 1000);
 			} catch (problem) {
+				clearInterval(view.clock);
 				if (problem.code === undefined) throw problem;
 				if (shown === view && problem.code !== "unreachable") failed(problem);
 				return !["unreachable", "starting", "stopping"].includes(problem.code);
@@ -114,6 +118,10 @@ function failed(problem) {
 					? "The data of this task cannot be read"
 					: "This page cannot be shown now",
 			p(`The node says: ${problem.message}.`),
+			problem.code === "body_unavailable" &&
+				p(
+					"Start any node that is down. If no node has the data, delete the task and submit it again from a backup.",
+				),
 			p(
 				problem.status === 404
 					? link([], "Go to the overview")
@@ -159,7 +167,7 @@ function header() {
 		menu(current().path[0] ?? ""),
 		h(
 			"div.foot",
-			h("span.connection", { title: "The node that serves this page" }, h("span.dot"), ownName()),
+			h("span.connection", { title: `${ownName()} serves this page` }, h("span.dot"), ownName()),
 			dark() ? plain("sun", "Light theme", turn) : plain("moon", "Dark theme", turn),
 			plain("question", "Keyboard help", help),
 			token() && button("Log out", () => use(null), { title: access.name }),

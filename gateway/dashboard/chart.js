@@ -15,13 +15,18 @@ const MARKS = { deployment: "deployment", cluster: "cluster event" };
  */
 export function chart({ title, lines, marks, period, written, round = roundNumber }) {
 	const count = lines[0].values.length;
-	const [start, step] = [Date.parse(period.since), period.step_seconds * 1000];
+	const step = period.step_seconds * 1000;
+	// A value is drawn at the end of its step and a mark at the start of its step, so that no line
+	// changes before its cause.
+	const start = Date.parse(period.since) + step;
+	const now = Date.parse(period.until);
 	const end = start + (count - 1) * step;
-	const x = (time) => Math.min(1, (time - start) / (end - start));
+	const x = (time) => Math.max(0, Math.min(1, (time - start) / (end - start)));
+	const startOfStep = (time) => start + Math.floor((time - start) / step) * step;
 	const highest = Math.max(...lines.map(highestOf)) || 1;
 	const levels = multiples(round(highest / 5), highest);
 	const most = levels.at(-1);
-	const shown = marks.filter(({ time }) => time >= start);
+	const shown = marks.filter(({ time }) => time >= start - step);
 	const labelled = shown.findLast(({ label }) => label);
 	const told = lines.map((line) => `${line.name}: ${written(highestOf(line))} at most`);
 	const tip = (at) =>
@@ -35,14 +40,14 @@ export function chart({ title, lines, marks, period, written, round = roundNumbe
 			),
 			h(
 				"div.tip",
-				h("p.quiet", local(new Date(start + at * step))),
+				h("p.quiet", `until ${local(new Date(Math.min(now, start + at * step)))}`),
 				lines.map((line) =>
 					h("p", key(line), h("b", line.values[at] === null ? "–" : written(line.values[at]))),
 				),
 				shown
 					.filter(({ time }) => Math.abs(time - start - at * step) < step)
 					.slice(-3)
-					.map(({ text }) => h("p.quiet", text)),
+					.map(({ text, time }) => h("p.quiet", `${text} at ${local(new Date(time))}`)),
 			),
 		);
 	return h(
@@ -69,9 +74,9 @@ export function chart({ title, lines, marks, period, written, round = roundNumbe
 			),
 			h(
 				"div.axis",
-				clockTicks(start, end).map(([time, label]) =>
-					h("span", { style: { left: share(x(time)) } }, label),
-				),
+				clockTicks(start, end)
+					.filter(([time]) => time <= now)
+					.map(([time, label]) => h("span", { style: { left: share(x(time)) } }, label)),
 			),
 			h(
 				"div",
@@ -80,7 +85,7 @@ export function chart({ title, lines, marks, period, written, round = roundNumbe
 						"span",
 						{
 							class: `event ${mark.kind} ${x(mark.time) > 0.7 ? "late" : ""}`,
-							style: { left: share(x(mark.time)) },
+							style: { left: share(x(startOfStep(mark.time))) },
 							role: "img",
 							"aria-label": mark.text,
 						},
@@ -92,13 +97,17 @@ export function chart({ title, lines, marks, period, written, round = roundNumbe
 	);
 }
 
-/** A small chart without axes. `label` says what it shows. */
+/** A small chart without axes. `label` says what it shows. One value alone is not drawn. */
 export const spark = (values, label, colour = "accent") =>
 	h(
 		"svg.spark",
 		{ ...BOX, "aria-label": label },
 		h("title", label),
-		curve({ values, colour }, 1.08 * highestOf({ values }) || 1),
+		values.filter((value) => value !== null).length > 1 &&
+			curve(
+				{ values, colour: values.some(Boolean) ? colour : "quiet" },
+				1.08 * highestOf({ values }) || 1,
+			),
 	);
 
 const highestOf = ({ values }) => Math.max(0, ...values);

@@ -2,7 +2,7 @@
 
 import { chart, spark } from "./chart.js";
 import { h } from "./dom.js";
-import { brief, compact, duration, percent } from "./format.js";
+import { brief, compact, counted, duration, percent } from "./format.js";
 import { icon } from "./icons.js";
 import { none } from "./parts.js";
 import { to } from "./route.js";
@@ -59,13 +59,13 @@ export function flowTiles(queues, flow, { filter = {}, slots }) {
 		{
 			name: "Running",
 			value: compact(depth("processing")),
-			note: `on ${compact(slots)} slots`,
+			note: `on ${counted(slots, "slot")}`,
 			href: tasks("processing"),
 			values: flow?.steps.running,
 			colour: "busy",
 		},
 		ended("Completed", "completed", "good"),
-		ended("Failed", "failed", "bad"),
+		ended("Failed for good", "failed", "bad"),
 		{
 			name: "Longest wait",
 			value: duration(slowest?.oldest_seconds ?? 0),
@@ -87,14 +87,26 @@ function trend({ totals, previous, range }, state) {
 	return h("span.trend", { title }, growth > 0 ? "+" : "−", percent(Math.abs(growth)));
 }
 
+const UNITS = Object.entries({ second: 1, minute: 60, hour: 3600 });
+
+/** The shortest unit of time in which the busiest step has a task, and counts as such rates. */
+function ratesOf(flow) {
+	const { submitted, completed, failed_attempts: failed } = flow.steps;
+	const most = Math.max(...submitted, ...completed, ...failed) || Infinity;
+	const [unit, seconds] =
+		UNITS.find(([, each]) => most * each >= flow.step_seconds) ?? UNITS.at(-1);
+	return { unit, rates: (counts) => perSecond(counts, flow).map((rate) => rate && rate * seconds) };
+}
+
 export function flowCharts(flow, marks) {
 	const common = { period: flow, marks, written: compact };
-	const rate = (name) => perSecond(flow.steps[name], flow);
+	const { unit, rates } = ratesOf(flow);
+	const rate = (name) => rates(flow.steps[name]);
 	return h(
 		"div.pair",
 		chart({
 			...common,
-			title: "Tasks per second",
+			title: `Tasks per ${unit}`,
 			lines: [
 				{ name: "submitted", colour: "quiet", isDashed: true, values: rate("submitted") },
 				{ name: "completed", colour: "good", values: rate("completed") },
@@ -117,6 +129,7 @@ const COLOURS = ["accent", "good", "warn", "busy", "quiet"];
 
 /** The busiest queues side by side. */
 export function queueCharts(flow) {
+	const { unit, rates } = ratesOf(flow);
 	const shown = flow.queues
 		.slice(0, COLOURS.length)
 		.sort((one, other) => one.queue.localeCompare(other.queue));
@@ -134,7 +147,7 @@ export function queueCharts(flow) {
 		h(
 			"div.pair",
 			of("Waiting tasks", (steps) => steps.waiting, roundCount),
-			of("Completed per second", (steps) => perSecond(steps.completed, flow)),
+			of(`Completed per ${unit}`, (steps) => rates(steps.completed)),
 		)
 	);
 }

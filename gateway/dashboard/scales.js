@@ -1,4 +1,4 @@
-// Round steps for the axes of charts and time lines.
+// Round steps for the axes of charts and timelines.
 
 const CLOCK_STEPS = [
 	1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 10800, 21600, 43200,

@@ -97,7 +97,8 @@ export function perSecond(counts, { since, until, step_seconds: step }) {
 	return counts.map((count, at) => {
 		if (count === null) return null;
 		const length = Math.min(step, seconds - at * step);
-		return length < 5 ? (count + counts[at - 1]) / (length + step) : count / length;
+		const isShort = length < (counts[at - 1] === null ? 5 : step / 2);
+		return isShort ? (count + counts[at - 1]) / (length + step) : count / length;
 	});
 }
 

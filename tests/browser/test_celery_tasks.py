@@ -1,4 +1,4 @@
-"""A Celery task in the dashboard, in a real browser. `QUORATE_TEST_BROWSER=1` runs this test."""
+"""Celery tasks in the dashboard, in a real browser. `QUORATE_TEST_BROWSER=1` runs these tests."""
 
 import os
 
@@ -6,9 +6,15 @@ import pytest
 from celery import Celery
 from playwright.sync_api import expect
 
+from tests.browser.visits import take_picture
+from tests.celery.conftest import WAIT, Site
 
-@pytest.mark.integration
-@pytest.mark.skipif(not os.environ.get("QUORATE_TEST_BROWSER"), reason="it needs a browser")
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.skipif(not os.environ.get("QUORATE_TEST_BROWSER"), reason="it needs a browser"),
+]
+
+
 def test_hidden_arguments_appear_only_on_request(visit, quorate_cluster):
     broker = quorate_cluster.url.replace("http", "quorate")
     with Celery(broker=broker, set_as_current=False, fixups=set()) as app:
@@ -22,3 +28,18 @@ def test_hidden_arguments_appear_only_on_request(visit, quorate_cluster):
     tab.get_by_text("Celery's message").click()
 
     expect(tab.get_by_text("hunter2")).to_be_visible()
+
+
+def test_a_retried_task_leads_to_its_next_attempt(visit, quorate_cluster, tmp_path):
+    with Site([quorate_cluster.url], tmp_path) as site:
+        site.worker("solo")
+        result = site.job("retry_once").delay()
+        result.get(timeout=WAIT)
+        tab = visit(quorate_cluster.url).open(f"tasks/{result.id}")
+
+        expect(tab.locator(".why")).to_contain_text("Celery retries it as a new task.")
+        take_picture(tab, "celery-retry")
+        tab.get_by_role("link", name="Later attempts").click()
+        tab.locator(".tasks").get_by_role("link", name="jobs.retry_once").click()
+
+        expect(tab.locator(".block", has_text="Result").first).to_contain_text("second")

@@ -7,7 +7,7 @@ from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import expect
 
 from quorate import Context, GiveUp, task
-from tests.browser.visits import HOSTILE
+from tests.browser.visits import HOSTILE, take_picture
 
 pytestmark = pytest.mark.skipif(
     not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
@@ -66,10 +66,14 @@ def test_a_workflow_is_retried_from_the_step_that_failed(opened, quorate_cluster
             await context.step(name, call, name)
 
     quorate_cluster.serve(order)
-    tab = opened.open(f"tasks/{client.submit(order).id}")
+    client.submit(order)
+    tab = opened.open("failures")
+    tab.get_by_role("link", name="declined").click()
 
     expect(tab.locator(".callout")).to_contain_text("It failed at the step charge#1: declined")
     expect(tab.locator(".graph b")).to_have_text(["order", "reserve", "charge"])
+    expect(tab.locator(".facts").last).to_contain_text("this error is not retried")
+    take_picture(tab, "failed-workflow")
     tab.get_by_role("button", name="Retry from charge#1").click()
     tab.get_by_role("dialog").get_by_role("button", name="Retry").click()
 

@@ -66,5 +66,6 @@ const none = (folder) =>
 		"There is no report yet",
 		p(folder ? `Run an experiment in ${folder}:` : "Run an experiment:"),
 		command(RUN),
-		!folder && p("To list its report here, start this node with --reports DIRECTORY."),
+		!folder &&
+			p("To list its report here, start this node with ", h("code", "--reports DIRECTORY"), "."),
 	);

@@ -113,7 +113,7 @@ function column(node, listed) {
 				row(
 					"Clock",
 					Math.abs(view.clock_error) < 0.05
-						? "right"
+						? "in sync"
 						: `${duration(Math.abs(view.clock_error))} ${view.clock_error > 0 ? "ahead" : "behind"}`,
 				),
 				row("Version", view.version),

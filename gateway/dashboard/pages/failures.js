@@ -75,13 +75,17 @@ export const failures = {
 	},
 };
 
-function cells({ type, error, count, steps, first_at: first, last_at: last }, filter) {
+function cells(
+	{ type, error, count, steps, first_at: first, last_at: last, last_task_id: id },
+	filter,
+) {
 	// Empty filters are left out of URLs, so a single space stands for "no error".
 	const same = { ...filter, status: "failed", type, error: error || " " };
+	const reason = brief(error, 200) || "no reason given";
 	const name = `${type}: ${brief(error, 60)}`;
 	return [
 		h("span.tag.bad", `${number(count)} ×`),
-		rowLink(["tasks"], brief(error, 200) || "no reason given", same),
+		count === 1 ? rowLink(["tasks", id], reason) : rowLink(["tasks"], reason, same),
 		link(["failures"], type, { ...filter, type }),
 		spark(steps, `${number(steps.reduce((sum, step) => sum + step))} in the last hour`, "bad"),
 		age(first),

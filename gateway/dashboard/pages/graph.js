@@ -67,7 +67,7 @@ const taskNode = ({ id, type, status }, note) => ({
 	href: to(["tasks", id]),
 });
 
-const more = (count) => ({ name: `${number(count)} more`, note: "in the time line" });
+const more = (count) => ({ name: `${number(count)} more`, note: "in the timeline" });
 
 /** Steps that were open at the same time share a column. */
 function stages(tree, draw) {

@@ -22,14 +22,14 @@ import {
 import { marksOf, perSecond, rangeChoice, rangeOf, readStatistics } from "../statistics.js";
 import { ofDeployment, troubles } from "../verdicts.js";
 import { queueName, taskCount } from "./queues.js";
-import { worseFirst } from "./runs.js";
+import { unsupported, worseFirst } from "./runs.js";
 import { usableSlots } from "./workers.js";
 
 const EVERY_MS = 3_000;
 const ROWS = 5;
 const KINDS = "queue_paused,queue_resumed,worker_joined,worker_left,worker_lost,leader_changed";
 const QUEUES = { Queue: "grow lead", Waiting: "n", Running: "n", Completed: "n", "": "wider" };
-const TYPES = { Type: "grow lead", Runs: "n", Failed: "n", "Run p95": "n" };
+const TYPES = { Type: "grow lead", Runs: "n", "Failed runs": "n", "Run p95": "n" };
 
 export const overview = {
 	title: () => "Overview",
@@ -65,7 +65,7 @@ export const overview = {
 				? start()
 				: [
 						flow && flowCharts(flow, marksOf(types, history)),
-						h("div.pair", busiestTypes(types, range), busiestQueues(loaded)),
+						h("div.pair", flow ? busiestTypes(types, range) : unsupported(), busiestQueues(loaded)),
 					],
 		];
 	},

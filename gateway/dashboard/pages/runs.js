@@ -7,6 +7,7 @@ import { changeTag, failureRate, tiles, timeCharts } from "../figures.js";
 import { age, compact, counted, duration, number } from "../format.js";
 import {
 	card,
+	command,
 	crumbs,
 	empty,
 	finder,
@@ -72,10 +73,11 @@ const isWorse = ({ change }) => ["failing", "slower"].includes(change?.verdict);
 /** Types that a deployment has made worse come first. Otherwise the order stays. */
 export const worseFirst = (rows) => rows.toSorted((one, other) => isWorse(other) - isWorse(one));
 
-const unsupported = () =>
+export const unsupported = () =>
 	empty(
 		"There are no statistics yet",
-		p("They begin when the upgrade of the cluster has finished."),
+		p("They begin when the upgrade has finished. This finishes it, and cannot be undone:"),
+		command(`quorate cluster upgrade --url ${location.origin}`),
 	);
 
 function listOf(kind) {
@@ -96,7 +98,15 @@ function listOf(kind) {
 			return [
 				titled(title, finder(`Open a ${field}`, "", open), rangeChoice(range, route)),
 				answer[list].length
-					? [listing(kind, answer, route), timeCharts(answer, marksOf(answer.types))]
+					? [
+							listing(kind, answer, route),
+							h(
+								"p.hint",
+								"These figures count only runs that have ended. ",
+								link(["tasks"], "See the tasks that still wait", { status: "pending" }),
+							),
+							timeCharts(answer, marksOf(answer.types)),
+						]
 					: empty(`No runs in the last ${rangeName(range)}`, p(hint)),
 			];
 		},
@@ -157,7 +167,7 @@ function pageOf({ title, field, list }) {
 				titled(
 					[filter[field], one && changeTag(one)],
 					h("a.button", { href: to(["tasks"], filter) }, "All its tasks"),
-					rangeChoice(range, route),
+					answer && rangeChoice(range, route),
 				),
 				one && totals(one, answer, filter),
 				one?.versions && versions(one),
@@ -205,7 +215,7 @@ function totals(one, answer, filter) {
 			colour: "bad",
 		},
 		timed("Median run", "run", "busy"),
-		timed("Median wait", "wait", "accent"),
+		timed("Median past wait", "wait", "accent"),
 	);
 }
 

@@ -111,7 +111,7 @@ export function stepsPart(tree, { phases, draw, retryFrom }) {
 	);
 	const rows = [...runRows(phases, place), ...rowsOf(place)];
 	return card(
-		"Time line",
+		"Timeline",
 		about,
 		h(
 			"div",

@@ -51,6 +51,7 @@ const WORDS = {
 export const task = {
 	title: ({ path }) => `Task ${path[1].slice(0, 8)}`,
 	events: ({ path }) => (/^[0-9a-f-]{36}$/i.test(path[1]) ? { task: path[1] } : null),
+	hasClock: ({ one }) => one.status === "processing", // Its duration grows between requests.
 
 	async load({ path }, before) {
 		const id = part(path[1]);
@@ -88,6 +89,15 @@ export const task = {
 						retry && actionButton(`Retry from ${brief(step.name, 24)}`, () => retry(step.name)),
 					)
 				: h("p.why", isUndoing(one) && "It is being cancelled. ", why(one, queue, workers)),
+			step &&
+				retry &&
+				h(
+					"p.hint",
+					h("b", "Retry"),
+					" keeps all completed steps. ",
+					h("b", "Retry from"),
+					" a step repeats that step and all later ones, even completed ones.",
+				),
 			one.waiting_for === "worker" && h("div.remedy", startWorker(one.queue, one.requires)),
 			one.status !== "completed" && progressBar(one.last_progress),
 			stepsPart(tree, { phases: phasesOf(one, events), draw, retryFrom: retry }),
@@ -177,8 +187,13 @@ const facts = (one, workers) =>
 		),
 		fact("Priority", one.priority),
 		fact("Submitted", time(one.created_at)),
-		fact(one.step_counts ? "Last run took" : "Took", took(one)),
-		fact("Failed attempts", `${one.attempts} of ${one.max_attempts}`),
+		fact("Last run took", took(one)),
+		fact(
+			"Failed attempts",
+			one.status === "failed" && one.attempts < one.max_attempts
+				? `${one.attempts}; this error is not retried`
+				: `${one.attempts} of ${one.max_attempts}`,
+		),
 		one.worker_id && fact("Worker", workerLink(one.worker_id, workers)),
 		one.code_version && fact("Version", one.code_version),
 		one.timeout !== null && fact("Timeout", duration(one.timeout)),
@@ -250,9 +265,11 @@ function why(one, queue, workers) {
 		case "processing":
 			return one.cancel_requested && !one.step_counts
 				? `It was cancelled, and its worker was asked to stop it.`
-				: `It has run${on} for ${duration(since(one.started_at))}.`;
+				: `It ${one.deliveries > 1 ? "started again, and " : ""}has run${on} for ${duration(since(one.started_at))}.`;
 		case "completed":
-			return `It completed${on}.`;
+			return hasGoneOn(one) && one.result.startsWith("Retry")
+				? `This attempt ended${on}. Celery retries it as a new task.`
+				: `It completed${on}.`;
 		case "failed":
 			if (one.parent)
 				return [

@@ -10,7 +10,7 @@ const COLUMNS = {
 	Tenant: "short",
 	Queue: "short",
 	Id: "wider",
-	Took: "n wide",
+	"Last run": "n wide",
 	Submitted: "n",
 };
 
