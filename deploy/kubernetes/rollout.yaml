@@ -67,7 +67,7 @@ spec:
       annotations:
         # Each change of the nodes starts a new pod here, which is ready when they are up to date.
         # So `kubectl rollout status` and `helm upgrade --wait` wait for the nodes.
-        checksum/nodes: 10fff35341e7f8b9bd7250152c93e0e6bd85ea4ee01a7ea5b296f2fef05233ee
+        checksum/nodes: b1250a4e15c41a13c281f288e983c6c2f34ce1b2c966a75b9989e283209028de
     spec:
       serviceAccountName: quorate-rollout
       # Otherwise Kubernetes sets variables such as QUORATE_PORT, which Quorate reads as settings.
