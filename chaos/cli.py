@@ -20,9 +20,9 @@ from quorate.chaos.simulation.campaign import Tally, Terms, reports, seeds_until
 from quorate.chaos.simulation.campaign import shrink as smaller
 from quorate.chaos.simulation.faults.crash_points import CRASH
 from quorate.chaos.simulation.plan import ORDINARY, Plan
+from quorate.chaos.simulation.profiles.catalogue import PROFILES
 from quorate.chaos.simulation.runner import Report, Simulation, Verdict, simulate
 from quorate.chaos.simulation.trace import Narrator, Recorder
-from quorate.chaos.simulation.workload_profiles import PROFILES
 from quorate.chaos.soak.commands import soak_command
 from quorate.node.commands.options import FILE, SECONDS_MAX, Number
 from quorate.node.terminal import echo

@@ -20,10 +20,9 @@ from quorate.chaos.simulation.faults.generators import (
 )
 from quorate.chaos.simulation.hosts.clock import Dice, dice
 from quorate.chaos.simulation.hosts.network import BYTES_PER_SECOND
-from quorate.chaos.simulation.workload_profiles import (
-    DRAWN,
+from quorate.chaos.simulation.profiles.catalogue import DRAWN, PROFILES
+from quorate.chaos.simulation.profiles.profile import (
     LARGE_BODIES,
-    PROFILES,
     SMALL_BLOCKS,
     WorkloadProfile,
 )

@@ -7,7 +7,7 @@ import pytest
 from quorate.chaos.simulation.bugs.catalogue import bugs
 from quorate.chaos.simulation.campaign import seeds_until_caught
 from quorate.chaos.simulation.plan import ORDINARY, draw
-from quorate.chaos.simulation.workload_profiles import PROFILES
+from quorate.chaos.simulation.profiles.catalogue import PROFILES
 
 # Each bug must be found within `SEEDS_MAX` seeds of its workload profile. To test all bugs, run
 # `quorate chaos bugs`.
