@@ -230,6 +230,9 @@ class Snapshots:
         erased_index = self._eraser.keep_from
         term = self._log.term_at(index)
         assert term is not None, "the last applied entry must be in the log"
+        # An unwatched follower may lack entries that this snapshot is about to replace.
+        self._engine.replicate_soon()
+        self._driver.wake()
         name = file.name_of(index, term)
         if name not in file.names(self._storage) or name == self._damaged:
             place = SnapshotPoint(index, term, self._engine.configuration_at(index))
