@@ -42,6 +42,12 @@ async def replica(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Rep
         http="127.0.0.1:5000",
     )
     replica = await Replica.start(settings)
+
+    async def is_upgraded() -> bool:
+        return replica.machine.version == settings.newest_version
+
+    # A new cluster begins with the oldest rules, under which submissions are not grouped.
+    await wait_until(is_upgraded, what="the newest rules", timeout_seconds=30)
     yield replica
     await replica.stop()
 
