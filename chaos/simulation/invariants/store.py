@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
+from math import inf
 from typing import Any, NamedTuple
 
 from quorate.chaos.simulation.history import Attempt, Outcome
@@ -166,7 +167,7 @@ class _Model:
         if version <= self.newest:
             yield VERSIONS, f"{version} follows {self.newest}"
         self.newest, before = version, self._kept_bytes()
-        expires_ms = self._machine.wall_time_ms + (put.ttl_ms or float("inf"))
+        expires_ms = self._machine.wall_time_ms + (put.ttl_ms or inf)
         self._buckets[put.bucket][put.key] = _Value(put, version, expires_ms)
         self._changes.append(("key_stored", put.bucket, put.key))
         room = max(self._room, self._machine.state.disk.room)
@@ -189,9 +190,11 @@ class _Model:
 
     def _overdue(self) -> Iterator[Finding]:
         state = self._machine.state
-        if any(each.expires_ms <= state.now.wall_ms for each in self._values()):
+        due_ms, due_wall_ms = self._machine.next_deadline()
+        # An entry that has used up its work budget leaves the rest to the next, which is due now.
+        goes_on = not state.units_left and (due_wall_ms or inf) <= state.now.wall_ms
+        if not goes_on and any(each.expires_ms <= state.now.wall_ms for each in self._values()):
             yield EXPIRY, f"one is overdue at entry {state.now.index}"
-        due_ms = self._machine.next_deadline().cluster_ms
         is_idle = due_ms is None or due_ms > state.now.cluster_ms
         is_idle &= disk_quota.evicted_archive(state) is None  # Else the leader makes room.
         if (

@@ -19,3 +19,7 @@ def test_a_write_that_is_applied_twice_is_noticed():
     report = simulate(draw(0, profile="store"), bug="writes-applied-twice")
 
     assert report.verdict is Verdict.BROKEN
+
+
+def test_a_key_may_outlast_an_entry_that_schedules_have_filled():
+    assert simulate(draw(443450943)).violations == ()

@@ -78,6 +78,18 @@ def test_each_put_sets_the_lifetime_anew_and_the_calendar_does_not_shorten_it(dr
     assert (driver.kinds(), driver.listed()) == (["key_expired"], ["kept"])
 
 
+def test_a_key_whose_expiry_exceeds_the_budget_stays_until_the_next_entry(driver, monkeypatch):
+    driver.entry(put("a", ttl_ms=10), put("b", ttl_ms=20))
+    monkeypatch.setattr(timers, "UNITS_MAX", 1)
+
+    driver.after(20)
+
+    assert driver.listed() == ["b"]
+    assert driver.machine.next_deadline().wall_ms <= driver.wall_ms
+    assert not driver.put("b", if_version=0).version
+    assert (driver.kinds(), driver.listed()) == (["key_expired"], [])
+
+
 def test_versions_do_not_repeat_after_a_restore_of_a_backup_without_keys(driver):
     backup = copy_of(driver.machine)
     lost = driver.put("k").version
