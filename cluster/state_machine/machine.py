@@ -187,14 +187,14 @@ class StateMachine:
         state.events = []
         state.units_left = timers.UNITS_MAX
         replies = []
-        fresh = state.groups.fresh
+        fresh, opening = state.groups.fresh, state.flow.opening
         for command in commands:
             try:
                 replies.append(COMMANDS[type(command)].handler(state, command))
             except NotLookedUp as needs:
                 state.actor = None
                 replies.append(needs.with_traceback(None))
-            if fresh:
+            if fresh or opening:
                 scheduler.match(state)
         timers.run_timers(state)
         if state.groups.reporting:

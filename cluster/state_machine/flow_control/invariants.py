@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Iterator
+from itertools import chain
 
 from quorate.cluster.state_machine.model import BLOCKED, FAILED, PENDING, PROCESSING, SCHEDULED
 from quorate.cluster.state_machine.records.limit_registry import by_timer
 from quorate.cluster.state_machine.records.limiters import Limiter, Waiter
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS
+from quorate.cluster.state_machine.records.sub_queues import Head
 from quorate.cluster.state_machine.records.tasks import Task, key_of
 from quorate.cluster.state_machine.state import State
 
@@ -107,9 +109,15 @@ def _lines(state: State) -> Iterator[str]:
             if wait == (1, True)
         }
         line = sorted([(key, waiter) for waiter, key in keys.items() if key is not None])
+        by_queue: defaultdict[Queue, dict[Waiter, None]] = defaultdict(dict)
+        for waiter in keys:
+            if (queue := waiter.next_line_queue()) is not None:
+                by_queue[queue][waiter] = None
+        listed = chain(limiter.line, limiter.unsorted, *limiter.tenant_lines.values())
         if (
             line != [(waiter.line_key, waiter) for waiter in limiter.line]
-            or Counter([*limiter.line, *limiter.unsorted]) != Counter(list(limiter.waiters))
+            or by_queue != limiter.tenant_lines
+            or Counter(listed) != Counter(list(limiter.waiters))
             or limiter in state.flow.opening
         ):
             yield f"limiter {limiter.key}: its line does not match its waiters"
@@ -137,7 +145,7 @@ def _tenants(state: State) -> Iterator[str]:
     """Each tenant with waiting tasks is in `queue.tenants`, with the correct `heads`."""
     for namespace, namespace_record in state.namespaces.items():
         for queue in namespace_record.queues:
-            heads: defaultdict[str | None, dict[Waiter, None]] = defaultdict(dict)
+            heads: defaultdict[str | None, dict[Head, None]] = defaultdict(dict)
             for partition in state.ready.by_queue.get((namespace, queue.name), ()):
                 for head in partition.task_lists():
                     heads[head.tenant][head] = None

@@ -19,12 +19,12 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
+from quorate.cluster.state_machine.flow_control import lines
 from quorate.cluster.state_machine.records.limit_registry import Limiters
 from quorate.cluster.state_machine.records.limiters import Limiter, Waiter
 from quorate.cluster.state_machine.records.sub_queues import (
     Bundle,
     Head,
-    Lane,
     LaneList,
     LimitedSubQueue,
     QueuePartition,
@@ -58,7 +58,7 @@ def saving_against(state: State, task: Task, likely: Saving | None = None) -> Sa
         return likely
     for limiter, share in limiters:
         is_scarce = limiter.rate is not None or not limiter.has_room(share + limiter.largest)
-        heads = _first_lists(limiter, task) if is_scarce else []
+        heads = _first_lists(state, limiter, task) if is_scarce else []
         found = [(_saved_by_waiting(state, h, task, limiter, share), h) for h in heads]
         found += [(_saved_by_suspect(state, h, limiter, share), h) for h in state.ready.suspects]
         savings = [Saving(limiter, units, _first(head)) for units, head in found if units]
@@ -85,7 +85,7 @@ def _first(head: Head) -> Task:
     return task
 
 
-def _first_lists(limiter: Limiter, task: Task) -> list[Head]:
+def _first_lists(state: State, limiter: Limiter, task: Task) -> list[Head]:
     """The task lists whose first task waits for *limiter* and may save it against *task*."""
     found: list[Head] = []
     for waiter in limiter.line:
@@ -95,7 +95,13 @@ def _first_lists(limiter: Limiter, task: Task) -> list[Head]:
         if not lane.queue.shares.weighted and _first(lane).sort_key > task.sort_key:
             break
         found.append(lane)
-    for waiter in limiter.unsorted:
+    waiters = list(limiter.unsorted)
+    for queue, line in limiter.tenant_lines.items():
+        if queue is task.spec.queue_record and len(line) >= lines.LINE_MIN:
+            waiters += lines.TenantLine(limiter, state.flow.now_ms, queue).ahead_of(_order(task))
+        else:
+            waiters.extend(line)
+    for waiter in waiters:
         units, _ = limiter.waiters[waiter]
         if isinstance(waiter, QueuePartition):
             for type_ in waiter.limited:
@@ -121,6 +127,7 @@ def _lanes_ahead(bundle: Bundle, task: Task) -> list[Head]:
     """The first lanes of the members that may be savers. One open member stands for all."""
     # The order within a queue that is shared fairly says nothing about the order between queues.
     is_sorted = bundle.queue is task.spec.queue_record or not bundle.queue.is_shared_fairly
+    bundle.partition.sorted_heads()
     members: dict[LimitedSubQueue, None] = {}
     for listed in bundle.blocked:
         ahead = _members_ahead(listed, task if is_sorted else None)
@@ -149,13 +156,9 @@ def _saved_by_waiting(state: State, head: Head, task: Task, limiter: Limiter, sh
         return 0
     sub_queue = head.offered_in()
     has_slot = _has_worker(sub_queue, with_slot=True)
-    # These counts are what the scheduler sees. A limiter that has room may not be reopened yet.
-    assert isinstance(head, Lane), "a task with limits must wait in a lane"
-    closed = head.closed_limiters + head.sub_queue.closed_limiters + sub_queue.closed_limiters
-    is_blocked = closed + sub_queue.partition.closed_limiters > 0
     # If both can start, the scheduler's choice stands unless the saver needs more. This keeps the
     # saving from being lost when the two have different workers, and cannot form a cycle.
-    if has_slot and not is_blocked and _demand(saver) <= _demand(task):
+    if has_slot and not _is_blocked(state, head) and _demand(saver) <= _demand(task):
         return 0
     limiters = state.flow.limiters_of(saver.spec)
     units = _units_of(limiters, limiter)
@@ -164,6 +167,17 @@ def _saved_by_waiting(state: State, head: Head, task: Task, limiter: Limiter, sh
     if not limiter.has_room(share + units):
         return units if has_slot or units > 1 else 0
     return units if has_slot and _is_rate_needed(state, limiters, limiter, share) else 0
+
+
+def _is_blocked(state: State, head: Head) -> bool:
+    """Whether a limiter hides *head* from this pass. One that has room may not be reopened yet."""
+    flow = state.flow
+    for waiter in lines.waiters_of(head):
+        for limiter, units in waiter.limiters if waiter.closed_limiters else ():
+            _, is_closed = limiter.waiters[waiter]
+            if is_closed and not (limiter in flow.opening and limiter.admits(units, flow.now_ms)):
+                return True
+    return False
 
 
 def _saved_by_suspect(state: State, suspects: SubQueue, limiter: Limiter, share: int) -> int:

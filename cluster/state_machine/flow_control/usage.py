@@ -1,25 +1,25 @@
 """Tracks how many units of each limit are in use. A task holds its units while it is leased.
 
-Many tags, queues or types may wait for one limit. If a freed unit opened the limiter for them all,
-the next lease would close it for them all again. So the scheduler pass opens the limiter's line
-from the front (`open_first`), and only while units are free. Between passes, a limiter is open for
-exactly the waiters that it admits.
+A freed unit opens its limiter at once for the waiters outside its lines. The next scheduler pass
+opens the lines (`lines.py`). Between passes, a limiter is open for exactly the waiters it admits.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
+from operator import attrgetter
 from typing import Final
 
+from quorate.cluster.state_machine.flow_control import lines
 from quorate.cluster.state_machine.flow_control.savings import SAVINGS_FROM
 from quorate.cluster.state_machine.records.limiters import Limiter, Waiter
-from quorate.cluster.state_machine.records.sub_queues import Head, QueuePartition, SubQueue
+from quorate.cluster.state_machine.records.sub_queues import Head, QueuePartition
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
-from quorate.cluster.state_machine.records.worker_groups import WorkerGroup
 from quorate.cluster.state_machine.state import State
 
 LINES_FROM: Final = 4  # The first state machine version that opens a line from the front.
-LINE_MIN = 4  # A limiter with a shorter line opens for all waiters at once.
+
+_by_name: Final = attrgetter("name")
 
 
 def take(state: State, task: Task) -> None:
@@ -30,8 +30,7 @@ def take(state: State, task: Task) -> None:
     spec = task.spec
     queue = spec.queue_record
     if queue.tenants is not None:
-        is_suspect = task.run is not None and task.run.is_suspect
-        queue.tenants.serve(spec.tenant, is_suspect=is_suspect)
+        queue.tenants.serve(spec.tenant)
     if queue.shares.weighted:
         queue.served = queue.shares.serve(queue.served, queue.settings.weight)
     if not spec.has_limiters:
@@ -42,7 +41,11 @@ def take(state: State, task: Task) -> None:
     for limiter, share in flow.limiters_of(spec):
         if state.machine_version >= SAVINGS_FROM:
             limiter.last_sort_key = task.sort_key
-        if limiter.take(share, flow.now_ms):
+        if not limiter.take(share, flow.now_ms):
+            continue
+        if limiter.rate is None and state.machine_version >= LINES_FROM:
+            _close(state, limiter)
+        else:
             reopen(state, limiter)
 
 
@@ -75,48 +78,35 @@ def is_free(state: State, spec: SharedSpec) -> bool:
 
 def reopen(state: State, limiter: Limiter) -> None:
     """Open or close a limiter after a change. If it opens, its waiting tasks can start."""
-    waiter = limiter.line.first
-    first = waiter.heads.first if isinstance(waiter, QueuePartition) else waiter
-    if (
-        not isinstance(first, SubQueue)
-        # The number of `waiters` must not decide, because snapshots omit empty partitions.
-        or (len(limiter.line) < LINE_MIN and limiter not in state.flow.opening)
-        or state.ready.version < LINES_FROM
-        or first.queue.shares.weighted
-    ):
+    # The number of `waiters` must not decide, because snapshots omit empty partitions.
+    is_short = len(limiter.waiters) - len(limiter.unsorted) < lines.LINE_MIN
+    if state.ready.version < LINES_FROM or (is_short and limiter not in state.flow.opening):
         _update(state, limiter, limiter.waiters)
     else:
         _update(state, limiter, limiter.unsorted)
         if limiter.admits(1, state.flow.now_ms):
             state.flow.opening[limiter] = None
-            state.groups.fresh[first] = None  # Without this, there may be no pass.
     state.flow.settle(limiter)
 
 
-def begin_opening(state: State) -> list[Limiter]:
-    """The limiters whose lines a scheduler pass must open. Call `end_opening` after the pass."""
+def begin_opening(state: State) -> list[lines.Line]:
+    """The lines that a scheduler pass must open. Call `end_opening` after the pass."""
+    found: list[lines.Line] = []
     for limiter in state.flow.opening:
-        # Started work may take the turn of any task in the line, so all must be open. Otherwise
-        # only open those that have left the line since `reopen`.
+        # Started work may take the turn of any task in a line, so all must be open. Otherwise
+        # only open those that have left their line since `reopen`.
         is_for_all = state.ready.started > 0 and any(map(_has_started_work, limiter.unsorted))
         _update(state, limiter, limiter.waiters if is_for_all else limiter.unsorted)
-    return list(state.flow.opening)
-
-
-def first_in_line(state: State, limiter: Limiter) -> int | None:
-    """The sort key of the task at the front of the line, if a unit is free for it."""
-    first = limiter.line.first
-    return first.line_key if first is not None and limiter.admits(1, state.flow.now_ms) else None
-
-
-def open_first(state: State, limiter: Limiter) -> list[SubQueue | WorkerGroup]:
-    """Open a limiter for the front of its line, and return where the scheduler finds its tasks."""
-    first = limiter.line.first
-    assert isinstance(first, (SubQueue, QueuePartition)), "only these wait in lines"
-    limiter.update([first], state.flow.now_ms)
-    if isinstance(first, SubQueue):
-        return [first]
-    return [*first.heads] if len(first.heads) <= len(first.groups) else [*first.groups]
+        if state.namespace(limiter.key[1]).queues.shares.weighted:
+            _update(state, limiter, limiter.line)  # Weights go before sort keys.
+        elif limiter.line.first is not None:
+            found.append(lines.PlainLine(limiter, state.flow.now_ms))
+        for queue in sorted(limiter.tenant_lines, key=_by_name):
+            if len(limiter.tenant_lines[queue]) < lines.LINE_MIN:
+                _update(state, limiter, limiter.tenant_lines[queue])
+            else:
+                found.append(lines.TenantLine(limiter, state.flow.now_ms, queue))
+    return found
 
 
 def end_opening(state: State) -> None:
@@ -136,6 +126,15 @@ def reopen_postponed(state: State) -> None:
     while state.flow.postponed:
         limiter, _ = state.flow.postponed.popitem()
         reopen(state, limiter)
+
+
+def _close(state: State, limiter: Limiter) -> None:
+    """Like `reopen`, but open nothing: whether a node gets here depends on `Limiter.largest`."""
+    too_large = [
+        each for each in limiter.unsorted if not limiter.has_room(limiter.waiters[each][0])
+    ]
+    limiter.update(too_large, state.flow.now_ms)
+    state.flow.settle(limiter)
 
 
 def _has_started_work(waiter: Waiter) -> bool:

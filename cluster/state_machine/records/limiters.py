@@ -7,18 +7,21 @@ rate limit allows another task to start, and the limiter is not paused.
 A `Waiter` is a group of pending tasks that need the same limiters. While one of these limiters is
 closed, the scheduler skips the whole group.
 
-A limiter keeps the waiters that it blocks in a *line*, as far as sort keys alone decide their
-order. A freed unit then concerns only the front of the line: see `flow_control/usage.py`.
+A limiter keeps the waiters that it blocks in *lines*: one for each queue whose tenants take turns,
+and one for those that sort keys alone put in order. See `flow_control/lines.py`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 from operator import attrgetter
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from quorate.cluster.state_machine.records.settings import Rate
 from quorate.cluster.state_machine.sorted_records import Ordered
+
+if TYPE_CHECKING:
+    from quorate.cluster.state_machine.records.queues import Queue
 
 # Rate limits measure time in steps much shorter than 1 ms, so that intervals can be integers.
 _STEPS_PER_MS = 1 << 20
@@ -34,13 +37,14 @@ _by_line_key: Final = attrgetter("line_key")
 class Waiter:
     """A group of pending tasks that are subject to the same limits and need equal shares."""
 
-    __slots__ = ("closed_limiters", "limiters", "line_key")
+    __slots__ = ("closed_limiters", "limiters", "line_key", "line_queue")
 
     def __init__(self) -> None:
         # Pairs of a limiter and the number of its units that one task needs.
         self.limiters: tuple[tuple[Limiter, int], ...] = ()
         self.closed_limiters = 0
         self.line_key: int | None = None  # The sort key of the next task, if it may be in lines.
+        self.line_queue: Queue | None = None  # Set instead, if its tenants decide the order.
 
     def refresh(self) -> None:
         """Show the tasks to the scheduler if all limiters are open; otherwise hide them."""
@@ -49,11 +53,16 @@ class Waiter:
         """The sort key of the next task; None if more than that decides when it starts."""
         return None
 
+    def next_line_queue(self) -> Queue | None:
+        """The queue, if the turns of its tenants decide when the next task starts."""
+        return None
+
     def keep_in_line(self) -> None:
         """Update the place in the lines, after the next task or `closed_limiters` has changed."""
         line_key = self.next_line_key() if self.closed_limiters else None
-        if line_key != self.line_key:
-            self.line_up(line_key)
+        queue = self.next_line_queue() if self.closed_limiters and line_key is None else None
+        if line_key != self.line_key or queue is not self.line_queue:
+            self.line_up(line_key, queue)
 
     def attach(self, limiters: tuple[tuple[Limiter, int], ...], now_ms: int) -> None:
         """Replace the limiters that the tasks wait for. Call `refresh` afterwards."""
@@ -66,11 +75,11 @@ class Waiter:
             limiter.add(self, share, is_closed=is_closed)
             self.closed_limiters += is_closed
 
-    def line_up(self, line_key: int | None) -> None:
+    def line_up(self, line_key: int | None, queue: Queue | None) -> None:
         """Move to another place in the lines of the limiters, or leave them with None."""
         for limiter, _ in self.limiters:
             limiter.unlist(self)
-        self.line_key = line_key
+        self.line_key, self.line_queue = line_key, queue
         for limiter, _ in self.limiters:
             limiter.enlist(self)
 
@@ -92,6 +101,7 @@ class Limiter:
         "rate",
         "siblings",
         "tenant",
+        "tenant_lines",
         "timer",
         "unsorted",
         "used",
@@ -116,11 +126,13 @@ class Limiter:
         self.free_from = 0
         # For each waiter: how many units one task needs, and whether the limiter is closed for it.
         self.waiters: dict[Waiter, tuple[int, bool]] = {}
-        # The blocked waiters that need one unit and have a `line_key`, and all the others.
+        # The blocked waiters that need one unit and have a `line_key` or a `line_queue`.
         self.line: Ordered[Waiter] = Ordered(_by_line_key)
-        self.unsorted: dict[Waiter, None] = {}
+        self.tenant_lines: dict[Queue, dict[Waiter, None]] = {}
+        self.unsorted: dict[Waiter, None] = {}  # All other waiters.
         self.blocked_waiters = 0  # The number of waiters for which this limiter is closed.
-        self.largest = 1  # The highest number of units that one waiting task has ever needed.
+        # The most units that a waiting task has ever needed. It differs between nodes.
+        self.largest = 1
         # The sort key of the task that started last: see `savings.py`.
         self.last_sort_key: int | None = None
         self.paused_until_ms: int | None = None  # Wall time. `pauses.py` sets and clears it.
@@ -206,18 +218,27 @@ class Limiter:
         self.blocked_waiters -= self.waiters.pop(waiter)[1]
 
     def enlist(self, waiter: Waiter) -> None:
-        """Put a waiter into `line` or `unsorted`."""
-        if waiter.line_key is not None and self.waiters[waiter] == (1, True):
+        """Put a waiter into a line, or into `unsorted`."""
+        share, is_closed = self.waiters[waiter]
+        is_in_line = is_closed and share == 1
+        if is_in_line and waiter.line_key is not None:
             self.line.add(waiter)
+        elif is_in_line and waiter.line_queue is not None:
+            self.tenant_lines.setdefault(waiter.line_queue, {})[waiter] = None
         else:
             self.unsorted[waiter] = None
 
     def unlist(self, waiter: Waiter) -> None:
         """Undo `enlist`."""
+        queue = waiter.line_queue
         if waiter in self.unsorted:
             del self.unsorted[waiter]
-        else:
+        elif queue is None:
             self.line.remove(waiter)
+        elif len(self.tenant_lines[queue]) == 1:
+            del self.tenant_lines[queue]
+        else:
+            del self.tenant_lines[queue][waiter]
 
     def update(self, waiters: Iterable[Waiter], now_ms: int) -> list[Waiter]:
         """Open or close the limiter for each of *waiters*. Return those that may start now."""
@@ -235,5 +256,5 @@ class Limiter:
             if waiter.closed_limiters == (0 if was_closed else 1):
                 waiter.refresh()
             else:
-                waiter.line_up(waiter.line_key)
+                waiter.line_up(waiter.line_key, waiter.line_queue)
         return opened

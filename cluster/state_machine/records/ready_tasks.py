@@ -105,6 +105,8 @@ class Ready:
         head = task.spec.head
         assert head is not None, "a pending task must have a sub-queue or lane"
         head.tasks.remove(task)
+        if head.queue.tenants is not None:
+            head.queue.tenants.note_tasks(head)
         if task.sort_key == head.sort_key:
             head.refresh()
         if head.tasks.first is None:

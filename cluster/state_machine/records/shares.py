@@ -13,8 +13,13 @@ If queues have weights, the next queue is chosen in the same way, with a counter
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import TYPE_CHECKING
 
 from quorate.cluster.state_machine.records.limiters import Waiter
+from quorate.cluster.state_machine.records.turn_order import TurnOrder
+
+if TYPE_CHECKING:
+    from quorate.cluster.state_machine.records.sub_queues import Head, QueuePartition
 
 _STRIDE = 1 << 20  # How much the counter of a tenant with weight 1 grows for each task.
 # A multiplier for packing several numbers into `Tenant.rank`. It is larger than any counter, and
@@ -29,10 +34,19 @@ class Tenant:
 
     def __init__(self, served: int, since: int) -> None:
         # The lists (`SubQueue` or `Lane`) that hold the tenant's pending tasks.
-        self.heads: dict[Waiter, None] = {}
-        # What is sorted by `rank`: these lists, or the `LaneGroup` that stands for many of them.
-        self.ranked: dict[Waiter, None] = {}
+        self.heads: dict[Head, None] = {}
+        # What is sorted by the current `rank`: such lists, or a `LaneGroup` for many of them.
+        self.ranked: dict[Waiter, QueuePartition] = {}
         self.set(served, since)
+
+    def note_sorted(self, listed: Waiter, partition: QueuePartition, sort_key: int | None) -> None:
+        """Record that *listed* is now sorted by the rank; if *sort_key* is None, that it is not."""
+        if partition.outdated:
+            partition.outdated.pop(listed, None)
+        if sort_key is None:
+            self.ranked.pop(listed, None)
+        else:
+            self.ranked[listed] = partition
 
     def set(self, served: int, since: int) -> None:
         """Set the tenant's counter to *served*.
@@ -52,7 +66,7 @@ class Tenant:
 class Tenants:
     """The tenants of one queue that have waiting tasks. None stands for tasks without a tenant."""
 
-    __slots__ = ("by_name", "clock", "starts", "weights")
+    __slots__ = ("_order", "by_name", "clock", "starts", "weights")
 
     def __init__(self, weights: Mapping[str, int]) -> None:
         self.weights = weights
@@ -61,23 +75,24 @@ class Tenants:
         self.clock = 0
         self.starts = 0  # How many tasks have started.
         self.by_name: dict[str | None, Tenant] = {}
+        self._order: TurnOrder | None = None
 
-    def join(self, name: str | None, head: Waiter) -> Tenant:
+    def join(self, name: str | None, head: Head) -> Tenant:
         """Record that the task list *head* belongs to the tenant *name*. Return the tenant."""
         tenant = self.by_name.get(name)
         if tenant is None:
             tenant = self.by_name[name] = Tenant(self.clock + self._step(name), self.starts)
-        tenant.heads[head] = tenant.ranked[head] = None
+        tenant.heads[head] = None
         return tenant
 
-    def leave(self, name: str | None, head: Waiter) -> None:
+    def leave(self, name: str | None, head: Head) -> None:
         """Remove the task list *head*, which has become empty, from the tenant *name*."""
         tenant = self.by_name[name]
-        del tenant.heads[head], tenant.ranked[head]
+        del tenant.heads[head]
         if not tenant.heads:
             del self.by_name[name]
 
-    def serve(self, name: str | None, *, is_suspect: bool) -> None:
+    def serve(self, name: str | None) -> None:
         """Advance a tenant's counter when one of its tasks starts.
 
         Call this before removing the task from its sub-queue. Suspects (tasks whose worker was
@@ -93,11 +108,22 @@ class Tenants:
             return
         self.starts += 1
         tenant.set(self.clock + self._step(name), self.starts)
-        # The tenant's rank has changed, so its task lists must be re-sorted. If its only list holds
-        # the starting task, that happens anyway when the task is removed from the list.
-        if is_suspect or len(tenant.heads) > 1:
-            for head in list(tenant.ranked):
-                head.refresh()
+        for listed, partition in tenant.ranked.items():
+            partition.outdated[listed] = None
+        tenant.ranked.clear()
+        if self._order is not None:
+            self._order.place_tenant(tenant)
+
+    def order(self) -> TurnOrder:
+        """All task lists in scheduling order. Few queues need that, so the first call sorts."""
+        if self._order is None:
+            self._order = TurnOrder(self.by_name.values())
+        return self._order
+
+    def note_tasks(self, head: Head) -> None:
+        """Record that a task list has gained or lost tasks."""
+        if self._order is not None:
+            self._order.place(head)
 
     def _step(self, name: str | None) -> int:
         return _STRIDE // (self.weights.get(name, 1) if name is not None else 1)

@@ -91,6 +91,11 @@ class SubQueue(Head):
         """Whether its tasks neither wait for a tenant's turn nor take the turn of other tasks."""
         return self.queue.tenants is None and self.partition.started_priority is None
 
+    def queue_of_turns(self) -> Queue | None:
+        """Its queue, if its tasks wait for their tenants' turns and do not take those of others."""
+        has_turns = self.queue.tenants is not None and self.partition.started_priority is None
+        return self.queue if has_turns else None
+
     def offered_in(self) -> SubQueue:
         return self
 
@@ -99,7 +104,10 @@ class SubQueue(Head):
 
         `WorkerGroup` has a method of the same name, so the scheduler can treat both classes alike.
         """
-        return None if self.sort_key is None or not self.partition.is_open else self
+        if self.sort_key is None or not self.partition.is_open:
+            return None
+        self.partition.sorted_heads()
+        return self
 
     def next_task(self) -> Task | None:
         """The task to lease next."""
@@ -121,6 +129,8 @@ class SubQueue(Head):
             self.order = self.order_of(sort_key)
             if must_move:
                 partition.heads.add(self)
+        if self.share is not None:
+            self.share.note_sorted(self, partition, sort_key)
         if partition.closed_limiters:
             partition.refresh()
 
@@ -143,10 +153,15 @@ class Lane(Head):
 
         Call this when its first task changes, or when one of its limiters opens or closes.
         """
+        if self.closed_limiters or self.line_queue is not None:
+            self.keep_in_line()
         if self.sub_queue.bundle is not None:
             self.sub_queue.withdraw()  # Its key in the bundle may pass to a group.
         self.place()
         self.sub_queue.refresh()
+
+    def next_line_queue(self) -> Queue | None:
+        return self.sub_queue.queue_of_turns()
 
     def place(self) -> None:
         """Sort this lane among those of its tenant or of its sub-queue, whichever has more."""
@@ -156,14 +171,15 @@ class Lane(Head):
         elif self.sort_key is not None:
             sub_queue.heads.remove(self)
         self.sort_key = sort_key = self.next_sort_key()
-        if sort_key is None:
-            return
-        bundle = sub_queue.bundle
-        if bundle is not None and share is not None and len(share.heads) > len(sub_queue.lanes):
-            bundle.group_of(share, is_blocked=sub_queue.is_blocked).add(self)
-        else:
-            self.order = self.order_of(sort_key)
-            sub_queue.heads.add(self)
+        if sort_key is not None:
+            bundle = sub_queue.bundle
+            if bundle is not None and share is not None and len(share.heads) > len(sub_queue.lanes):
+                bundle.group_of(share, is_blocked=sub_queue.is_blocked).add(self)
+            else:
+                self.order = self.order_of(sort_key)
+                sub_queue.heads.add(self)
+        if share is not None:
+            share.note_sorted(self, sub_queue.partition, sort_key if self.group is None else None)
 
 
 class LimitedSubQueue(SubQueue):
@@ -191,6 +207,7 @@ class LimitedSubQueue(SubQueue):
 
     def first_lane(self) -> Lane | None:
         """The open lane that is next in scheduling order, whether or not it is in a group."""
+        self.partition.sorted_heads()
         first = self.heads.first
         for lane in self.grouped:
             if first is None or _current_order(lane) < _current_order(first):
@@ -231,6 +248,9 @@ class LimitedSubQueue(SubQueue):
         lane = self.heads.first
         is_sorted = self.bundle is None and self.goes_by_sort_key
         return lane.sort_key if lane is not None and is_sorted else None
+
+    def next_line_queue(self) -> Queue | None:
+        return self.queue_of_turns() if self.bundle is None else None
 
     def withdraw(self) -> None:
         """Leave the sorted list of the bundle or the partition, until the next `refresh`."""
@@ -274,7 +294,6 @@ class LaneGroup(Waiter):
     def add(self, lane: Lane) -> None:
         """Add an open lane. Refresh the bundle afterwards."""
         lane.group = lane.sub_queue.grouped[lane] = self
-        del self.share.ranked[lane]
         self.heads.add(lane)
         if self.heads.first is lane:
             self._sort()
@@ -283,12 +302,11 @@ class LaneGroup(Waiter):
         """Undo `add`. The group is removed with its last lane."""
         lane.group = None
         del lane.sub_queue.grouped[lane]
-        self.share.ranked[lane] = None
         self.heads.remove(lane)
         if lane.sort_key == self.sort_key:
             self._sort()
         if self.heads.first is None:
-            del self.bundle.groups[self.share, self.is_blocked], self.share.ranked[self]
+            del self.bundle.groups[self.share, self.is_blocked]
 
     def refresh(self) -> None:
         self._sort()
@@ -303,6 +321,7 @@ class LaneGroup(Waiter):
         if lane is not None:
             self.order = _current_order(lane)
             listed_in.add(self)
+        self.share.note_sorted(self, self.bundle.partition, self.sort_key)
 
 
 LaneList = LimitedSubQueue | LaneGroup  # Its `heads` are open lanes in scheduling order.
@@ -329,7 +348,6 @@ class Bundle(SubQueue):
         group = self.groups.get((share, is_blocked))
         if group is None:
             group = self.groups[share, is_blocked] = LaneGroup(self, share, is_blocked=is_blocked)
-            share.ranked[group] = None
         return group
 
     def first_lane(self) -> Lane | None:
@@ -364,6 +382,7 @@ class QueuePartition(Waiter):
         "is_paused",
         "key",
         "limited",
+        "outdated",
         "pools",
         "started_priority",
         "sub_queues",
@@ -382,6 +401,8 @@ class QueuePartition(Waiter):
         self.suspects: dict[SuspectsKey, SubQueue] = {}
         self.count = 0  # The number of sub-queues, not counting sub-queues of suspects.
         self.heads: Ordered[SubQueue] = Ordered(by_order)
+        # The lists whose tenant's rank has changed since they were sorted: see `sorted_heads`.
+        self.outdated: dict[Waiter, None] = {}
         # The worker groups that serve this queue and have the required tags. Some may serve only
         # certain types.
         self.groups: list[WorkerGroup] = []
@@ -406,6 +427,21 @@ class QueuePartition(Waiter):
         if first is None or self.limited or not first.goes_by_sort_key:
             return None
         return first.sort_key
+
+    def next_line_queue(self) -> Queue | None:
+        for by_limits in self.limited.values():
+            for sub_queue in by_limits.values():
+                return sub_queue.queue_of_turns()
+        return None if self.heads.first is None else self.heads.first.queue_of_turns()
+
+    def sorted_heads(self) -> Ordered[SubQueue]:
+        """`heads`, after all lists of this partition are sorted by their tenants' current ranks.
+
+        That is left until the order is needed, so a turn costs nothing in the other partitions.
+        """
+        while self.outdated:
+            self.outdated.popitem()[0].refresh()
+        return self.heads
 
     def every(self) -> list[SubQueue]:
         """All sub-queues, except those in `suspects`."""
@@ -443,7 +479,7 @@ class QueuePartition(Waiter):
         """
         if self.is_paused or self.closed_limiters:
             return None
-        first = self.heads.first
+        first = (self.sorted_heads() if self.outdated else self.heads).first
         if first is None or not types or first.type in types:
             return first
         if self.count < len(types):  # Go through the shorter of the two lists.

@@ -286,6 +286,8 @@ class WorkerGroups:
             partition = ready.partitions.get(spec.partition_key) or self._open(spec, ready)
             head = spec.head = ready.head_for(spec, partition)
         head.tasks.extend(tasks)
+        if head.queue.tenants is not None:
+            head.queue.tenants.note_tasks(head)
         if head.sort_key is None or tasks[0].sort_key < head.sort_key:
             head.refresh()
         sub_queue = head.offered_in()
@@ -309,7 +311,7 @@ class WorkerGroups:
     def look_at_all(self, partition: QueuePartition, ready: Ready) -> None:
         """Like `look_at` for a whole partition: check its sub-queues, or its groups if fewer."""
         if ready.version >= POOLS_FROM and len(partition.heads) < len(partition.groups):
-            for sub_queue in partition.heads:
+            for sub_queue in partition.sorted_heads():
                 self.look_at(sub_queue, ready)
         else:
             self.look_again([each for each in partition.groups if each.available.first is not None])

@@ -122,7 +122,8 @@ def _is_grouped_correctly(bundle: Bundle, members: list[LimitedSubQueue]) -> boo
 
 def _has_its_order(listed: LaneList) -> bool:
     lane = next(iter(listed.heads))
-    return listed.order == lane.order_of(lane.sort_key or 0)
+    outdated = lane.sub_queue.partition.outdated
+    return (lane.group or lane) in outdated or listed.order == lane.order_of(lane.sort_key or 0)
 
 
 def _pools(partition: QueuePartition) -> Iterator[str]:
@@ -186,15 +187,13 @@ def _tasks(
     """The tasks in a `SubQueue` or `Lane` are sorted, and no task is in the wrong list."""
     name = f"sub-queue {type_} of {partition.key}"
     tasks = list(head.tasks)
-    is_grouped = isinstance(head, Lane) and head.group is not None
+    is_ranked = head not in partition.outdated and not (isinstance(head, Lane) and head.group)
     sort_keys = [task.sort_key for task in tasks]
     if sort_keys != sorted(sort_keys):
         yield f"{name} is not sorted by sort key"
     if not tasks or head.sort_key != (None if is_apart or head.closed_limiters else sort_keys[0]):
         yield f"{name}: its sort key differs from its first task's"
-    elif (
-        head.sort_key is not None and not is_grouped and head.order != head.order_of(head.sort_key)
-    ):
+    elif head.sort_key is not None and is_ranked and head.order != head.order_of(head.sort_key):
         yield f"{name}: its order does not match its tenant's rank"
     for task in tasks:
         if is_apart != (task.run is not None and task.run.is_suspect):

@@ -265,6 +265,7 @@ def _free_sub_queues(state: State) -> Iterator[None]:
         partition.limited.clear()
         partition.suspects.clear()
         partition.groups.clear()
+        partition.outdated.clear()
         partition.pools.clear()
         partition.bundles.clear()
     state.ready = Ready(state.flow)

@@ -11,21 +11,24 @@ not stay empty while the cluster commits the result of its last task.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from heapq import heappop, heappush
 from typing import Final
 
 from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.flow_control import savings, usage
 from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.state_machine.records import keys
-from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.sub_queues import Head, Lane, SubQueue
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.worker_groups import WorkerGroup, by_load
-from quorate.cluster.state_machine.records.worker_pools import POOLS_FROM, Pool
+from quorate.cluster.state_machine.records.worker_pools import POOLS_FROM
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.scheduling import isolation
+from quorate.cluster.state_machine.scheduling.agenda import (
+    Agenda,
+    former_sources,
+    sources_of,
+    without_pools,
+)
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, suspects, transitions
 
@@ -39,15 +42,13 @@ AHEAD_EXPIRY_MS: Final = 1_000  # A task that expires within this time is not pr
 
 # The task lists that are hidden in the current pass, each with the saving to which it yields.
 _Hidden = list[tuple[Head, savings.Saving]]
-_Source = SubQueue | WorkerGroup | Pool  # Its method `best` names the sub-queue to serve next.
-_Heap = list[tuple[int, int]]  # Sort keys, each with a position in a list.
 
 
 def match(state: State) -> None:
     """Lease tasks in order, until no worker with a free slot can take a waiting task.
 
-    The task with the lowest sort key goes first, to the least loaded worker that serves
-    it. If that task has expired, it is marked as expired instead of being leased. This costs one
+    Tasks go in the order of `agenda.py`, each to the least loaded worker that serves it.
+    If that task has expired, it is marked as expired instead of being leased. This costs one
     unit of the log entry's work budget (`units_left`). The pass stops early when that budget runs
     out or after `LEASES_MAX` leases. The remaining work then stays in `fresh` for the next pass.
     """
@@ -56,21 +57,24 @@ def match(state: State) -> None:
         fresh.update(state.groups.yielded)
         state.groups.yielded.clear()
     token_max = state.newest_token + LEASES_MAX
-    while fresh:
+    while fresh or state.flow.opening:
         token, units_left = state.newest_token, state.units_left
         hidden: _Hidden = []
         opening = usage.begin_opening(state) if state.flow.opening else None
         has_pools = state.machine_version >= POOLS_FROM
-        sources = _sources(state, fresh) if has_pools else _former_sources(fresh)
+        sources = sources_of(state, fresh) if has_pools else former_sources(fresh)
         # This iteration can add new items to `fresh`. For example, when a task expires, the next
         # task with the same ordering key becomes available.
         fresh.clear()
-        if len(sources) == 1 and opening is None:
+        if len(sources) == 1 and not opening:
             (source,) = sources
             while (best := source.best()) is not None and _serve(state, best, token_max, hidden):
                 pass
         else:
-            _serve_all(state, sources, opening or [], token_max, hidden)
+            agenda = Agenda(state, sources, opening or [])
+            while (best := agenda.take()) is not None:
+                if _serve(state, best, token_max, hidden):
+                    agenda.put_back()
         if state.flow.opening:
             usage.end_opening(state)
         if hidden:
@@ -80,7 +84,7 @@ def match(state: State) -> None:
         if not state.units_left or state.newest_token >= token_max:
             added = list(fresh)
             fresh.clear()
-            fresh.update(dict.fromkeys(_without_pools(sources) + added))
+            fresh.update(dict.fromkeys(without_pools(sources) + added))
             return
 
 
@@ -90,113 +94,6 @@ def _show_again(hidden: _Hidden, to_check: dict[SubQueue | WorkerGroup, None]) -
         head.is_yielding = False
         head.refresh()
         to_check[head.offered_in()] = None
-
-
-def _sources(state: State, fresh: Iterable[SubQueue | WorkerGroup]) -> list[_Source]:
-    """The sub-queues, worker groups and pools to serve.
-
-    With fair scheduling, or while started work is waiting, another task may have to go before those
-    of a sub-queue. Only its workers can tell, so they replace it. Tasks are then not leased in the
-    order of their sort keys, so every node must have the groups and pools in the same order.
-    """
-    sources: list[_Source] = []
-    choosers: dict[WorkerGroup | Pool, None] = {}
-    for source in fresh:
-        if isinstance(source, WorkerGroup):
-            if source.members:
-                choosers[source] = None
-        elif source.best() is None:
-            continue
-        elif state.ready.started or source.queue.is_shared_fairly:
-            for pool in source.partition.pools.values():
-                choosers[pool.only or pool] = None
-        else:
-            sources.append(source)
-    in_order = list(choosers)
-    if len(in_order) > 1:
-        in_order.sort(key=_by_identity)
-    sources.extend(in_order)
-    return sources
-
-
-def _by_identity(source: WorkerGroup | Pool) -> tuple[object, ...]:
-    if isinstance(source, Pool):
-        return 1, source.partition.key, source.key
-    return 0, source.profile
-
-
-def _without_pools(sources: list[_Source]) -> list[SubQueue | WorkerGroup]:
-    """What an unfinished pass leaves for the next one. Snapshots cannot name pools."""
-    left: list[SubQueue | WorkerGroup] = []
-    for source in sources:
-        if isinstance(source, Pool):
-            left.extend(source.partition.heads)
-        else:
-            left.append(source)
-    return left
-
-
-def _former_sources(fresh: dict[SubQueue | WorkerGroup, None]) -> list[_Source]:
-    """`_sources` before version 4 of the state machine.
-
-    A queue may have switched to fair scheduling after one of its sub-queues was added to *fresh*.
-    That sub-queue is then replaced by its worker groups, because only a worker group compares the
-    sub-queues of all tenants.
-    """
-    sources: list[_Source] = []
-    for source in fresh:
-        if (
-            isinstance(source, SubQueue)
-            and source.queue.is_shared_fairly
-            and source.sort_key is not None
-        ):
-            sources.extend(source.partition.groups)
-        else:
-            sources.append(source)
-    return sources
-
-
-def _serve_all(
-    state: State, sources: list[_Source], opening: list[Limiter], token_max: int, hidden: _Hidden
-) -> None:
-    """Repeatedly serve the sub-queue or worker group whose first task has the lowest sort key.
-
-    A sub-queue in the line of a limiter in *opening* is added to *sources* when its turn comes.
-    """
-    sort_keys: _Heap = []
-    line_keys: _Heap = []
-    _push_sources(sort_keys, sources, 0)
-    for at, limiter in enumerate(opening):
-        _push(line_keys, usage.first_in_line(state, limiter), at)
-    while sort_keys or line_keys:
-        if line_keys and (not sort_keys or line_keys[0][0] <= sort_keys[0][0]):
-            line_key, at = heappop(line_keys)
-            if line_key == usage.first_in_line(state, opening[at]):
-                known = len(sources)
-                sources.extend(_sources(state, usage.open_first(state, opening[at])))
-                _push_sources(sort_keys, sources, known)
-            _push(line_keys, usage.first_in_line(state, opening[at]), at)
-            continue
-        sort_key, at = sort_keys[0]
-        sub_queue = sources[at].best()
-        if sub_queue is not None and sub_queue.sort_key != sort_key:
-            # The heap entry is stale: its task was already leased through another of the *sources*.
-            heappop(sort_keys)
-            _push(sort_keys, sub_queue.sort_key, at)
-        elif sub_queue is None or not _serve(state, sub_queue, token_max, hidden):
-            heappop(sort_keys)
-
-
-def _push_sources(heap: _Heap, sources: list[_Source], start: int) -> None:
-    for at in range(start, len(sources)):
-        sub_queue = sources[at].best()
-        if sub_queue is not None:
-            _push(heap, sub_queue.sort_key, at)
-
-
-def _push(heap: _Heap, sort_key: int | None, at: int) -> None:
-    if sort_key is not None:
-        heappush(heap, (sort_key, at))
 
 
 def _serve(state: State, sub_queue: SubQueue, token_max: int, hidden: _Hidden) -> bool:

@@ -17,8 +17,9 @@ from quorate.cluster.state_machine.flow_control.queries import (
     ListLimits,
     ListUnknownLimits,
 )
+from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
-from quorate.cluster.state_machine.tasks.commands import Cancel
+from quorate.cluster.state_machine.tasks.commands import Cancel, Complete, Submit
 from tests.cluster.state_machine.conftest import Driver
 from tests.cluster.state_machine.copying import copy_of
 
@@ -377,3 +378,27 @@ def test_a_loaded_node_agrees_on_a_task_that_arrives_as_the_rate_of_its_queue_re
     driver.machine = loaded
 
     assert driver.submit("second") == reply
+
+
+def test_a_copy_agrees_although_it_has_not_seen_a_large_task(driver):
+    driver.submit("suspect", type="deadly")
+    for lost in ("u", "v"):
+        driver.worker(lost)
+        driver.after(20_000)
+        driver.after(20_000)
+    driver.limit("api", concurrency=2)
+    driver.worker(slots=9, types=("t", "other"))
+    driver.submit("large", limits=(("api", 2),))
+    driver.submit("a", "b", "waiting", limits=API)
+    driver.complete("large")
+    commands = [Complete(each, driver.token(each), b"", "json") for each in "ab"]
+    commands.append(Submit((NewTask.of("limited", "other", b"", "json", limits=API),)))
+    commands.append(Submit((NewTask.of("plain", "t", b"", "json"),)))
+
+    started = []
+    for machine in (driver.machine, copy_of(driver.machine)):
+        driver.machine = machine
+        driver.entry(*commands)
+        started.append(driver.running())
+
+    assert started == [["limited", "plain", "waiting"]] * 2

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from quorate.cluster.state_machine.flow_control import invariants, usage
+from quorate.cluster.state_machine.flow_control import invariants, lines
 from quorate.cluster.state_machine.records.settings import Rate
 from quorate.cluster.state_machine.scheduling import scheduler
 from tests.cluster.state_machine.copying import copy_of
@@ -16,20 +16,23 @@ API = (("api", 1),)
 DEMANDS = (API, API, API, API, (), (("api", 2),), (("db", 1),), (*API, ("db", 1)))
 
 
-def random_work(seed, copy_every=1_000):
+def random_work(seed, copy_every=1_000, tenants=None):
     """The events of each step."""
     rng, driver = random.Random(seed), FlowDriver()
     for name in ("api", "db"):
         rate = rng.choice((None, None, Rate(5, 1_000, 3)))
         driver.limit(name, concurrency=rng.randint(2, 4), rate=rate)
     demands, places = rng.choice(((DEMANDS, None), (DEMANDS, 3), ((API, *[()] * 7), 2)))
-    driver.queue(max_concurrency=places, weight=rng.choice((1, 1, 1, 2)))
+    each = rng.choice((None, 1, 2)) if tenants else None
+    driver.queue(max_concurrency=places, weight=rng.choice((1, 1, 1, 2)), tenant_concurrency=each)
     for tags in ("ab", "bc", "d"):
         driver.worker(tags, rng.randint(1, 2), queues=QUEUES, tags=tuple(tags))
     for number in range(70):
         if number < 10 or rng.random() < 0.4:
             place = {"queue": rng.choice(QUEUES), "requires": (rng.choice("abcde"),)}
             place["type"] = rng.choice("ttu")
+            if tenants:
+                place |= {"queue": "default", "tenant": rng.choice(tenants)}
             priority = rng.choice((4, 4, 9))
             driver.submit(f"t{number}", limits=rng.choice(demands), priority=priority, **place)
         elif driver.running() and rng.random() < 0.7:
@@ -42,13 +45,14 @@ def random_work(seed, copy_every=1_000):
 
 
 @pytest.mark.parametrize("seeds", SEEDS)
-def test_the_same_tasks_start_as_without_lines(seeds, monkeypatch):
+@pytest.mark.parametrize("tenants", [None, (None, "a", "a", "b")], ids=["plain", "tenants"])
+def test_the_same_tasks_start_as_without_lines(seeds, tenants, monkeypatch):
     for seed in seeds:
-        monkeypatch.setattr(usage, "LINE_MIN", 1_000)
-        expected = list(random_work(seed))
-        monkeypatch.setattr(usage, "LINE_MIN", 1)
+        monkeypatch.setattr(lines, "LINE_MIN", 1_000)
+        expected = list(random_work(seed, tenants=tenants))
+        monkeypatch.setattr(lines, "LINE_MIN", 1)
 
-        assert list(random_work(seed)) == expected, f"seed {seed}"
+        assert list(random_work(seed, tenants=tenants)) == expected, f"seed {seed}"
 
 
 @pytest.mark.slow
@@ -68,7 +72,7 @@ class HistoryWithFewTenants(CrowdedHistory):
 @pytest.mark.slow
 @pytest.mark.parametrize("seeds", SEEDS)
 def test_limits_are_exact_and_copies_agree(seeds, monkeypatch):
-    monkeypatch.setattr(usage, "LINE_MIN", 1)
+    monkeypatch.setattr(lines, "LINE_MIN", 1)
     for seed in seeds:
         history = HistoryWithFewTenants(seed)
         for _ in range(STEPS):

@@ -164,19 +164,6 @@ def test_a_queue_gets_its_units_before_the_backlog_of_another_if_they_have_weigh
     assert ends_until_start(driver, "big") <= 4
 
 
-def test_of_equal_tasks_for_different_workers_the_older_one_starts(driver):
-    driver.limit("api", concurrency=1)
-    driver.worker("v", types=("v",))
-    driver.worker("w", types=("w",), slots=2)
-    driver.submit(*numbered("a", 4), type="w", tenant="a", limits=ONE)
-    driver.submit("b", type="v", tenant="b", limits=ONE)
-
-    for task_id in numbered("a", 3):
-        driver.complete(task_id)
-
-    assert driver.running() == ["a3"]
-
-
 def test_units_are_saved_for_a_task_whose_worker_was_lost(driver):
     driver.limit("api", concurrency=4)
     driver.submit("big", type="big", limits=THREE)

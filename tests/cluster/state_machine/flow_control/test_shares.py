@@ -1,5 +1,9 @@
 """Tenants take turns within a queue, and queues with weights take turns too."""
 
+import pytest
+
+from tests.cluster.state_machine.flow_control.conftest import FlowDriver
+
 
 def numbered(name, count):
     return [f"{name}{number}" for number in range(count)]
@@ -145,3 +149,41 @@ def test_tasks_without_a_tenant_take_turns_with_a_tenant_that_arrives_in_the_sam
     driver.after(100)
 
     assert [task[:4] for task in driver.running()] == ["none", "acme", "none", "acme"]
+
+
+def flood_with_own_workers(driver, types, **fields):
+    """The tenants of the tasks in the order of their starts, if each type has its own worker."""
+    for tenant, tasks in (("a", 6), ("b", 2)):
+        for number in range(tasks):
+            type_ = f"{tenant}{number % types}"
+            driver.submit(
+                f"{tenant}{number}", tenant=tenant, type=type_, requires=(type_,), **fields
+            )
+            if number < types:
+                driver.worker(type_, tags=(type_,))
+    started = ""
+    while running := driver.running():
+        started += running[0][0]
+        driver.complete(running[0])
+    return started
+
+
+@pytest.mark.parametrize("types", [1, 6])
+def test_tenants_take_turns_at_a_limit_even_if_their_workers_differ(driver, types):
+    driver.limit("api", concurrency=1)
+
+    assert flood_with_own_workers(driver, types, limits=(("api", 1),)) == "aababaaa"
+
+
+@pytest.mark.parametrize("types", [1, 6])
+def test_tenants_take_turns_at_a_queue_s_limit_even_if_their_workers_differ(driver, types):
+    driver.queue(max_concurrency=1)
+
+    assert flood_with_own_workers(driver, types) == "aababaaa"
+
+
+def test_before_an_upgrade_the_older_task_starts_if_the_workers_differ():
+    driver = FlowDriver(version=3)
+    driver.queue(max_concurrency=1)
+
+    assert flood_with_own_workers(driver, 1) == "aaaaaabb"

@@ -93,11 +93,11 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
         "partitions", "by_queue", "flow", "version", "started", "suspects",
     }  # fmt: skip
     assert set(QueuePartition.__slots__) == {
-        "bundles", "pools",
+        "bundles", "outdated", "pools",
         "count", "groups", "heads", "is_paused", "key", "limited", "sub_queues", "suspects",
         "started_priority",
     }  # fmt: skip
-    assert set(Waiter.__slots__) == {"closed_limiters", "limiters", "line_key"}
+    assert set(Waiter.__slots__) == {"closed_limiters", "limiters", "line_key", "line_queue"}
     assert set(Head.__slots__) == {
         "queue", "order", "share", "tasks", "tenant", "sort_key",
         "is_yielding",  # It is false between scheduler passes.
@@ -107,7 +107,7 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
         "bundle", "grouped", "heads", "lanes", "limits", "listed_in",
     }  # fmt: skip
     assert set(Limiter.__slots__) == {
-        "last_sort_key",
+        "last_sort_key", "tenant_lines",
         "_interval", "_slack", "concurrency", "free_from", "key", "rate", "siblings",
         "blocked_waiters", "largest", "tenant", "timer", "used", "waiters", "line", "unsorted",
         "paused_until_ms",  # A copy of the limit's pause.
@@ -119,7 +119,7 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
         "pauses",  # An index of the limits' pauses.
         "unknown_uses",  # It serves only for warnings.
     }  # fmt: skip
-    assert set(Tenants.__slots__) == {"by_name", "clock", "starts", "weights"}
+    assert set(Tenants.__slots__) == {"_order", "by_name", "clock", "starts", "weights"}
     assert set(Tenant.__slots__) == {"heads", "rank", "ranked", "served", "since"}
     assert set(QueueShares.__slots__) == {"clock", "weighted"}
     assert set(KeyLine.__slots__) == {"owner", "waiting"}

@@ -1,0 +1,127 @@
+"""Finds the front of a limiter's lines, so that a freed unit need not concern all its waiters.
+
+Many tags, queues or types may wait for one limit. If a freed unit opened the limiter for them all,
+the next lease would close it for them all again. So a scheduler pass opens each line from the
+front, and only while units are free. The objects of this module last for one pass.
+"""
+
+from __future__ import annotations
+
+from abc import abstractmethod
+from typing import Final
+
+from quorate.cluster.state_machine.records.limiters import Limiter, Waiter
+from quorate.cluster.state_machine.records.queues import Queue
+from quorate.cluster.state_machine.records.sub_queues import Head, Lane
+from quorate.cluster.state_machine.records.turn_order import Walk
+
+LINE_MIN = 4  # A shorter line opens for all its waiters at once.
+_STEPS_PER_WAITER: Final = 4  # Opening and closing a waiter costs more than these steps of a walk.
+
+
+class Line:
+    """Blocked waiters of a limiter, each of which needs one unit."""
+
+    __slots__ = ("limiter", "now_ms")
+
+    def __init__(self, limiter: Limiter, now_ms: int) -> None:
+        self.limiter = limiter
+        self.now_ms = now_ms
+
+    @abstractmethod
+    def first_order(self) -> int | None:
+        """The `Head.order` at which the front must open; None if no unit or waiter is left."""
+
+    @abstractmethod
+    def open_front(self) -> list[Waiter]:
+        """Open the front that `first_order` has found. Return the waiters that may start now."""
+
+
+class PlainLine(Line):
+    """The waiters of queues without tenants, by sort key."""
+
+    __slots__ = ()
+
+    def first_order(self) -> int | None:
+        first = self.limiter.line.first
+        return first.line_key if first is not None and self.limiter.admits(1, self.now_ms) else None
+
+    def open_front(self) -> list[Waiter]:
+        first = self.limiter.line.first
+        assert first is not None, "a line that has an order must have a front"
+        return self.limiter.update([first], self.now_ms)
+
+
+class TenantLine(Line):
+    """The waiters of one queue, in the order of its tenants' turns.
+
+    That order changes with each lease. So the waiters are not sorted, but found by a walk through
+    the lists of the queue. If too many of those wait for something else, the whole line opens.
+    """
+
+    __slots__ = ("_steps_left", "_walk", "queue")
+
+    def __init__(self, limiter: Limiter, now_ms: int, queue: Queue) -> None:
+        super().__init__(limiter, now_ms)
+        self.queue = queue
+        self._steps_left = _STEPS_PER_WAITER * len(limiter.tenant_lines[queue])
+        self._walk = _walk_for(limiter, queue)
+
+    def first_order(self) -> int | None:
+        if self.queue not in self.limiter.tenant_lines or not self.limiter.admits(1, self.now_ms):
+            return None
+        if not self._walk.is_valid:
+            self._walk = _walk_for(self.limiter, self.queue)
+        while (head := self._walk.head()) is not None:
+            if not self._steps_left or self._waiters_of(head):
+                return self._walk.order()
+            self._step(head)
+        return None
+
+    def open_front(self) -> list[Waiter]:
+        head = self._walk.head()
+        assert head is not None, "a line that has an order must have a front"
+        front = self._waiters_of(head) or list(self.limiter.tenant_lines[self.queue])
+        return self.limiter.update(front, self.now_ms)
+
+    def ahead_of(self, order: int) -> list[Waiter]:
+        """At least the waiters with a task before *order* whose tenant may start one."""
+        found: dict[Waiter, None] = {}
+        while (head := self._walk.head()) is not None and self._walk.order() < order:
+            if not self._steps_left:
+                return list(self.limiter.tenant_lines[self.queue])
+            for waiter in self._waiters_of(head):
+                found[waiter] = None
+            self._step(head)
+        return list(found)
+
+    def _waiters_of(self, head: Head) -> list[Waiter]:
+        line = self.limiter.tenant_lines[self.queue]
+        return [each for each in waiters_of(head) if each in line]
+
+    def _step(self, head: Head) -> None:
+        self._steps_left -= 1
+        limiters = self.queue.tenant_limiters
+        is_full = (
+            limiters is not None
+            and self.limiter.siblings is None
+            and not limiters[head.tenant].admits(1, self.now_ms)
+        )
+        self._walk.step(skips_tenant=is_full)
+
+
+def waiters_of(head: Head) -> list[Waiter]:
+    """A task list and all that contains it. Each waits for some of the limiters of its tasks."""
+    offered = head.offered_in()
+    if not isinstance(head, Lane):
+        return [head, offered.partition]
+    if offered is head.sub_queue:
+        return [head, offered, offered.partition]
+    return [head, head.sub_queue, offered, offered.partition]
+
+
+def _walk_for(limiter: Limiter, queue: Queue) -> Walk:
+    tenants = queue.tenants
+    assert tenants is not None, "the queue of such a line must have tenants"
+    only = None if limiter.siblings is None else tenants.by_name[limiter.tenant]
+    return Walk(tenants.order(), only)

@@ -1,0 +1,217 @@
+"""The order in which a scheduler pass serves sub-queues. This module leases nothing.
+
+The task with the lowest sort key goes first. But of a queue with tenants, only the task whose turn
+it is takes part. So tenants that compete for a limit take turns even if their workers differ.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from heapq import heappop, heappush
+from typing import Final
+
+from quorate.cluster.state_machine.flow_control.lines import Line, TenantLine
+from quorate.cluster.state_machine.records.limiters import Waiter
+from quorate.cluster.state_machine.records.queues import Queue
+from quorate.cluster.state_machine.records.sub_queues import Head, QueuePartition, SubQueue
+from quorate.cluster.state_machine.records.worker_groups import WorkerGroup
+from quorate.cluster.state_machine.records.worker_pools import Pool
+from quorate.cluster.state_machine.state import State
+
+TURNS_FROM: Final = 4  # The first state machine version with turns across different workers.
+_AT_ONCE: Final = -(1 << 61)  # Lower than all sort keys.
+
+Source = SubQueue | WorkerGroup | Pool  # Its method `best` names the sub-queue to serve next.
+_Heap = list[tuple[int, int]]  # Keys, each with the position of an item. A key may be outdated.
+
+
+class _Turns:
+    """The sources and lines whose next task is in one queue with tenants, by `Head.order`."""
+
+    __slots__ = ("at", "heap", "sort_key")
+
+    def __init__(self, at: int) -> None:
+        self.at = at
+        self.heap: _Heap = []
+        self.sort_key: int | None = None  # Of its one valid entry in the agenda's heap.
+
+
+class Agenda:
+    """The *sources* of one pass. When the front of one of *lines* is next, it is added to them."""
+
+    __slots__ = ("_heap", "_items", "_sources", "_state", "_taken", "_turns")
+
+    def __init__(self, state: State, sources: list[Source], lines: list[Line]) -> None:
+        self._state = state
+        self._sources = sources
+        self._items: list[Source | Line | _Turns] = []
+        self._heap: _Heap = []
+        self._turns: dict[Queue, _Turns] = {}
+        self._taken = 0
+        self._add(lines)
+        self._add(sources)
+
+    def take(self) -> SubQueue | None:
+        """Remove the source that is next, and return its sub-queue; None if no source is left."""
+        while self._heap:
+            sort_key, at = heappop(self._heap)
+            item = self._items[at]
+            if not isinstance(item, _Turns):
+                sub_queue = self._visit(sort_key, at)
+            else:
+                sub_queue = self._take_turn(item) if sort_key == item.sort_key else None
+            if sub_queue is not None:
+                return sub_queue
+        return None
+
+    def put_back(self) -> None:
+        """Keep the source that was taken last, because it may have more tasks."""
+        self._list(self._taken)
+
+    def _take_turn(self, turns: _Turns) -> SubQueue | None:
+        """The sub-queue whose turn it is, unless a task of another queue may be older."""
+        turns.sort_key = _AT_ONCE  # This keeps it out of the heap meanwhile.
+        sub_queue: SubQueue | None = None
+        while sub_queue is None and turns.heap:
+            order, at = heappop(turns.heap)
+            sub_queue = self._visit(order, at)
+        turns.sort_key = None
+        if sub_queue is None or sub_queue.sort_key is None:
+            return None
+        if self._heap and self._heap[0][0] < sub_queue.sort_key:
+            heappush(turns.heap, (sub_queue.order, self._taken))
+            self._list_turns(turns, sub_queue.sort_key)
+            return None
+        self._list_turns(turns, _AT_ONCE)
+        return sub_queue
+
+    def _visit(self, key: int, at: int) -> SubQueue | None:
+        """Take a source, or open a line's front. If *key* is outdated, only list the item anew."""
+        item = self._item(at)
+        if isinstance(item, Line):
+            if key == item.first_order():
+                opened = sources_of(self._state, _offered(item.open_front()))
+                self._sources.extend(opened)
+                self._add(opened)
+            self._list(at)
+        elif (sub_queue := item.best()) is not None:
+            if key == self._key_of(sub_queue):
+                self._taken = at
+                return sub_queue
+            self._push(self._key_of(sub_queue), at, sub_queue.queue)
+        return None
+
+    def _add(self, items: Iterable[Source | Line]) -> None:
+        for item in items:
+            self._items.append(item)
+            self._list(len(self._items) - 1)
+
+    def _item(self, at: int) -> Source | Line:
+        item = self._items[at]
+        assert not isinstance(item, _Turns), "turns do not contain other turns"
+        return item
+
+    def _list(self, at: int) -> None:
+        item = self._item(at)
+        if isinstance(item, Line):
+            self._push(item.first_order(), at, item.queue if isinstance(item, TenantLine) else None)
+        elif (sub_queue := item.best()) is not None:
+            self._push(self._key_of(sub_queue), at, sub_queue.queue)
+
+    def _key_of(self, sub_queue: SubQueue) -> int | None:
+        return sub_queue.order if self._state.machine_version >= TURNS_FROM else sub_queue.sort_key
+
+    def _push(self, key: int | None, at: int, queue: Queue | None) -> None:
+        if key is None:
+            return
+        if queue is None or queue.tenants is None or self._state.machine_version < TURNS_FROM:
+            heappush(self._heap, (key, at))
+            return
+        turns = self._turns.get(queue)
+        if turns is None:
+            turns = self._turns[queue] = _Turns(len(self._items))
+            self._items.append(turns)
+        heappush(turns.heap, (key, at))
+        self._list_turns(turns, _AT_ONCE)
+
+    def _list_turns(self, turns: _Turns, sort_key: int) -> None:
+        if sort_key != turns.sort_key:
+            turns.sort_key = sort_key
+            heappush(self._heap, (sort_key, turns.at))
+
+
+def sources_of(state: State, fresh: Iterable[SubQueue | WorkerGroup]) -> list[Source]:
+    """The sub-queues, worker groups and pools to serve.
+
+    With fair scheduling, or while started work is waiting, another task may have to go before those
+    of a sub-queue. Only its workers can tell, so they replace it. Tasks are then not leased in the
+    order of their sort keys, so every node must have the groups and pools in the same order.
+    """
+    sources: list[Source] = []
+    choosers: dict[WorkerGroup | Pool, None] = {}
+    for source in fresh:
+        if isinstance(source, WorkerGroup):
+            if source.members:
+                choosers[source] = None
+        elif source.best() is None:
+            continue
+        elif state.ready.started or source.queue.is_shared_fairly:
+            for pool in source.partition.pools.values():
+                choosers[pool.only or pool] = None
+        else:
+            sources.append(source)
+    in_order = list(choosers)
+    if len(in_order) > 1:
+        in_order.sort(key=_by_identity)
+    sources.extend(in_order)
+    return sources
+
+
+def _by_identity(source: WorkerGroup | Pool) -> tuple[object, ...]:
+    if isinstance(source, Pool):
+        return 1, source.partition.key, source.key
+    return 0, source.profile
+
+
+def without_pools(sources: list[Source]) -> list[SubQueue | WorkerGroup]:
+    """What an unfinished pass leaves for the next one. Snapshots cannot name pools."""
+    left: list[SubQueue | WorkerGroup] = []
+    for source in sources:
+        if isinstance(source, Pool):
+            left.extend(source.partition.sorted_heads())
+        else:
+            left.append(source)
+    return left
+
+
+def former_sources(fresh: dict[SubQueue | WorkerGroup, None]) -> list[Source]:
+    """`sources_of` before version 4 of the state machine.
+
+    A queue may have switched to fair scheduling after one of its sub-queues was added to *fresh*.
+    That sub-queue is then replaced by its worker groups, because only a worker group compares the
+    sub-queues of all tenants.
+    """
+    sources: list[Source] = []
+    for source in fresh:
+        if (
+            isinstance(source, SubQueue)
+            and source.queue.is_shared_fairly
+            and source.sort_key is not None
+        ):
+            sources.extend(source.partition.groups)
+        else:
+            sources.append(source)
+    return sources
+
+
+def _offered(opened: list[Waiter]) -> list[SubQueue | WorkerGroup]:
+    """Where the scheduler finds the tasks of these waiters."""
+    found: list[SubQueue | WorkerGroup] = []
+    for waiter in opened:
+        if isinstance(waiter, QueuePartition):
+            has_few = len(waiter.heads) <= len(waiter.groups)
+            found.extend(waiter.sorted_heads() if has_few else waiter.groups)
+        else:
+            assert isinstance(waiter, Head), "only partitions, lanes and sub-queues have limiters"
+            found.append(waiter.offered_in())
+    return found
