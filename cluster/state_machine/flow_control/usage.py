@@ -18,6 +18,7 @@ from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
 from quorate.cluster.state_machine.state import State
 
 LINES_FROM: Final = 4  # The first state machine version that opens a line from the front.
+REOPENING_FROM: Final = 4  # Earlier versions reopen a postponed limiter too often, as released.
 
 _by_name: Final = attrgetter("name")
 
@@ -43,7 +44,7 @@ def take(state: State, task: Task) -> None:
             limiter.last_sort_key = task.sort_key
         if not limiter.take(share, flow.now_ms):
             continue
-        if limiter.rate is None and state.machine_version >= LINES_FROM:
+        if limiter.rate is None and state.machine_version >= REOPENING_FROM:
             _close(state, limiter)
         else:
             reopen(state, limiter)
@@ -125,7 +126,9 @@ def reopen_postponed(state: State) -> None:
     """
     while state.flow.postponed:
         limiter, _ = state.flow.postponed.popitem()
-        reopen(state, limiter)
+        # A tenant's limiter that was discarded meanwhile must not remove its successor.
+        if limiter.is_kept or state.machine_version < REOPENING_FROM:
+            reopen(state, limiter)
 
 
 def _close(state: State, limiter: Limiter) -> None:

@@ -18,13 +18,13 @@ from quorate.cluster.state_machine.records.settings import LimitSettings, QueueS
 from quorate.cluster.state_machine.scheduling import scheduler
 from quorate.cluster.state_machine.scheduling.commands import (
     Heartbeat,
+    Leave,
     Offer,
     PauseQueue,
     Register,
     ResumeQueue,
 )
 from quorate.cluster.state_machine.tasks.commands import Cancel, Complete, Fail, Submit
-from quorate.cluster.state_machine.versions import NEWEST_VERSION
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.flow_control.conftest import FlowDriver
@@ -39,9 +39,9 @@ DEMANDS = (API, API, API, (), (("api", 2),), (("db", 1),), *[(*API, (n, 1)) for 
 class Work:
     """Random commands. Each seed leaves out some features, so that the others meet more often."""
 
-    def __init__(self, seed, version=NEWEST_VERSION):
+    def __init__(self, seed):
         self.rng = rng = random.Random(seed)
-        self.driver = FlowDriver(version)
+        self.driver = FlowDriver()
         self.count = 0
         self.queues = self.some(("default", "other"))
         self.tenants = self.some((None, None, "a", "b", "c"))
@@ -50,7 +50,8 @@ class Work:
         self.weights = self.some((1, 1, 1, 1, 3))
         self.requires = self.some(((), *[(tag,) for tag in TAGS]))
         rare = [self.cancel, self.fail, self.spawn, self.limit, self.queue, self.pause, self.join]
-        self.steps = [*[self.submit, self.complete, self.complete] * 4, *rng.sample(rare, 4)]
+        rare += [self.leave, self.offer]
+        self.steps = [*[self.submit, self.complete, self.complete] * 4, *rng.sample(rare, 5)]
 
     def some(self, values):
         return self.rng.sample(values, self.rng.randint(1, len(values)))
@@ -127,6 +128,19 @@ class Work:
         types, slots, node = rng.choice(((), (), ("t",))), rng.randint(1, 3), rng.choice("mn")
         register = Register(name, name, queues, types, tags, slots, node, runs_steps=True)
         return [register, Offer(name, 1, slots, is_standing=True)]
+
+    def workers(self):
+        """One worker, if there is any."""
+        workers = list(self.driver.machine.state.sessions.values())
+        return self.rng.sample(workers, bool(workers))
+
+    def leave(self):
+        return [*[Leave(each.id) for each in self.workers()], *self.join()]
+
+    def offer(self):
+        self.count += 1
+        slots, ahead = self.rng.randint(0, 3), self.rng.choice(((), (("t", 2),)))
+        return [Offer(each.id, self.count, slots, True, ahead=ahead) for each in self.workers()]
 
     def limit(self):
         rng = self.rng

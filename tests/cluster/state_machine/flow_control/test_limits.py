@@ -380,12 +380,30 @@ def test_a_loaded_node_agrees_on_a_task_that_arrives_as_the_rate_of_its_queue_re
     assert driver.submit("second") == reply
 
 
-def test_a_copy_agrees_although_it_has_not_seen_a_large_task(driver):
+def leave_a_suspect(driver):
+    """While it waits, limiters reopen only at the end of each entry."""
     driver.submit("suspect", type="deadly")
     for lost in ("u", "v"):
         driver.worker(lost)
         driver.after(20_000)
         driver.after(20_000)
+
+
+def test_a_tenant_s_limit_counts_a_task_that_arrives_as_its_last_ones_end(driver):
+    leave_a_suspect(driver)
+    driver.queue(tenant_concurrency=1)
+    driver.worker(slots=9, types=("t",))
+    driver.submit("running", "waiting", tenant="a")
+
+    new = Submit((NewTask.of("new", "t", b"", "json", tenant="a"),))
+    driver.entry(Complete("running", driver.token("running"), b""), Cancel("waiting"), new)
+    driver.submit("next", tenant="a")
+
+    assert driver.running() == ["new"]
+
+
+def test_a_copy_agrees_although_it_has_not_seen_a_large_task(driver):
+    leave_a_suspect(driver)
     driver.limit("api", concurrency=2)
     driver.worker(slots=9, types=("t", "other"))
     driver.submit("large", limits=(("api", 2),))
