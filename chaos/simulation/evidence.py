@@ -129,6 +129,7 @@ def _submitted(task: NewTask, visible: tuple[str, ...] | None) -> dict[str, Any]
         "idempotency_key": task.idempotency and task.idempotency.key,
         "token_queues": visible and list(visible),
         "tenant": spec.tenant,
+        "requires": list(spec.requires) or None,
         "upload": task.payload.hex() if spec.is_large else None,
         "limits": dict(spec.limits) or None,
         "key": task.extras and task.extras.key,

@@ -33,6 +33,7 @@ from quorate.chaos.simulation.clients.queue_admin import Steward
 from quorate.chaos.simulation.clients.schedule_admin import ScheduleAdmin
 from quorate.chaos.simulation.clients.step_worker import StepWorker
 from quorate.chaos.simulation.clients.store_user import StoreUser
+from quorate.chaos.simulation.clients.tagged_fleet import TaggedFleet
 from quorate.chaos.simulation.clients.topics import Broadcaster
 from quorate.chaos.simulation.clients.uploads import LargeWorker, Uploader
 from quorate.chaos.simulation.clients.worker import Worker
@@ -331,6 +332,7 @@ class Simulation:
             (LargeWorker, plan.uploaders),
             (StoreUser, plan.store_users),
             (IdleFleet, int(plan.is_crowded)),
+            (TaggedFleet, int(plan.is_crowded)),
             (Historian, int(plan.block_rows > 0)),
             (Archivist, int(plan.body_bytes > 0)),
         )

@@ -1,4 +1,4 @@
-"""Planted bugs in what makes many workers and limits cheap: rounds of heartbeats, and bundles."""
+"""Planted bugs in the rules for many workers and limits: rounds of heartbeats, bundles, lines."""
 
 from __future__ import annotations
 
@@ -7,7 +7,9 @@ from contextlib import ExitStack
 from quorate.chaos.simulation.bugs.patching import constant, planted, replace
 from quorate.cluster.replication import idle_heartbeats
 from quorate.cluster.replication.idle_heartbeats import IdleHeartbeats
+from quorate.cluster.state_machine.flow_control import lines
 from quorate.cluster.state_machine.records.sub_queues import Bundle
+from quorate.cluster.state_machine.scheduling import agenda
 
 PROFILE = "crowded"
 
@@ -38,3 +40,9 @@ def _bundles_unlimited(stack: ExitStack) -> None:
         return None if self.heads.first is None or self.is_yielding else self.heads.first.sort_key
 
     replace(stack, Bundle, "next_sort_key", lambda _: next_sort_key)
+
+
+@planted("turns-per-worker", removes="tenants take turns at a shared limit", profile=PROFILE)
+def _turns_per_worker(stack: ExitStack) -> None:
+    replace(stack, agenda, "TURNS_FROM", lambda version: version + 1)
+    replace(stack, lines, "LINE_MIN", lambda _: 1_000)

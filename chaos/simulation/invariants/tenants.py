@@ -13,6 +13,7 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from quorate.chaos.checkers.events import KEEPS_STATUS, shows_steps
+from quorate.chaos.simulation.clients import tagged_fleet
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
@@ -88,9 +89,13 @@ class TenantTurns:
         if not self._waiting[key]:
             self._passed_by.pop(key, None)
 
+    def _could_any_start(self, name: str) -> bool:
+        """Whether each waiting task of a queue could have started in place of the one that did."""
+        queue = self._machine.state.namespace(DEFAULT_NAMESPACE).queues.by_name.get(name)
+        return queue is not None and queue.settings == NO_SETTINGS and name != tagged_fleet.QUEUE
+
     def _started(self, task: _Task) -> Iterator[Finding]:
-        queue = self._machine.state.namespace(DEFAULT_NAMESPACE).queues.by_name.get(task.queue)
-        if queue is None or queue.settings != NO_SETTINGS:
+        if not self._could_any_start(task.queue):
             self._passed_by.clear()
             return
         for (name, tenant), waiting in self._waiting.items():
@@ -100,3 +105,23 @@ class TenantTurns:
             if task.tenant in passed_by:
                 yield "tenants take turns", f"{task.tenant} started two tasks while {tenant} waits"
             passed_by.append(task.tenant)
+
+
+class TaggedTurns(TenantTurns):
+    """Checks the queue of `TaggedFleet` instead, while each tag has a worker with a free slot."""
+
+    _was_staffed = _is_checked = False
+
+    def after_entry(self, commands: int, events: Sequence[Event]) -> Iterator[Finding]:
+        """Check one entry. With several *commands*, a worker may have been missing in between."""
+        groups = self._machine.state.groups.by_queue.get(
+            (DEFAULT_NAMESPACE, tagged_fleet.QUEUE), ()
+        )
+        free = [each for each in groups if each.available.first and not each.node.is_suspended]
+        is_staffed = {tag for each in free for tag in each.tags} >= set(tagged_fleet.TAGS)
+        self._is_checked = commands == 1 and is_staffed and self._was_staffed
+        self._was_staffed = is_staffed
+        return self.after([each for each in events if each.queue == tagged_fleet.QUEUE])
+
+    def _could_any_start(self, name: str) -> bool:
+        return self._is_checked and name == tagged_fleet.QUEUE
