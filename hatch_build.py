@@ -41,6 +41,7 @@ STATE_MACHINE = (
     "records.task_filter", "records.task_index", "records.tasks", "records.type_options",
     "records.unique_tasks", "records.worker_groups", "records.workers",
     "records.figures", "records.statistics", "statistics.sampling", "tasks.counting",
+    "records.lane_bundles", "records.precedence",
     "records.bundles", "records.worker_pools", "records.steps", "records.workflows",
     "scheduling.former_isolation", "scheduling.isolation", "scheduling.paused_queues",
     "scheduling.agenda", "scheduling.scheduler", "scheduling.workers",

@@ -18,7 +18,6 @@ from quorate.cluster.state_machine.model import PROCESSING
 from quorate.cluster.state_machine.records.limit_registry import (
     Limit,
     LimitKey,
-    Limits,
     tenant_limiter,
 )
 from quorate.cluster.state_machine.records.limiters import Limiter
@@ -257,14 +256,13 @@ def _wait_anew(state: State, namespace: str, sub_queue: SubQueue) -> None:
     """Attach a sub-queue to the limiters of the limits that currently apply to it."""
     flow = state.flow
     lanes: Iterable[Head] = (sub_queue,)
-    limits: Limits = ()
     if isinstance(sub_queue, LimitedSubQueue):
-        lanes, limits = sub_queue.lanes.values(), sub_queue.limits
+        lanes = sub_queue.lanes.values()
         flow.attach_own(namespace, sub_queue)
         if (bundle := sub_queue.bundle) is not None:
             flow.attach(bundle, flow.shared_limiters(namespace, bundle.limits))
     for lane in lanes:
-        flow.attach(lane, flow.tenant_limiters(namespace, lane.queue, lane.tenant, limits))
+        state.ready.attach(lane)
         lane.refresh()
     sub_queue.refresh()
 

@@ -138,7 +138,8 @@ def _all_waiters(state: State) -> Iterator[Waiter]:
         yield partition
         yield from partition.task_lists()
         yield from partition.every()
-        yield from partition.every_bundle()
+        for bundle in partition.every_bundle():
+            yield from (bundle, *bundle.by_tenant.values())
 
 
 def _tenants(state: State) -> Iterator[str]:

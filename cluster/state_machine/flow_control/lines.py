@@ -113,11 +113,14 @@ class TenantLine(Line):
 def waiters_of(head: Head) -> list[Waiter]:
     """A task list and all that contains it. Each waits for some of the limiters of its tasks."""
     offered = head.offered_in()
-    if not isinstance(head, Lane):
-        return [head, offered.partition]
-    if offered is head.sub_queue:
-        return [head, offered, offered.partition]
-    return [head, head.sub_queue, offered, offered.partition]
+    found: list[Waiter] = [offered, offered.partition]
+    if isinstance(head, Lane):
+        found.append(head)
+        if head.sub_queue is not offered:
+            found.append(head.sub_queue)
+        if head.bundled_in is not None:
+            found.append(head.bundled_in)
+    return found
 
 
 def _walk_for(limiter: Limiter, queue: Queue) -> Walk:

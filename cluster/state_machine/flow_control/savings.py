@@ -20,8 +20,10 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from quorate.cluster.state_machine.flow_control import lines
+from quorate.cluster.state_machine.records.lane_bundles import LaneBundle
 from quorate.cluster.state_machine.records.limit_registry import Limiters
 from quorate.cluster.state_machine.records.limiters import Limiter, Waiter
+from quorate.cluster.state_machine.records.precedence import weighted_order
 from quorate.cluster.state_machine.records.sub_queues import (
     Bundle,
     Head,
@@ -29,7 +31,6 @@ from quorate.cluster.state_machine.records.sub_queues import (
     LimitedSubQueue,
     QueuePartition,
     SubQueue,
-    weighted_order,
 )
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
@@ -116,6 +117,8 @@ def _lists_of(waiter: Waiter, units: int, task: Task) -> list[Head]:
     if isinstance(waiter, Bundle):
         may_save = not waiter.partition.is_paused and _has_worker(waiter, with_slot=units == 1)
         return _lanes_ahead(waiter, task) if may_save else []
+    if isinstance(waiter, LaneBundle):
+        return _own_lanes_ahead(waiter, task)
     if isinstance(waiter, LimitedSubQueue):
         lane = waiter.first_lane()
         return [] if lane is None else [lane]
@@ -136,6 +139,18 @@ def _lanes_ahead(bundle: Bundle, task: Task) -> list[Head]:
         members.update(ahead)
     lanes = [bundle.first_lane(), *[member.first_lane() for member in members]]
     return [lane for lane in lanes if lane is not None]
+
+
+def _own_lanes_ahead(lanes: LaneBundle, task: Task) -> list[Head]:
+    """At least those of a tenant's lanes that are ahead of *task*."""
+    is_sorted = lanes.queue is task.spec.queue_record or not lanes.queue.shares.weighted
+    found: list[Head] = [*lanes.loose]
+    for group in lanes.groups():
+        for lane in group.heads:
+            if is_sorted and not _is_ahead(_first(lane), task):
+                break
+            found.append(lane)
+    return found
 
 
 def _members_ahead(listed: LaneList, task: Task | None) -> dict[LimitedSubQueue, None]:

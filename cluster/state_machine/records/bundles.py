@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
+from quorate.cluster.state_machine.records.lane_bundles import attach_lane
 from quorate.cluster.state_machine.records.limit_registry import FlowControl, Limits
 from quorate.cluster.state_machine.records.sub_queues import Bundle, LimitedSubQueue, QueuePartition
 
@@ -69,7 +70,9 @@ class Bundles:
         bundle.size += 1
         sub_queue.bundle = bundle
         self._flow.attach_own(self._namespace, sub_queue)
-        sub_queue.refresh()
+        for lane in sub_queue.lanes.values():
+            attach_lane(self._flow, lane)
+            lane.refresh()
 
     def _leave(self, sub_queue: LimitedSubQueue) -> None:
         sub_queue.withdraw()

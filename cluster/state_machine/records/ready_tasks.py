@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from quorate.cluster.state_machine.records.lane_bundles import attach_lane, leave_bundle
 from quorate.cluster.state_machine.records.limit_registry import FlowControl
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.shares import Tenants
@@ -96,6 +97,14 @@ class Ready:
             return self._lane(partition, spec)
         return partition.sub_queues.get(spec.type) or self._sub_queue(partition, spec)
 
+    def attach(self, head: Head) -> None:
+        """Make a task list wait for its tenant's current limiters. Refresh it afterwards."""
+        if isinstance(head, Lane):
+            attach_lane(self.flow, head)
+        else:
+            namespace = head.offered_in().partition.key[0]
+            self.flow.attach(head, self.flow.tenant_limiters(namespace, head.queue, None, ()))
+
     def remove(self, task: Task) -> None:
         """Remove *task*, which is no longer pending."""
         run = task.run
@@ -146,10 +155,7 @@ class Ready:
         if head.queue.tenants is not None:
             head.share = head.queue.tenants.join(head.tenant, head)
         if spec.has_limiters:
-            limiters = self.flow.tenant_limiters(
-                spec.namespace, head.queue, head.tenant, spec.limits
-            )
-            self.flow.attach(head, limiters)
+            self.attach(head)
 
     def _begin_sharing(self, queue: Queue, key: QueueKey) -> None:
         """Start fair scheduling in a queue that has just received its first task with a tenant."""
@@ -173,7 +179,7 @@ class Ready:
             self.flow.attach(head, ())
         if spec.is_limited:
             sub_queue = partition.limited[spec.type][spec.limits]
-            del sub_queue.lanes[spec.tenant]
+            leave_bundle(self.flow, sub_queue.lanes.pop(spec.tenant))
             if not sub_queue.lanes:
                 if sub_queue.bundle is not None:
                     partition.bundles[spec.type].remove(sub_queue)

@@ -30,6 +30,7 @@ from quorate.cluster.state_machine.sorted_records import Ordered
 
 if TYPE_CHECKING:
     from quorate.cluster.state_machine.records.bundles import Bundles
+    from quorate.cluster.state_machine.records.lane_bundles import LaneBundle
     from quorate.cluster.state_machine.records.queues import Queue
     from quorate.cluster.state_machine.records.worker_groups import WorkerGroup
     from quorate.cluster.state_machine.records.worker_pools import Pool, PoolKey
@@ -138,12 +139,23 @@ class SubQueue(Head):
 class Lane(Head):
     """The tasks of one tenant in a `LimitedSubQueue`. It is removed when it becomes empty."""
 
-    __slots__ = ("group", "sub_queue")
+    __slots__ = ("bundled_in", "group", "sub_queue")
 
     def __init__(self, sub_queue: LimitedSubQueue, tenant: str | None) -> None:
         super().__init__(sub_queue.queue, tenant)
         self.sub_queue = sub_queue
         self.group: LaneGroup | None = None  # If set, it lists this lane in place of the sub-queue.
+        self.bundled_in: LaneBundle | None = None
+
+    @property
+    def is_hidden(self) -> bool:
+        """Whether its `LaneBundle` hides it. In a group, it then still has a `sort_key`."""
+        first = self.tasks.first
+        return (
+            self.bundled_in is not None
+            and first is not None
+            and self.bundled_in.hides(first.sort_key)
+        )
 
     def offered_in(self) -> SubQueue:
         return self.sub_queue.offered_in()
@@ -175,11 +187,15 @@ class Lane(Head):
             bundle = sub_queue.bundle
             if bundle is not None and share is not None and len(share.heads) > len(sub_queue.lanes):
                 bundle.group_of(share, is_blocked=sub_queue.is_blocked).add(self)
+            elif self.is_hidden:
+                self.sort_key = sort_key = None
             else:
                 self.order = self.order_of(sort_key)
                 sub_queue.heads.add(self)
         if share is not None:
             share.note_sorted(self, sub_queue.partition, sort_key if self.group is None else None)
+        if self.bundled_in is not None:
+            self.bundled_in.note_placed(self)
 
 
 class LimitedSubQueue(SubQueue):
@@ -210,7 +226,8 @@ class LimitedSubQueue(SubQueue):
         self.partition.sorted_heads()
         first = self.heads.first
         for lane in self.grouped:
-            if first is None or _current_order(lane) < _current_order(first):
+            is_earlier = first is None or _current_order(lane) < _current_order(first)
+            if is_earlier and not lane.is_hidden:
                 first = lane
         return first
 
@@ -302,8 +319,9 @@ class LaneGroup(Waiter):
         """Undo `add`. The group is removed with its last lane."""
         lane.group = None
         del lane.sub_queue.grouped[lane]
+        was_first = self.heads.first is lane
         self.heads.remove(lane)
-        if lane.sort_key == self.sort_key:
+        if was_first:
             self._sort()
         if self.heads.first is None:
             del self.bundle.groups[self.share, self.is_blocked]
@@ -317,9 +335,9 @@ class LaneGroup(Waiter):
         if self.sort_key is not None:
             listed_in.remove(self)
         lane = self.heads.first
-        self.sort_key = None if lane is None else lane.sort_key
-        if lane is not None:
-            self.order = _current_order(lane)
+        self.sort_key = None
+        if lane is not None and not lane.is_hidden:
+            self.sort_key, self.order = lane.sort_key, _current_order(lane)
             listed_in.add(self)
         self.share.note_sorted(self, self.bundle.partition, self.sort_key)
 
@@ -330,7 +348,7 @@ LaneList = LimitedSubQueue | LaneGroup  # Its `heads` are open lanes in scheduli
 class Bundle(SubQueue):
     """Sub-queues that wait together for their common *limits*. An empty bundle is removed."""
 
-    __slots__ = ("blocked", "demand", "groups", "heads", "limits", "size")
+    __slots__ = ("blocked", "by_tenant", "demand", "groups", "heads", "limits", "size")
 
     def __init__(self, like: SubQueue, limits: Limits, demand: int) -> None:
         super().__init__(like.partition, like.type, like.queue)
@@ -342,6 +360,7 @@ class Bundle(SubQueue):
         self.heads: Ordered[LaneList] = Ordered(by_order)
         self.blocked: Ordered[LaneList] = Ordered(by_order)
         self.groups: dict[tuple[Tenant, bool], LaneGroup] = {}
+        self.by_tenant: dict[str | None, LaneBundle] = {}  # Of the tenants that have limiters.
 
     def group_of(self, share: Tenant, *, is_blocked: bool) -> LaneGroup:
         """Return a tenant's group, creating it if necessary. The caller must add a lane."""
@@ -505,73 +524,3 @@ def _earlier(best: SubQueue | None, other: SubQueue | None) -> SubQueue | None:
     if other is None or other.sort_key is None:
         return best
     return other if best is None or other.order < best.order else best
-
-
-def next_of(found: list[SubQueue]) -> SubQueue:
-    """Choose the sub-queue to serve next when tenants or queues are scheduled fairly.
-
-    Within a queue, the tenant with the lowest fair scheduling counter comes first. Between queues
-    without weights, the task with the lowest sort key comes first (`sort_key_of`). Between queues
-    with weights, the task with the highest priority comes first. If priorities are equal, the queue
-    with the lowest counter comes first.
-    """
-    by_queue: dict[Queue, SubQueue] = {}
-    for sub_queue in found:
-        other = by_queue.get(sub_queue.queue)
-        if other is None or sub_queue.order < other.order:
-            by_queue[sub_queue.queue] = sub_queue
-    if found[0].queue.shares.weighted:
-        return _first_by_weight(list(by_queue.values()))
-    return min(by_queue.values(), key=by_sort_key)
-
-
-def started_first(chosen: SubQueue, found: list[SubQueue]) -> SubQueue:
-    """Give the turn of a new task to started work of the same priority and tenant, if there is any.
-
-    Otherwise a burst of workflows would all begin before the first of them could end.
-    """
-    if chosen.partition.started_priority is not None:
-        return chosen
-    started = [each for each in found if _may_replace(each, chosen) and _has_turn(each, found)]
-    return min(started, key=by_sort_key, default=chosen)
-
-
-def _may_replace(started: SubQueue, chosen: SubQueue) -> bool:
-    one, other = started.next_task(), chosen.next_task()
-    assert one is not None, "a sub-queue that is ready to be served must have a task"
-    assert other is not None, "a sub-queue that is ready to be served must have a task"
-    if started.partition.started_priority != other.spec.priority:
-        return False
-    if started.queue is chosen.queue:
-        return True
-    return not chosen.queue.shares.weighted and one.spec.tenant == other.spec.tenant
-
-
-def _has_turn(sub_queue: SubQueue, found: list[SubQueue]) -> bool:
-    """Whether no other tenant comes first in its queue. Those of equal rank have equal rights."""
-    return all(_rank(sub_queue) <= _rank(each) for each in found if each.queue is sub_queue.queue)
-
-
-def _rank(sub_queue: SubQueue) -> int:
-    return sub_queue.order - (sub_queue.sort_key or 0)
-
-
-def _first_by_weight(found: list[SubQueue]) -> SubQueue:
-    """The minimum by `weighted_order`, which is not computed for those that are clearly behind."""
-    best, order = found[0], (0, 0, 0)
-    for sub_queue in found:
-        task = sub_queue.next_task()
-        assert task is not None, "a sub-queue that is ready to be served must have a task"
-        is_first = sub_queue is best
-        if not is_first and -task.spec.priority == order[0] and sub_queue.queue.served > order[1]:
-            continue
-        other = weighted_order(task)
-        if is_first or other < order:
-            best, order = sub_queue, other
-    return best
-
-
-def weighted_order(task: Task) -> tuple[int, int, int]:
-    """The sort key of a pending task among the tasks of other queues, if queues have weights."""
-    queue = task.spec.queue_record
-    return -task.spec.priority, max(queue.served, queue.shares.clock), task.sort_key

@@ -14,13 +14,12 @@ from operator import attrgetter
 from typing import Final
 
 from quorate.cluster.state_machine.records.bundles import BUNDLES_FROM, bundle_new
+from quorate.cluster.state_machine.records.precedence import next_of, started_first
 from quorate.cluster.state_machine.records.ready_tasks import QueueKey, Ready
 from quorate.cluster.state_machine.records.sub_queues import (
     LimitedSubQueue,
     QueuePartition,
     SubQueue,
-    next_of,
-    started_first,
 )
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
 from quorate.cluster.state_machine.records.worker_pools import (

@@ -98,7 +98,7 @@ class Agenda:
             if key == self._key_of(sub_queue):
                 self._taken = at
                 return sub_queue
-            self._push(self._key_of(sub_queue), at, sub_queue.queue)
+            self._push(self._key_of(sub_queue), at, sub_queue.queue, sub_queue.sort_key or 0)
         return None
 
     def _add(self, items: Iterable[Source | Line]) -> None:
@@ -114,14 +114,16 @@ class Agenda:
     def _list(self, at: int) -> None:
         item = self._item(at)
         if isinstance(item, Line):
-            self._push(item.first_order(), at, item.queue if isinstance(item, TenantLine) else None)
+            queue = item.queue if isinstance(item, TenantLine) else None
+            self._push(item.first_order(), at, queue, _AT_ONCE)
         elif (sub_queue := item.best()) is not None:
-            self._push(self._key_of(sub_queue), at, sub_queue.queue)
+            self._push(self._key_of(sub_queue), at, sub_queue.queue, sub_queue.sort_key or 0)
 
     def _key_of(self, sub_queue: SubQueue) -> int | None:
         return sub_queue.order if self._state.machine_version >= TURNS_FROM else sub_queue.sort_key
 
-    def _push(self, key: int | None, at: int, queue: Queue | None) -> None:
+    def _push(self, key: int | None, at: int, queue: Queue | None, sort_key: int) -> None:
+        """List an item. If it waits for its turn, its queue is looked at by *sort_key*."""
         if key is None:
             return
         if queue is None or queue.tenants is None or self._state.machine_version < TURNS_FROM:
@@ -132,10 +134,10 @@ class Agenda:
             turns = self._turns[queue] = _Turns(len(self._items))
             self._items.append(turns)
         heappush(turns.heap, (key, at))
-        self._list_turns(turns, _AT_ONCE)
+        self._list_turns(turns, sort_key)
 
     def _list_turns(self, turns: _Turns, sort_key: int) -> None:
-        if sort_key != turns.sort_key:
+        if turns.sort_key is None or sort_key < turns.sort_key:
             turns.sort_key = sort_key
             heappush(self._heap, (sort_key, turns.at))
 

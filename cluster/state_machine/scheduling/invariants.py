@@ -103,7 +103,8 @@ def _bundles(partition: QueuePartition) -> Iterator[str]:
         for bundle in bundles.by_key.values():
             members = [each for each in sub_queues if each.bundle is bundle]
             lists: list[LaneList] = [*members, *bundle.groups.values()]
-            lists = sorted([each for each in lists if each.heads.first], key=by_order)
+            lists = [each for each in lists if each.heads.first and not each.heads.first.is_hidden]
+            lists.sort(key=by_order)
             heads = [each for each in lists if not each.is_blocked]
             blocked = [each for each in lists if each.is_blocked]
             found = bundle.size, list(bundle.blocked), list(bundle.heads), bundle.sort_key
@@ -117,6 +118,12 @@ def _is_grouped_correctly(bundle: Bundle, members: list[LimitedSubQueue]) -> boo
     expected: defaultdict[object, list[Lane]] = defaultdict(list)
     for lane in sorted([lane for each in members for lane in each.grouped], key=by_sort_key):
         expected[lane.share, lane.sub_queue.is_blocked].append(lane)
+    lanes = [lane for each in members for lane in each.lanes.values()]
+    for tenant, bundled in bundle.by_tenant.items():
+        own = [lane for lane in lanes if lane.tenant == tenant]
+        loose = dict.fromkeys(lane for lane in own if lane.group is None)
+        if [lane.bundled_in for lane in own] != [bundled] * bundled.size or bundled.loose != loose:
+            return False
     return expected == {key: list(group.heads) for key, group in bundle.groups.items()}
 
 
@@ -191,7 +198,8 @@ def _tasks(
     sort_keys = [task.sort_key for task in tasks]
     if sort_keys != sorted(sort_keys):
         yield f"{name} is not sorted by sort key"
-    if not tasks or head.sort_key != (None if is_apart or head.closed_limiters else sort_keys[0]):
+    is_hidden = is_apart or (isinstance(head, Lane) and head.group is None and head.is_hidden)
+    if not tasks or head.sort_key != (None if is_hidden or head.closed_limiters else sort_keys[0]):
         yield f"{name}: its sort key differs from its first task's"
     elif head.sort_key is not None and is_ranked and head.order != head.order_of(head.sort_key):
         yield f"{name}: its order does not match its tenant's rank"

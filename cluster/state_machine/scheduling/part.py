@@ -250,6 +250,10 @@ def _free_sub_queues(state: State) -> Iterator[None]:
                 yield from head.heads.drain()
         for bundle in partition.every_bundle():
             _detach(bundle)
+            for lanes in bundle.by_tenant.values():
+                _detach(lanes)
+                lanes.loose.clear()
+            bundle.by_tenant.clear()
             for group in bundle.groups.values():
                 group.share.heads.clear()
                 group.share.ranked.clear()

@@ -134,6 +134,9 @@ def _yields(state: State, task: Task, sub_queue: SubQueue, hidden: _Hidden) -> b
     if saving.limiter.siblings is None and isinstance(head, Lane):
         # The other members of a bundle do not need this member's own limits.
         head = head.sub_queue if head.sub_queue in saving.limiter.waiters else sub_queue
+    elif isinstance(head, Lane) and head.bundled_in and head.bundled_in in saving.limiter.waiters:
+        head.bundled_in.yields_from = task.sort_key
+        head = head.bundled_in
     head.is_yielding = True
     head.refresh()
     hidden.append((head, saving))

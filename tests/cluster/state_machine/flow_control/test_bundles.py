@@ -43,6 +43,41 @@ def test_all_hosts_wait_for_their_common_limit_as_one(driver):
     assert waiters(driver.machine) == []
 
 
+@pytest.mark.parametrize("tenant", [None, "acme"])
+def test_all_hosts_of_a_tenant_wait_for_its_limit_as_one(driver, tenant):
+    crawl(driver, concurrency=5, tenant=tenant)
+    driver.queue(tenant_concurrency=2)
+    driver.worker(slots=9)
+
+    (limiter,) = waiters(driver.machine)[0].queue.tenant_limiters.values()
+    assert (len(limiter.waiters), driver.running()) == (1, list(HOSTS[:2]))
+    driver.queue()
+    assert driver.running() == list(HOSTS[:5])
+
+
+def test_a_host_that_later_tasks_keep_busy_saves_only_the_limit_of_its_own_tenant(driver):
+    driver.queue(tenant_concurrency=1)
+    driver.submit("running", tenant="acme")
+    crawl(driver, concurrency=5, tenant="acme")
+    driver.submit("later", tenant="b", limits=(("host0", 1),))
+    driver.worker(slots=9)
+
+    driver.complete("running")
+    driver.submit("other", tenant="c", limits=(("host1", 1), ("shared", 1)))
+    assert driver.running() == ["later", "other"]
+    driver.complete("later")
+    assert driver.running() == ["other", "host0"]
+
+
+def test_a_lane_that_its_tenant_s_bundle_lacks_is_found(driver):
+    driver.queue(tenant_concurrency=1)
+    crawl(driver, tenant="acme")
+
+    waiters(driver.machine)[0].by_tenant["acme"].size -= 1
+
+    assert any("in the wrong place" in each for each in invariants.check(driver.machine.state))
+
+
 def test_a_snapshot_keeps_a_bundle_that_has_become_small(driver):
     crawl(driver)
     driver.entry(*map(Cancel, HOSTS[2:]))
@@ -119,8 +154,8 @@ def random_crawl(seed):
     rng, driver = random.Random(seed), FlowDriver()
     for name in ("shared", *HOSTS[:5]):
         rate = rng.choice((None, None, Rate(3, 1_000, 2)))
-        driver.limit(name, concurrency=rng.randint(2, 4), rate=rate)
-    driver.queue(max_concurrency=rng.choice((None, 3)))
+        driver.limit(name, concurrency=rng.randint(2, 4), rate=rate, per_tenant=rng.random() < 0.2)
+    driver.queue(max_concurrency=rng.choice((None, 3)), tenant_concurrency=rng.choice((None, 1, 2)))
     queues, tenants = rng.choice(((("default", "other"), (None,)), (("default",), "ab")))
     driver.worker("all", rng.randint(1, 3), queues=queues)
     driver.worker("some", 2, types=("t",))
@@ -178,6 +213,7 @@ def test_a_planted_fault_is_found(driver, sentence, fault):
 
 @pytest.mark.parametrize("tenant", [None, "acme"])
 def test_a_replaced_state_keeps_no_bundle(driver, tenant):
+    driver.queue(tenant_concurrency=1)
     crawl(driver, tenant=tenant)
     driver.submit("next", tenant="other", limits=(("host0", 1), ("shared", 1)))
     driver.worker()

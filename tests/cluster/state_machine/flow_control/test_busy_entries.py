@@ -34,6 +34,7 @@ ENTRIES = 40
 TAGS = "abcde"
 API = (("api", 1),)
 DEMANDS = (API, API, API, (), (("api", 2),), (("db", 1),), *[(*API, (n, 1)) for n in ("db", "fs")])
+HOSTS = [(*API, (name, 1)) for name in ("db", "fs", "gpu", "host1", "host2")]
 
 
 class Work:
@@ -46,9 +47,10 @@ class Work:
         self.queues = self.some(("default", "other"))
         self.tenants = self.some((None, None, "a", "b", "c"))
         self.demands = self.some(DEMANDS)
+        self.demands += rng.choice(([], HOSTS))
         self.rates = self.some((None, None, None, Rate(2, 1_000), Rate(5, 1_000, 3)))
         self.weights = self.some((1, 1, 1, 1, 3))
-        self.requires = self.some(((), *[(tag,) for tag in TAGS]))
+        self.requires = rng.choice(([()], self.some(((), *[(tag,) for tag in TAGS]))))
         rare = [self.cancel, self.fail, self.spawn, self.limit, self.queue, self.pause, self.join]
         rare += [self.leave, self.offer]
         self.steps = [*[self.submit, self.complete, self.complete] * 4, *rng.sample(rare, 5)]
@@ -65,7 +67,7 @@ class Work:
                 yield [Register(name, name, ("lost",), (), (), 1, "n1"), Offer(name, 1, 1, True)]
                 self.wait(20_000)
                 yield [Tick()]
-        first = [*[self.limit] * 3, self.queue, *[self.submit] * 8, *[self.join] * 4]
+        first = [*[self.limit] * 5, self.queue, *[self.submit] * 8, *[self.join] * 4]
         yield [command for step in first for command in step()]
         for _ in range(ENTRIES):
             self.wait(rng.choices((0, 100, 500, 16_000), (8, 8, 8, 1))[0])
@@ -144,7 +146,7 @@ class Work:
 
     def limit(self):
         rng = self.rng
-        name = rng.choice(("api", "api", "db", "fs"))
+        name = rng.choice(("api", "api", "db", "fs", "gpu"))
         settings = LimitSettings(rng.randint(1, 5), rng.choice(self.rates), rng.random() < 0.2)
         return [SetLimit(name, settings) if rng.random() < 0.9 else DeleteLimit(name)]
 
@@ -167,7 +169,7 @@ def compare_with_copies(seed, monkeypatch):
     work = Work(seed)
     driver = work.driver
     monkeypatch.setattr(lines, "LINE_MIN", work.rng.choice((1, 2, 4)))
-    monkeypatch.setattr(bundles, "BUNDLED_MIN", work.rng.choice((2, 8)))
+    monkeypatch.setattr(bundles, "BUNDLED_MIN", work.rng.choice((2, 3, 8)))
     monkeypatch.setattr(scheduler, "LEASES_MAX", work.rng.choice((1, 1_000, 1_000)))
     for number, commands in enumerate(work.entries()):
         if not number % 4:

@@ -1,0 +1,99 @@
+"""Lets the lanes of one tenant in a bundle wait together for the limits of that tenant.
+
+A tenant with tasks for many hosts has a lane for each host. If each lane waited for the tenant's
+limiter by itself, that limiter would close and reopen all of them. Instead, one `LaneBundle` waits
+for the queue's per-tenant limits and for the bundle's. A lane waits only for its other ones.
+"""
+
+from __future__ import annotations
+
+from quorate.cluster.state_machine.records.limit_registry import FlowControl
+from quorate.cluster.state_machine.records.sub_queues import Bundle, Head, Lane, LaneGroup, SubQueue
+
+
+class LaneBundle(Head):
+    """Hides its lanes while one of its limiters is closed. It is removed with its last lane."""
+
+    __slots__ = ("bundle", "loose", "size", "yields_from")
+
+    def __init__(self, bundle: Bundle, tenant: str | None) -> None:
+        super().__init__(bundle.queue, tenant)
+        self.bundle = bundle
+        self.size = 0  # The number of its lanes.
+        self.loose: dict[Lane, None] = {}  # Its lanes that are in no group.
+        self.yields_from = 0  # While it yields, the lanes before this sort key stay visible.
+
+    def offered_in(self) -> SubQueue:
+        return self.bundle
+
+    def hides(self, sort_key: int) -> bool:
+        """Whether it keeps the lane with this next task from the scheduler."""
+        return self.closed_limiters > 0 or (self.is_yielding and sort_key >= self.yields_from)
+
+    def note_placed(self, lane: Lane) -> None:
+        """Record whether one of its lanes is now in a group."""
+        if lane.group is None:
+            self.loose[lane] = None
+        else:
+            self.loose.pop(lane, None)
+
+    def groups(self) -> list[LaneGroup]:
+        """The groups that hold those of its lanes that are not `loose`."""
+        tenants = self.queue.tenants
+        if tenants is None:
+            return []
+        share = tenants.by_name[self.tenant]
+        found = [self.bundle.groups.get((share, is_blocked)) for is_blocked in (False, True)]
+        return [group for group in found if group is not None]
+
+    def refresh(self) -> None:
+        for group in self.groups() if self.size > len(self.loose) else []:
+            group.refresh()
+        for lane in list(self.loose):
+            lane.refresh()
+
+
+def attach_lane(flow: FlowControl, lane: Lane) -> None:
+    """Make a lane wait for its tenant's current limiters. Call `lane.refresh` afterwards."""
+    sub_queue = lane.sub_queue
+    former, joined = lane.bundled_in, _bundle_for(flow, lane)
+    namespace = sub_queue.partition.key[0]
+    limiters = flow.tenant_limiters(namespace, lane.queue, lane.tenant, sub_queue.limits)
+    if joined is not None:
+        limiters = tuple([each for each in limiters if joined not in each[0].waiters])
+    flow.attach(lane, limiters)
+    if joined is former:
+        return
+    leave_bundle(flow, lane)  # Only now, because a tenant's limiter without waiters is discarded.
+    lane.bundled_in = joined
+    if joined is not None:
+        joined.size += 1
+
+
+def leave_bundle(flow: FlowControl, lane: Lane) -> None:
+    """Take a lane out of its `LaneBundle`, if it has one."""
+    left = lane.bundled_in
+    if left is None:
+        return
+    lane.bundled_in = None
+    left.loose.pop(lane, None)
+    left.size -= 1
+    if not left.size:
+        del left.bundle.by_tenant[left.tenant]
+        flow.attach(left, ())
+
+
+def _bundle_for(flow: FlowControl, lane: Lane) -> LaneBundle | None:
+    bundle = lane.sub_queue.bundle
+    if bundle is None:
+        return None
+    limiters = flow.tenant_limiters(bundle.partition.key[0], lane.queue, lane.tenant, bundle.limits)
+    if not limiters:
+        return None
+    found = bundle.by_tenant.get(lane.tenant)
+    if found is None:
+        found = bundle.by_tenant[lane.tenant] = LaneBundle(bundle, lane.tenant)
+    if found.limiters != limiters:
+        flow.attach(found, limiters)
+        found.refresh()
+    return found

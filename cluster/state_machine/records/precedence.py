@@ -1,0 +1,78 @@
+"""Which of several sub-queues a worker serves next, if tenants, weights or started work count."""
+
+from __future__ import annotations
+
+from quorate.cluster.state_machine.model import by_sort_key
+from quorate.cluster.state_machine.records.queues import Queue
+from quorate.cluster.state_machine.records.sub_queues import SubQueue
+from quorate.cluster.state_machine.records.tasks import Task
+
+
+def next_of(found: list[SubQueue]) -> SubQueue:
+    """Choose the sub-queue to serve next when tenants or queues are scheduled fairly.
+
+    Within a queue, the tenant with the lowest fair scheduling counter comes first. Between queues
+    without weights, the task with the lowest sort key comes first (`sort_key_of`). Between queues
+    with weights, the task with the highest priority comes first. If priorities are equal, the queue
+    with the lowest counter comes first.
+    """
+    by_queue: dict[Queue, SubQueue] = {}
+    for sub_queue in found:
+        other = by_queue.get(sub_queue.queue)
+        if other is None or sub_queue.order < other.order:
+            by_queue[sub_queue.queue] = sub_queue
+    if found[0].queue.shares.weighted:
+        return _first_by_weight(list(by_queue.values()))
+    return min(by_queue.values(), key=by_sort_key)
+
+
+def started_first(chosen: SubQueue, found: list[SubQueue]) -> SubQueue:
+    """Give the turn of a new task to started work of the same priority and tenant, if there is any.
+
+    Otherwise a burst of workflows would all begin before the first of them could end.
+    """
+    if chosen.partition.started_priority is not None:
+        return chosen
+    started = [each for each in found if _may_replace(each, chosen) and _has_turn(each, found)]
+    return min(started, key=by_sort_key, default=chosen)
+
+
+def _may_replace(started: SubQueue, chosen: SubQueue) -> bool:
+    one, other = started.next_task(), chosen.next_task()
+    assert one is not None, "a sub-queue that is ready to be served must have a task"
+    assert other is not None, "a sub-queue that is ready to be served must have a task"
+    if started.partition.started_priority != other.spec.priority:
+        return False
+    if started.queue is chosen.queue:
+        return True
+    return not chosen.queue.shares.weighted and one.spec.tenant == other.spec.tenant
+
+
+def _has_turn(sub_queue: SubQueue, found: list[SubQueue]) -> bool:
+    """Whether no other tenant comes first in its queue. Those of equal rank have equal rights."""
+    return all(_rank(sub_queue) <= _rank(each) for each in found if each.queue is sub_queue.queue)
+
+
+def _rank(sub_queue: SubQueue) -> int:
+    return sub_queue.order - (sub_queue.sort_key or 0)
+
+
+def _first_by_weight(found: list[SubQueue]) -> SubQueue:
+    """The minimum by `weighted_order`, which is not computed for those that are clearly behind."""
+    best, order = found[0], (0, 0, 0)
+    for sub_queue in found:
+        task = sub_queue.next_task()
+        assert task is not None, "a sub-queue that is ready to be served must have a task"
+        is_first = sub_queue is best
+        if not is_first and -task.spec.priority == order[0] and sub_queue.queue.served > order[1]:
+            continue
+        other = weighted_order(task)
+        if is_first or other < order:
+            best, order = sub_queue, other
+    return best
+
+
+def weighted_order(task: Task) -> tuple[int, int, int]:
+    """The sort key of a pending task among the tasks of other queues, if queues have weights."""
+    queue = task.spec.queue_record
+    return -task.spec.priority, max(queue.served, queue.shares.clock), task.sort_key
