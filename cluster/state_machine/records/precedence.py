@@ -58,17 +58,15 @@ def _rank(sub_queue: SubQueue) -> int:
 
 
 def _first_by_weight(found: list[SubQueue]) -> SubQueue:
-    """The minimum by `weighted_order`, which is not computed for those that are clearly behind."""
-    best, order = found[0], (0, 0, 0)
+    """The minimum by `weighted_order`. Compiled, numbers compare much faster than tuples."""
+    best = found[0]
+    best_level = best_served = best_key = 0
     for sub_queue in found:
         task = sub_queue.next_task()
         assert task is not None, "a sub-queue that is ready to be served must have a task"
-        is_first = sub_queue is best
-        if not is_first and -task.spec.priority == order[0] and sub_queue.queue.served > order[1]:
-            continue
-        other = weighted_order(task)
-        if is_first or other < order:
-            best, order = sub_queue, other
+        level, served, key = weighted_order(task)
+        if sub_queue is best or (level - best_level or served - best_served or key - best_key) < 0:
+            best, best_level, best_served, best_key = sub_queue, level, served, key
     return best
 
 
