@@ -15,7 +15,7 @@ import sys
 from functools import partial
 from statistics import median
 
-from benchmarks.machine_parts.fleets import CASES, Case, Fleet
+from benchmarks.machine_parts.fleets import CASES, GROWING_CASES, Case, Fleet
 from benchmarks.machine_parts.idle_workers import log_growth
 from benchmarks.results import Result, say
 
@@ -24,7 +24,7 @@ IDLE_WORKERS = 2_000
 IDLE_ENTRIES_MAX = 15  # In a second.
 
 
-def measure(case: Case, rounds: int) -> Result:
+def measure(case: Case, rounds: int, bar: float | None = RATIO_MAX) -> Result:
     """Run tasks in turns in two state machines, one of which is ten times as large."""
     fleets = Fleet(case, case.size), Fleet(case, 10 * case.size)
     costs = [[fleet.task_us() for fleet in fleets] for _ in range(1 + rounds)][1:]
@@ -32,7 +32,7 @@ def measure(case: Case, rounds: int) -> Result:
     for fleet in fleets:
         fleet.free()
     details = {"sizes": [case.size, 10 * case.size], "task_us": [round(small), round(large)]}
-    return Result(value=large / small, bar=RATIO_MAX, details=details)
+    return Result(value=large / small, bar=bar, details=details)
 
 
 def measure_idle() -> Result:
@@ -54,6 +54,8 @@ def main() -> int:
     options = parser.parse_args()
     shown = {}
     measures = {key: partial(measure, case, options.rounds) for key, case in CASES.items()}
+    for key, case in GROWING_CASES.items():
+        measures[key] = partial(measure, case, options.rounds, None)
     for key, run in (measures | {"heartbeat_entries_per_s": partial(measure_idle)}).items():
         if any(part in key for part in options.only):
             shown[key] = run().report()

@@ -108,9 +108,9 @@ class Driver:
         self.do(Register(WORKER, WORKER, ("default",), (), (), SLOTS_MAX, "node1"))
         self.do(Offer(WORKER, 1, SLOTS_MAX, is_standing=True))
 
-    def complete(self) -> int:
+    def complete(self, tasks_max: int = ENTRY_COMMANDS) -> int:
         """Complete the tasks that the worker has held longest; return their number."""
-        oldest = [self._leased.popleft() for _ in range(min(ENTRY_COMMANDS, len(self._leased)))]
+        oldest = [self._leased.popleft() for _ in range(min(tasks_max, len(self._leased)))]
         if oldest:
             self.do(*[Complete(task_id, token, RESULT, "json") for task_id, token in oldest])
         return len(oldest)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import count, islice
+from random import Random
 from typing import Any, NamedTuple
 
 from benchmarks.machine_parts.driver import PAYLOAD_BYTES, Driver, in_batches
@@ -33,6 +34,7 @@ class Case(NamedTuple):
     settings: Callable[[int], Iterable[Command[Any]]] = lambda _size: ()
     has_backlog: bool = False
     is_read: bool = False  # Whether each new task is read, as by a client that waits for it.
+    is_uneven: bool = False  # Whether tasks end in a random order.
 
 
 class Fleet(Driver):
@@ -42,6 +44,7 @@ class Fleet(Driver):
         super().__init__()
         self._submissions = _submissions(case, size)
         self._is_read = case.is_read
+        self._dice = Random(0) if case.is_uneven else None
         workers = case.workers(size)
         self._do_all(case.settings(size))
         # The first task for a queue or tag finds its workers. That is not a cost of every task.
@@ -66,7 +69,9 @@ class Fleet(Driver):
 
     def turn(self) -> int:
         """Complete running tasks and submit as many new ones. Return their number."""
-        completed = self.complete()
+        if self._dice is not None:
+            self._dice.shuffle(self._leased)
+        completed = self.complete() if self._dice is None else self.complete(3)
         submissions = list(islice(self._submissions, completed))
         self.do(*submissions)
         for each in submissions if self._is_read else ():
@@ -129,9 +134,24 @@ def _both(key: str, case: Case) -> dict[str, Case]:
     return {f"{key}_idle": case, f"{key}_backlog": case._replace(has_backlog=True)}
 
 
+def _of_tenants(case: Case, queue: QueueSettings | None = None) -> Case:
+    """Each of five tenants has tasks for each tag, queue or host."""
+    more = [] if queue is None else [SetQueue("default", queue)]
+    return case._replace(
+        task=lambda number, size: case.task(number, size) | _for_tenant(number + number // size, 5),
+        settings=lambda size: [*case.settings(size), *more],
+    )
+
+
 _ONE, _TEN = LimitSettings(concurrency=1), LimitSettings(concurrency=10)
 _QUEUE_OF_TEN = SetQueue("default", QueueSettings(max_concurrency=10))
+_TWO_EACH, _THREE_EACH = QueueSettings(tenant_concurrency=2), QueueSettings(tenant_concurrency=3)
 _HOSTS = _hosts(_TEN, _ONE)
+_TAGS = Case(50, _own_tags, _for_tag, has_backlog=True)
+_SHARING_TAGS = _TAGS._replace(
+    task=lambda number, size: _for_tag(number, size) | {"limits": (("shared", 1),)},
+    settings=lambda _: [SetLimit("shared", _TEN)],
+)
 _QUEUES = Case(6, _all_queues, _for_queue)  # A worker serves at most 64 queues.
 
 CASES = {
@@ -164,16 +184,14 @@ CASES = {
     "hosts_of_tenants": _HOSTS._replace(
         size=100, task=lambda n, s: _for_host(n, s) | _for_tenant(n, 5)
     ),
-    "required_tags_shared_limit": Case(
-        50,
-        _own_tags,
-        lambda number, size: _for_tag(number, size) | {"limits": (("shared", 1),)},
-        lambda _: [SetLimit("shared", _TEN)],
-        has_backlog=True,
-    ),
-    "required_tags_queue_limit": Case(
-        50, _own_tags, _for_tag, lambda _: [_QUEUE_OF_TEN], has_backlog=True
-    ),
+    "hosts_tenant_limit": _of_tenants(_HOSTS._replace(size=100), _TWO_EACH),
+    "hosts_uneven_tenants": _of_tenants(_HOSTS._replace(size=100, is_uneven=True), _THREE_EACH),
+    "required_tags_shared_limit": _SHARING_TAGS,
+    "required_tags_queue_limit": _TAGS._replace(settings=lambda _: [_QUEUE_OF_TEN]),
+    "tags_of_tenants": _of_tenants(_TAGS),
+    "tags_of_tenants_shared_limit": _of_tenants(_SHARING_TAGS),
+    "tags_of_tenants_queue_limit": _of_tenants(_TAGS, _QUEUE_OF_TEN.settings),
+    "tags_of_tenants_tenant_limit": _of_tenants(_TAGS, _TWO_EACH),
     "own_queues_shared_rate": Case(
         50,
         _own_queues,
@@ -184,4 +202,14 @@ CASES = {
     "own_tags_served_queues": _QUEUES._replace(
         workers=lambda size: [_all_queues(size)[0] | each for each in _own_tags(200)],
     ),
+}
+# In these, a freed unit still concerns every tag or queue: see docs/guide/flow-control.md.
+GROWING_CASES = {
+    "growing_weights": _SHARING_TAGS._replace(
+        settings=lambda _: [SetLimit("shared", _TEN), SetQueue("other", QueueSettings(weight=3))]
+    ),
+    "growing_queues_of_tenants": _of_tenants(
+        CASES["own_queues_shared_rate"]._replace(settings=_SHARING_TAGS.settings)
+    ),
+    "growing_two_limits": _of_tenants(_SHARING_TAGS._replace(is_uneven=True), _THREE_EACH),
 }

@@ -31,6 +31,11 @@ def steps_of_a_task(case, size):
     ("name", "size"),
     [
         ("hosts_of_tenants", 25),
+        ("hosts_uneven_tenants", 50),
+        ("tags_of_tenants", 20),
+        ("tags_of_tenants_shared_limit", 20),
+        ("tags_of_tenants_queue_limit", 20),
+        ("tags_of_tenants_tenant_limit", 20),
         ("required_tags_shared_limit", 20),
         ("required_tags_queue_limit", 20),
         ("own_queues_shared_rate", 20),
