@@ -50,8 +50,11 @@ Version 4:
 - A node that has loaded a snapshot agrees with the others on a task that arrives just as the limit
   of its queue opens (`Ready.head_for`).
 - Many sub-queues with a common limit wait for it together (`records/bundles.py`). Under fair
-  scheduling, the least loaded worker of a pool chooses for all its groups (`scheduler._sources`).
-- A limit opens for its waiters one by one (`flow_control/usage.py`).
+  scheduling, the least loaded worker of a pool chooses for all its groups (`agenda.sources_of`).
+- A limit opens for its waiters one by one (`flow_control/lines.py`), and tenants take turns at it
+  even if their workers differ (`scheduling/agenda.py`).
+- A limiter that is postponed for suspects is reopened only once they have had their chance, and not
+  if it was discarded (`flow_control/usage.py`).
 - With `CatchUp.ALL`, missed occurrences run one after the other (`Schedule.backlog`).
 - Limits, the settings of queues and schedules have owners (`records/owners.py`), and a limit can be
   set only if it is missing.
@@ -81,6 +84,7 @@ from __future__ import annotations
 
 from quorate.cluster.state_machine.commands import Noted, RaiseVersion
 from quorate.cluster.state_machine.descriptions import all_fields
+from quorate.cluster.state_machine.flow_control import changes, usage
 from quorate.cluster.state_machine.records.statistics import STATISTICS_FROM
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.scope import (
@@ -101,6 +105,9 @@ def raise_version(state: State, command: RaiseVersion) -> Noted:
     if state.machine_version < suspects.HALVING_FROM <= command.version:
         suspects.adopt(state)
     before, state.machine_version = state.machine_version, command.version
+    if before < usage.REOPENING_FROM <= command.version:
+        state.ready.version = command.version
+        changes.recount_tenants(state)
     if before < STATISTICS_FROM <= command.version:
         sampling.advance(state)
     return Noted(is_news=True)

@@ -220,6 +220,31 @@ def limit_queue(state: State, namespace: str, queue: Queue) -> None:
     state.groups.look_again(state.groups.by_queue.get((namespace, queue.name), ()))
 
 
+def recount_tenants(state: State) -> None:
+    """Restore the tenants' limiters that version 3 may have lost: see `usage.reopen_postponed`."""
+    flow = state.flow
+    heads = [head for each in state.ready.partitions.values() for head in each.task_lists()]
+    known = [*flow.timers, *[limiter for head in heads for limiter, _ in head.limiters]]
+    flow.retire([limiter for limiter in known if not limiter.is_kept])
+    stored = [limit.limiters for limit in flow.listing if limit.settings.per_tenant]
+    stored += [
+        queue.tenant_limiters or {} for each in state.namespaces.values() for queue in each.queues
+    ]
+    limiters = [limiter for by_tenant in stored for limiter in by_tenant.values()]
+    for limiter in limiters:
+        limiter.used = 0
+    for spec in [spec for namespace in state.namespaces for spec in _running(state, namespace)]:
+        for limiter, share in flow.limiters_of(spec):
+            if limiter.siblings is not None:
+                _count(state, limiter, share)
+    for limiter in limiters:
+        flow.settle(limiter)
+    for head in [head for head in heads if head.limiters]:
+        state.ready.attach(head)
+        head.refresh()
+    state.groups.look_again(state.groups.by_profile.values())
+
+
 def _keep_rates(
     state: State, former: Mapping[str | None, Limiter], limiter_of: Callable[[str | None], Limiter]
 ) -> None:

@@ -90,6 +90,8 @@ def _waiters(state: State) -> Iterator[str]:
         closed = sum(limiter.waiters[waiter][1] for limiter, _ in waiter.limiters)
         if waiter.closed_limiters != closed:
             yield f"a waiter counts {waiter.closed_limiters} closed limiters, expected {closed}"
+        if not all(limiter.is_kept for limiter, _ in waiter.limiters):
+            yield "a waiter has a limiter that is not stored"
     for limiter in _all_limiters(state):
         if limiter.blocked_waiters != sum(is_closed for _, is_closed in limiter.waiters.values()):
             yield f"limiter {limiter.key} counts {limiter.blocked_waiters} blocked waiters"

@@ -157,7 +157,10 @@ def _by_tenant(item: tuple[str | None, object]) -> str:
 def _free(state: State) -> Iterator[None]:
     for namespace in state.namespaces.values():
         for queue in namespace.queues:
+            (queue.tenant_limiters or {}).clear()  # Each limiter refers to this dict.
             queue.tenants = queue.limiter = queue.tenant_limiters = None
+    for limit in state.flow.by_key.values():
+        limit.limiters.clear()
     state.flow = state.ready.flow = FlowControl()
     yield
 

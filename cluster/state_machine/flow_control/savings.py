@@ -68,6 +68,14 @@ def saving_against(state: State, task: Task, likely: Saving | None = None) -> Sa
     return None
 
 
+def has_worker(sub_queue: SubQueue, *, with_slot: bool) -> bool:
+    """Whether a worker serves the sub-queue; if *with_slot*, one that has a free slot."""
+    for pool in sub_queue.partition.pools.values():
+        if pool.takes(sub_queue.type) and (not with_slot or pool.least_loaded() is not None):
+            return True
+    return False
+
+
 def _applies(state: State, saving: Saving, task: Task, share: int) -> bool:
     """Whether a saving that was found for another task holds for *task* too."""
     head = saving.saver.spec.head
@@ -115,7 +123,7 @@ def _first_lists(state: State, limiter: Limiter, task: Task) -> list[Head]:
 
 def _lists_of(waiter: Waiter, units: int, task: Task) -> list[Head]:
     if isinstance(waiter, Bundle):
-        may_save = not waiter.partition.is_paused and _has_worker(waiter, with_slot=units == 1)
+        may_save = not waiter.partition.is_paused and has_worker(waiter, with_slot=units == 1)
         return _lanes_ahead(waiter, task) if may_save else []
     if isinstance(waiter, LaneBundle):
         return _own_lanes_ahead(waiter, task)
@@ -170,7 +178,7 @@ def _saved_by_waiting(state: State, head: Head, task: Task, limiter: Limiter, sh
     if not saver.spec.limits or not _is_ahead(saver, task):
         return 0
     sub_queue = head.offered_in()
-    has_slot = _has_worker(sub_queue, with_slot=True)
+    has_slot = has_worker(sub_queue, with_slot=True)
     # If both can start, the scheduler's choice stands unless the saver needs more. This keeps the
     # saving from being lost when the two have different workers, and cannot form a cycle.
     if has_slot and not _is_blocked(state, head) and _demand(saver) <= _demand(task):
@@ -228,7 +236,7 @@ def _may_save(state: State, saver: Task, sub_queue: SubQueue, saved: Limiter) ->
         is_overtaken = limiter.last_sort_key is not None and limiter.last_sort_key > saver.sort_key
         if not (limiter is saved or is_overtaken or limiter.admits(units, state.flow.now_ms)):
             return False
-    return not sub_queue.partition.is_paused and _has_worker(sub_queue, with_slot=False)
+    return not sub_queue.partition.is_paused and has_worker(sub_queue, with_slot=False)
 
 
 def _is_rate_needed(state: State, limiters: Limiters, taken: Limiter, share: int) -> bool:
@@ -239,13 +247,6 @@ def _is_rate_needed(state: State, limiters: Limiters, taken: Limiter, share: int
             return False
         starts_ms = max(starts_ms, limiter.opens_ms())
     return taken.reopens_ms(share, now_ms) > starts_ms
-
-
-def _has_worker(sub_queue: SubQueue, *, with_slot: bool) -> bool:
-    for pool in sub_queue.partition.pools.values():
-        if pool.takes(sub_queue.type) and (not with_slot or pool.least_loaded() is not None):
-            return True
-    return False
 
 
 def _demand(task: Task) -> int:

@@ -53,13 +53,12 @@ def take(state: State, task: Task) -> None:
 def give(state: State, spec: SharedSpec) -> None:
     """Free the units that a task used, because its lease has ended."""
     for limiter, share in state.flow.limiters_of(spec):
-        if not limiter.give(share):
-            continue
-        if state.ready.suspects:
+        is_awaited = limiter.give(share)  # This depends on empty partitions, so on the node.
+        if state.ready.suspects and (is_awaited or state.machine_version >= REOPENING_FROM):
             # Suspects (tasks whose worker was lost) get the freed units first. Otherwise ordinary
             # tasks would starve them.
             state.flow.postponed[limiter] = None
-        else:
+        elif is_awaited:
             reopen(state, limiter)
 
 

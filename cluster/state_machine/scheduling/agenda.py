@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from heapq import heappop, heappush
 from typing import Final
 
+from quorate.cluster.state_machine.flow_control import savings
 from quorate.cluster.state_machine.flow_control.lines import Line, TenantLine
 from quorate.cluster.state_machine.records.limiters import Waiter
 from quorate.cluster.state_machine.records.queues import Queue
@@ -39,9 +40,13 @@ class _Turns:
 class Agenda:
     """The *sources* of one pass. When the front of one of *lines* is next, it is added to them."""
 
-    __slots__ = ("_heap", "_items", "_sources", "_state", "_taken", "_turns")
+    __slots__ = ("_has_savings", "_heap", "_items", "_sources", "_state", "_taken", "_turns")
 
-    def __init__(self, state: State, sources: list[Source], lines: list[Line]) -> None:
+    def __init__(
+        self, state: State, sources: list[Source], lines: list[Line], *, has_savings: bool
+    ) -> None:
+        """*has_savings* says whether any task has yielded in the last pass."""
+        self._has_savings = has_savings
         self._state = state
         self._sources = sources
         self._items: list[Source | Line | _Turns] = []
@@ -78,12 +83,20 @@ class Agenda:
         turns.sort_key = None
         if sub_queue is None or sub_queue.sort_key is None:
             return None
-        if self._heap and self._heap[0][0] < sub_queue.sort_key:
+        if self._heap and self._heap[0][0] < sub_queue.sort_key and self._could_start(sub_queue):
             heappush(turns.heap, (sub_queue.order, self._taken))
             self._list_turns(turns, sub_queue.sort_key)
             return None
         self._list_turns(turns, _AT_ONCE)
         return sub_queue
+
+    def _could_start(self, sub_queue: SubQueue) -> bool:
+        """Only then may the other tenants wait for its task, which would else keep its turn."""
+        task = sub_queue.next_task()
+        assert task is not None, "a sub-queue that is ready to be served must have a task"
+        return savings.has_worker(sub_queue, with_slot=True) and not (
+            self._has_savings and savings.saving_against(self._state, task)
+        )
 
     def _visit(self, key: int, at: int) -> SubQueue | None:
         """Take a source, or open a line's front. If *key* is outdated, only list the item anew."""

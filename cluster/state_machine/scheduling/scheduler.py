@@ -53,7 +53,8 @@ def match(state: State) -> None:
     out or after `LEASES_MAX` leases. The remaining work then stays in `fresh` for the next pass.
     """
     fresh = state.groups.fresh
-    if state.groups.yielded:
+    has_savings = bool(state.groups.yielded)
+    if has_savings:
         fresh.update(state.groups.yielded)
         state.groups.yielded.clear()
     token_max = state.newest_token + LEASES_MAX
@@ -71,7 +72,7 @@ def match(state: State) -> None:
             while (best := source.best()) is not None and _serve(state, best, token_max, hidden):
                 pass
         else:
-            agenda = Agenda(state, sources, opening or [])
+            agenda = Agenda(state, sources, opening or [], has_savings=has_savings)
             while (best := agenda.take()) is not None:
                 if _serve(state, best, token_max, hidden):
                     agenda.put_back()

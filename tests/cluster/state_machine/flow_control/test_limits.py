@@ -3,7 +3,7 @@
 import pytest
 
 from quorate.cluster.state_machine import timers
-from quorate.cluster.state_machine.commands import Refused
+from quorate.cluster.state_machine.commands import RaiseVersion, Refused
 from quorate.cluster.state_machine.flow_control import changes
 from quorate.cluster.state_machine.flow_control.commands import (
     DeleteLimit,
@@ -17,11 +17,14 @@ from quorate.cluster.state_machine.flow_control.queries import (
     ListLimits,
     ListUnknownLimits,
 )
+from quorate.cluster.state_machine.invariants import check
+from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
 from quorate.cluster.state_machine.tasks.commands import Cancel, Complete, Submit
 from tests.cluster.state_machine.conftest import Driver
 from tests.cluster.state_machine.copying import copy_of
+from tests.cluster.state_machine.flow_control.conftest import FlowDriver
 
 API = (("api", 1),)
 
@@ -420,3 +423,35 @@ def test_a_copy_agrees_although_it_has_not_seen_a_large_task(driver):
         started.append(driver.running())
 
     assert started == [["limited", "plain", "waiting"]] * 2
+
+
+def test_an_upgrade_restores_a_tenant_s_limiter_that_version_3_has_lost():
+    driver = FlowDriver(version=3)
+    leave_a_suspect(driver)
+    driver.limit("api", concurrency=5)
+    driver.queue(tenant_concurrency=1)
+    driver.worker(slots=9, types=("t",))
+    driver.submit("other", tenant="b", limits=API)
+    driver.submit("running", "waiting", tenant="a")
+    new = Submit(tuple(NewTask.of(each, "t", b"", "json", tenant="a") for each in "xyz"))
+    with pytest.raises(AssertionError):
+        driver.entry(Complete("running", driver.token("running"), b""), Cancel("waiting"), new)
+    assert "a waiter has a limiter that is not stored" in check(driver.machine)
+
+    driver.do(RaiseVersion(4))
+    driver.complete("x")
+
+    assert driver.running() == ["other", "y"]
+
+
+def test_a_replaced_state_keeps_no_limiter_of_a_running_task(driver):
+    driver.queue(tenant_concurrency=1)
+    driver.limit("api", concurrency=1, per_tenant=True)
+    driver.worker()
+    driver.submit("a", tenant="a", limits=API)
+    state = driver.machine.state
+    limiters = state.flow.limiters_of(state.task("default", "a").spec)
+
+    list(driver.machine.become(StateMachine()))
+
+    assert [limiter.is_kept for limiter, _ in limiters] == [False, False]

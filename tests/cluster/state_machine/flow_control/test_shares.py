@@ -187,3 +187,23 @@ def test_before_an_upgrade_the_older_task_starts_if_the_workers_differ():
     driver.queue(max_concurrency=1)
 
     assert flood_with_own_workers(driver, 1) == "aaaaaabb"
+
+
+def test_a_task_that_yields_to_a_saving_does_not_keep_the_turn_from_other_tenants(driver):
+    api = (("api", 1),)
+    driver.limit("api", concurrency=1)
+    driver.limit("db", concurrency=2)
+    driver.worker("a", tags=("a",))
+    driver.worker("b", tags=("b",))
+    driver.worker("other", slots=5, queues=("other",))
+    driver.submit("long", queue="other", limits=(("db", 1),))
+    driver.submit("large", queue="other", limits=(("db", 2),))
+    driver.submit("first", "second", queue="other", limits=api)
+    driver.submit("yielding", tenant="a", requires=("a",), limits=(("db", 1),), priority=1)
+    driver.submit("earlier", tenant="b", requires=("b",))
+    driver.complete("earlier")
+    driver.submit("urgent", tenant="b", requires=("b",), limits=api, priority=9)
+
+    driver.complete("first")
+
+    assert driver.running() == ["long", "urgent"]
