@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterable, Iterator, Mapping
+from itertools import chain
 from typing import Any, Literal, NamedTuple
 
 from quorate.cluster.errors import ConfigurationError
@@ -102,10 +103,17 @@ def declarations_in(objects: list[object]) -> Iterator[Declaration]:
             handler.options.get("queue"),
             *(limits if isinstance(limits, Iterable) else ()),
         ]
-    for each in candidates:
+    for each in chain.from_iterable(map(_contents, candidates)):
         # `isinstance` alone would evaluate lazy objects, such as Django's settings.
         if issubclass(type(each), Declaration) and isinstance(each, Declaration):
             yield each
+
+
+def _contents(value: Any) -> list[object]:
+    """The values in a plain collection, such as a dict with a limit for each host; else *value*."""
+    if type(value) is dict:
+        return list(value.values())
+    return list(value) if type(value) in (list, tuple, set, frozenset) else [value]
 
 
 def _handlers(objects: list[Any]) -> list[Handler[..., Any]]:
