@@ -189,8 +189,9 @@ def _why_closed(limiter: Limiter, share: int, now_ms: int) -> str:
     if limiter.has_room(share):
         seconds = -(-(limiter.opens_ms() - now_ms) // 1_000)
         if what == "tenant":
-            subject = f"the tenant {tenant} in {subject}"
-        return f"the rate of {subject} allows the next start in {seconds} s; older tasks go first"
+            owner = f"the tenant {tenant}" if tenant else "the tasks without a tenant"
+            subject = f"{owner} in {subject}"
+        return f"the rate of {subject} allows the next start in {seconds} s; others may go first"
     if what != "limit":
         tasks = f"1 task{whose} runs" if limiter.used == 1 else f"{limiter.used} tasks{whose} run"
         return f"{tasks} in {subject}, which allows {limiter.concurrency}"

@@ -123,7 +123,7 @@ def test_a_rate_spreads_the_starts(driver):
 
     assert driver.running() == ["a"]
     assert driver.task("b").waiting_detail == (
-        "the rate of the limit api allows the next start in 6 s; older tasks go first"
+        "the rate of the limit api allows the next start in 6 s; others may go first"
     )
     assert driver.machine.next_deadline().cluster_ms == 6_000
     driver.after(5_999)
@@ -259,15 +259,18 @@ def test_what_never_fits_says_so(driver):
     assert driver.task("a").waiting_detail == detail
 
 
-def test_the_rate_of_a_tenant_says_whose_it_is(driver):
+@pytest.mark.parametrize(
+    ("tenant", "owner"), [("acme", "tenant acme"), (None, "tasks without a tenant")]
+)
+def test_the_rate_of_a_tenant_says_whose_it_is(driver, tenant, owner):
     driver.queue(tenant_rate=Rate(1, 5_000))
-    driver.submit("a", "b", tenant="acme")
+    driver.submit("a", "b", tenant=tenant)
     driver.worker(slots=2)
 
     assert driver.waits_for("b") == "rate"
     assert driver.task("b").waiting_detail == (
-        "the rate of the tenant acme in the queue default allows the next start in 5 s; "
-        "older tasks go first"
+        f"the rate of the {owner} in the queue default allows the next start in 5 s; "
+        "others may go first"
     )
 
 
