@@ -16,14 +16,10 @@ def next_of(found: list[SubQueue]) -> SubQueue:
     with weights, the task with the highest priority comes first. If priorities are equal, the queue
     with the lowest counter comes first.
     """
-    by_queue: dict[Queue, SubQueue] = {}
-    for sub_queue in found:
-        other = by_queue.get(sub_queue.queue)
-        if other is None or sub_queue.order < other.order:
-            by_queue[sub_queue.queue] = sub_queue
+    firsts = _first_of_each_queue(found)
     if found[0].queue.shares.weighted:
-        return _first_by_weight(list(by_queue.values()))
-    return min(by_queue.values(), key=by_sort_key)
+        return _first_by_weight(firsts)
+    return min(firsts, key=by_sort_key)
 
 
 def started_first(chosen: SubQueue, found: list[SubQueue]) -> SubQueue:
@@ -35,6 +31,17 @@ def started_first(chosen: SubQueue, found: list[SubQueue]) -> SubQueue:
         return chosen
     started = [each for each in found if _may_replace(each, chosen) and _has_turn(each, found)]
     return min(started, key=by_sort_key, default=chosen)
+
+
+def _first_of_each_queue(found: list[SubQueue]) -> list[SubQueue]:
+    if all(each.partition.is_main for each in found):
+        return found
+    by_queue: dict[Queue, SubQueue] = {}
+    for sub_queue in found:
+        other = by_queue.get(sub_queue.queue)
+        if other is None or sub_queue.order < other.order:
+            by_queue[sub_queue.queue] = sub_queue
+    return list(by_queue.values())
 
 
 def _may_replace(started: SubQueue, chosen: SubQueue) -> bool:

@@ -398,6 +398,7 @@ class QueuePartition(Waiter):
         "count",
         "groups",
         "heads",
+        "is_main",
         "is_paused",
         "key",
         "limited",
@@ -412,6 +413,7 @@ class QueuePartition(Waiter):
         super().__init__()
         self.key = key
         self.started_priority: int | None = key[3] if key[3:] else None
+        self.is_main = key[2:] == ((),)  # Each queue has one partition of new tasks without tags.
         self.is_paused = is_paused  # Whether the queue is paused, so that no task is leased.
         self.sub_queues: dict[str, SubQueue] = {}  # By type.
         self.limited: dict[str, dict[Limits, LimitedSubQueue]] = {}  # By type and limits.
@@ -449,8 +451,7 @@ class QueuePartition(Waiter):
 
     def next_line_queue(self) -> Queue | None:
         for by_limits in self.limited.values():
-            for sub_queue in by_limits.values():
-                return sub_queue.queue_of_turns()
+            return next(iter(by_limits.values())).queue_of_turns()
         return None if self.heads.first is None else self.heads.first.queue_of_turns()
 
     def sorted_heads(self) -> Ordered[SubQueue]:

@@ -111,3 +111,18 @@ def test_a_line_keeps_its_order_when_it_becomes_short_during_a_pass(driver):
     driver.after(3_000)
 
     assert driver.running() == list("123abc")
+
+
+def test_tenants_keep_their_turns_behind_many_tasks_that_wait_for_something_else(driver):
+    for number in range(30):
+        driver.submit(f"unserved{number}", tenant="c", requires=(f"tag{number}",))
+    driver.limit("api", rate=Rate(1, 1_000))
+    for name in ("a1", "a2", "a3", "b1", "b2"):
+        driver.submit(name, type=name, tenant=name[0], limits=API)
+    driver.worker(slots=9)
+    driver.cluster_ms += 1_000
+
+    driver.submit("b3", tenant="b", limits=API)
+    driver.after(1_000)
+
+    assert driver.running() == ["a1", "b1", "a2"]
