@@ -18,7 +18,7 @@ from quorate.chaos.simulation.bugs.patching import (
 from quorate.cluster.state_machine.model import BLOCKED, PROCESSING
 from quorate.cluster.state_machine.new_task import LEFT_OUT_BITS
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
-from quorate.cluster.state_machine.records import sub_queues, worker_groups
+from quorate.cluster.state_machine.records import precedence, worker_groups
 from quorate.cluster.state_machine.records.sources import Source, Sources
 from quorate.cluster.state_machine.records.steps import StepOutcome, Steps, children_of
 from quorate.cluster.state_machine.scheduling.commands import Register
@@ -282,7 +282,7 @@ def _new_work_first(_original: Any, chosen: Any, *_rest: Any) -> Any:
     return chosen
 
 
-@_around(sub_queues, "_has_turn", "started-work-unfair", "started work waits for its tenant's turn")
+@_around(precedence, "_has_turn", "started-work-unfair", "started work waits for its tenant's turn")
 def _started_work_unfair(*_given: Any) -> bool:
     return True
 
