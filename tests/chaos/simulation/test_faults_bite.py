@@ -25,6 +25,8 @@ from quorate.cluster.state_machine.scheduling.commands import (
 )
 from quorate.cluster.state_machine.tasks.commands import Removed
 
+pytestmark = pytest.mark.slow
+
 AFTERWARDS_SECONDS = 3.0  # How long requests continue after the last fault.
 NODES = ("node1", "node2", "node3")
 
