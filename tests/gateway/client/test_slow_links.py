@@ -22,7 +22,7 @@ from quorate.gateway.server.listener import serve
 from quorate.gateway.wire.ids import new_id
 from quorate.node.local.cluster import wait_until
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.slow]
 
 BYTES_PER_SECOND = 2_000_000
 TASKS = 4
