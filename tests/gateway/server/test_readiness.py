@@ -16,6 +16,7 @@ from quorate.cluster.raft import disk_speed
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.new_task import TypeOptions
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
+from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.gateway.server import readiness
 from tests.cluster.conftest import Cluster, SlowDisk, a_task
 from tests.gateway.conftest import serve_replica
@@ -54,6 +55,13 @@ async def readyz(http: aiohttp.ClientSession, status: int) -> Any:
     return answer[1]
 
 
+async def quorum(http: aiohttp.ClientSession) -> None:
+    """Wait until the node sees a leader with a quorum."""
+    async with asyncio.timeout(20):
+        while not (await page(http, "/cluster"))[1]["quorum"]:
+            pass
+
+
 async def counters(http: aiohttp.ClientSession) -> dict[str, float]:
     """Scrape the metrics. Each key is a metric's name, followed by its first label value if any."""
     async with http.get("/metrics") as answer:
@@ -80,6 +88,8 @@ async def test_a_node_is_ready_once_it_holds_what_was_committed_without_it(
         await cluster.start(node_id)
     await cluster.replicas["node1"].propose(a_task())
     away = cluster.follower().node_id
+    # It must have stored that the cluster is formed, or it sees no quorum while its disk stalls.
+    await cluster.replicas[away].read(GetCounts())
     await cluster.stop(away)
     missed = (await cluster.leader().propose(a_task())).index
 
@@ -87,8 +97,7 @@ async def test_a_node_is_ready_once_it_holds_what_was_committed_without_it(
     with disk.stalled():
         back = await cluster.start(away, host=disk)
         async with served(back) as http:
-            while not (await page(http, "/cluster"))[1]["quorum"]:
-                pass
+            await quorum(http)
             behind = await page(http, "/readyz")
             disk.may_write.set()
             await readyz(http, 200)
@@ -150,8 +159,7 @@ async def test_counters_never_go_back_when_a_node_restarts(tmp_path: Path) -> No
     with disk.stalled():
         back = await alone.start("node1", host=disk)
         async with served(back) as http:
-            while not (await page(http, "/cluster"))[1]["quorum"]:
-                pass
+            await quorum(http)
             early = await counters(http)
             disk.may_write.set()
             replayed = await first_scrape_with(http, "quorate_tasks_submitted_total")
