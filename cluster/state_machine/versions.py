@@ -7,7 +7,7 @@ then, nodes can be rolled back to the previous release. New commands, fields and
 proposed and applied only after the version has been raised to the one that introduced them. Before
 that, every entry gives the same replies, events and snapshots as with the previous release.
 
-Quorate 0.1.0 supports versions up to 2, and 0.2.0 up to 3.
+Quorate 0.1.0 supports versions up to 2, 0.2.0 up to 3, and 0.3.0 up to 4.
 
 Version 2: a run's progress is kept for the next run (`leases.grant`).
 
@@ -94,7 +94,7 @@ from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.statistics import sampling
 from quorate.cluster.state_machine.tasks import suspects
 
-NEWEST_VERSION = 4  # The newest version that this program supports.
+NEWEST_VERSION = 5  # The newest version that this program supports.
 
 
 @handles(RaiseVersion, code=22, since=1, traffic=UPKEEP, scope=all_queues, describe=all_fields)
