@@ -46,7 +46,7 @@ STATE_MACHINE = (
     "scheduling.former_isolation", "scheduling.isolation", "scheduling.paused_queues",
     "scheduling.agenda", "scheduling.scheduler", "scheduling.workers",
     "tasks.backoff", "tasks.cancellation", "tasks.deadlines", "tasks.dependencies",
-    "tasks.duplicates", "tasks.retries", "tasks.step_pages", "tasks.steps",
+    "tasks.duplicates", "tasks.retries", "tasks.step_attempts", "tasks.step_pages", "tasks.steps",
     "tasks.durations", "tasks.leases", "tasks.outcomes", "tasks.overruns", "tasks.submissions",
     "tasks.suspects", "tasks.transitions", "tasks.uploads",
     "workflows.adding", "workflows.children", "workflows.endings", "workflows.runs",

@@ -22,6 +22,7 @@ def task_fields(task: NewTask) -> dict[str, Any]:
     spec = values.pop("spec")._asdict()
     del spec["left_out"]  # This field is a bit mask, which people cannot read.
     del spec["submitted"]  # It only serves to recognize a repeated submission.
+    del spec["replay"]  # No submission has it.
     for name in ("limits", "holds_key", "is_child", "has_steps", "is_large"):
         if not spec[name]:
             del spec[name]

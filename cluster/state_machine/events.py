@@ -68,6 +68,6 @@ EVENT_KINDS: Final = (
     "queue_changed", "limit_changed", "limit_deleted", "limit_paused", "limit_resumed",
     "owners_changed",
     "cluster_changed", "output",
-    "blocked", "step", "restarted", "scheduled",
+    "blocked", "step", "restarted", "scheduled", "warning",
     *KEY_EVENT_KINDS,
 )  # fmt: skip

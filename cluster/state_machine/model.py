@@ -12,7 +12,7 @@ from operator import attrgetter
 from typing import Final, NamedTuple
 
 from quorate.cluster.state_machine.payloads import Body
-from quorate.cluster.state_machine.step_values import StepPage
+from quorate.cluster.state_machine.step_values import FIRST_REPLAY, StepPage
 
 # The maximum number of slots per worker. It is low enough that a single log entry can process all
 # of a worker's tasks.
@@ -157,3 +157,4 @@ class Lease(NamedTuple):
     depends_on: tuple[str, ...] = ()
     parent: str | None = None
     payload_bytes: int | None = None  # The size of a large payload, which is left out.
+    replay: int = FIRST_REPLAY  # The newest version by which the worker may replay.

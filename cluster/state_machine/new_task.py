@@ -11,6 +11,8 @@ from collections.abc import Iterable
 from enum import StrEnum
 from typing import Any, Final, NamedTuple
 
+from quorate.cluster.state_machine.step_values import FIRST_REPLAY
+
 DEFAULT_NAMESPACE = "default"
 DEFAULT_QUEUE = "default"
 UNKNOWN_CONTENT_TYPE = "application/octet-stream"
@@ -89,6 +91,7 @@ class TaskSpec(NamedTuple):
     has_steps: bool = False  # Whether a worker has added a step, or suspended or restarted a run.
     notify: Notify | None = None
     is_large: bool = False  # If true, `NewTask.payload` is the ticket of an upload.
+    replay: int = FIRST_REPLAY  # The state machine sets it together with `has_steps`.
 
     @classmethod
     def of_plain(cls, values: Iterable[Any]) -> TaskSpec:
@@ -111,6 +114,7 @@ def _policy_of(values: tuple[Any, ...]) -> Policy:
 POLICY: Final = TaskSpec._fields.index("policy")
 _NOTIFY: Final = TaskSpec._fields.index("notify")
 _HAS_STEPS: Final = TaskSpec._fields.index("has_steps")
+_REPLAY: Final = TaskSpec._fields.index("replay")
 _SPEC_FIELDS: Final[int] = 7  # The number of leading `TaskSpec` fields that every release can read.
 SPEC_FIELDS_V3: Final[int] = 15  # The number of those that state machine version 3 has.
 _BLANK_SPEC: Final = TaskSpec("", "")
@@ -134,16 +138,18 @@ def values_of_spec(spec: TaskSpec) -> tuple[Any, ...]:
     return without_defaults(spec, _BLANK_SPEC, keep=SPEC_FIELDS_V3)
 
 
-def with_steps(spec: TaskSpec) -> TaskSpec:
-    """*spec* with `has_steps` set."""
+def with_steps(spec: TaskSpec, replay: int) -> TaskSpec:
+    """*spec* with `has_steps` and `replay` set."""
     values: list[Any] = list(spec)
-    values[_HAS_STEPS] = True
+    values[_HAS_STEPS], values[_REPLAY] = True, replay
     changed: TaskSpec = _new(TaskSpec, values)
     return changed
 
 
 def replaceable_values(spec: TaskSpec) -> tuple[Any, ...]:
     """The values that the default options of a task type may replace."""
+    if spec.replay != FIRST_REPLAY:  # It is no option.
+        spec = with_steps(spec, FIRST_REPLAY)
     newer = without_defaults(spec, _BLANK_SPEC, keep=SPEC_FIELDS_V3)[_NOTIFY:]
     return spec.queue, spec.priority, spec.policy, spec.requires, spec.limits, *newer
 

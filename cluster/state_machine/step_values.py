@@ -17,11 +17,22 @@ ANCESTORS_MAX: Final = 32
 BATCH_STEPS_MAX: Final = 1_000  # In one command, and on one page.
 DEPENDENCIES_MAX: Final = 10_000
 SIGNAL_IDS_MAX: Final = 1_000  # A task remembers the ids of this many signals.
+WARNINGS_MAX: Final = 10  # For each task.
+WARNING_CHARACTERS_MAX: Final = 1_000
+
+# The versions of the rules by which workers replay. A workflow keeps its version until it restarts.
+FIRST_REPLAY: Final = 1  # That of Quorate 0.3.0.
+NEWEST_REPLAY: Final = 2
+REPLAY_FROM: Final = 5  # The first state machine version that has `NEWEST_REPLAY`.
 
 # Only the cluster adds steps with this name or these prefixes.
 CANCEL: Final = "cancel"
 SIGNAL_PREFIX: Final = "signal:"
 DEPENDENCY_PREFIX: Final = "dependency:"
+
+TIMER_PREFIX: Final = "timer:"  # Of a sleep that stands for a timeout in the handler's own code.
+BEGUN_PREFIX: Final = "begun:"  # Of what a retry leaves of a compensation that must run again.
+RETRIES_FROM: Final = "from:"  # The key in `StepPage.discarded` for the retries from a step.
 
 
 class StepKind(StrEnum):
@@ -44,6 +55,10 @@ class StepStatus(StrEnum):
 
 
 OPEN: Final = StepStatus.OPEN
+
+# What a compensation reacts to.
+AFTER_FAILURE: Final = "failure"  # A saved failure or a cancellation, which each replay sees too.
+AFTER_EXCEPTION: Final = "exception"  # Anything else.
 
 
 class StepCursor(NamedTuple):
@@ -71,6 +86,9 @@ class StepView(NamedTuple):
     finished_at_ms: int | None
     code_version: str | None
     result_bytes: int | None = None  # The size of a large result, which is left out.
+    inputs: str | None = None
+    compensates: str | None = None
+    failed_attempts: int = 0
 
 
 class StepPage(NamedTuple):
@@ -88,6 +106,9 @@ class StepPage(NamedTuple):
     # How often each function step was discarded since the last restart. Only on the first page.
     discarded: tuple[tuple[str, int], ...]
     emitted: int = 0  # How many values the handler has emitted outside its steps since then.
+    warnings: tuple[str, ...] = ()  # Only on the first page.
+    seen: int | None = None  # The last position that the handler knew at its latest suspension.
+    has_lost_worker: bool = False  # Whether that happened since the task last came further.
 
 
 def signal_step(name: str, number: int) -> str:

@@ -78,6 +78,15 @@ Version 4:
   pause one of the task's limits until then (`flow_control/pauses.py`).
 - Tasks can have steps, children, dependencies and a notification (`tasks/steps.py`, `workflows/`),
   and can be cancelled by force (`tasks/cancellation.py`).
+
+Version 5:
+- A workflow keeps the version by which it is replayed, and goes only to workers that have it
+  (`TaskSpec.replay`).
+- A function can be an open step with its own attempts. A timeout or a crash fails that step, and
+  not the task (`tasks/step_attempts.py`, `tasks/step_failures.py`).
+- A step can be a compensation, which a request to cancel leaves alone, and which a retry does not
+  forget (`tasks/cancellation.py`, `tasks/step_retries.py`).
+- Steps keep a digest of their inputs, and tasks keep warnings (`workflows/warning_texts.py`).
 """
 
 from __future__ import annotations

@@ -30,6 +30,7 @@ from quorate.gateway.wire.frames import (
     NEWEST_PROTOCOL,
     PROTOCOL,
     PROTOCOLS,
+    PROTOCOLS_WITH_STEPS,
     Misframed,
     Pushed,
     Replied,
@@ -138,7 +139,8 @@ class Connection:
         # Old nodes that speak only the first protocol version do not support `Prefer: wait`, and
         # refuse some fields of calls.
         self.is_first_version = socket.protocol == PROTOCOL
-        self.knows_steps = socket.protocol == NEWEST_PROTOCOL
+        self.knows_steps = socket.protocol in PROTOCOLS_WITH_STEPS
+        self._is_newest = socket.protocol == NEWEST_PROTOCOL
         # With `watches_leader`, the node's last report. None once the node stops or is gone.
         self.leadership: frames.Leadership | None = None
         self.on_change: Callable[[], None] = lambda: None  # Called when that is set.
@@ -273,7 +275,7 @@ class Connection:
             raise Unreachable(self.url, f"the connection has ended: {self.close_reason}")
         number = next(self._numbers)
         response: asyncio.Future[Answer] = self._loop.create_future()
-        if not self.knows_steps and body is not None:
+        if not self._is_newest and body is not None:
             body = for_older_node(name, body, self._socket.protocol)
             if body is None:
                 response.set_result(Answer(409, dict(UPGRADE_PENDING), 0))

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from quorate.gateway.wire.frames import PROTOCOL
+from quorate.gateway.wire.frames import PROTOCOL, PROTOCOLS_WITH_STEPS
 
 Body = Mapping[str, Any]
 _Members = Mapping[str, frozenset[str]]  # Fields, by the name of their call.
@@ -33,6 +33,11 @@ _NEEDED_FROM_1_2: _Members = {
     "retry": frozenset({"from"}),
 }
 _CALLS_FROM_1_2 = frozenset({"steps", "add_steps", "suspend", "restart", "signal"})
+_OPTIONAL_FROM_1_3: _Members = {
+    "register": frozenset({"replay"}),
+    "offer": frozenset({"replay"}),
+    "lease": frozenset({"replay"}),
+}
 
 UPGRADE_PENDING: Body = {
     "code": "upgrade_pending",
@@ -43,6 +48,9 @@ UPGRADE_PENDING: Body = {
 
 def for_older_node(name: str, body: Body, protocol: str | None) -> Body | None:
     """Return *body* for a node with an earlier *protocol*, or None if the node cannot serve it."""
+    body = without_members(name, body, _OPTIONAL_FROM_1_3)
+    if protocol in PROTOCOLS_WITH_STEPS:
+        return body
     if name in _CALLS_FROM_1_2 or without_members(name, body, _NEEDED_FROM_1_2) != body:
         return None
     body = without_members(name, body, _OPTIONAL_FROM_1_2)

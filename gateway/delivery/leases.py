@@ -47,6 +47,7 @@ class LeasedTask(TypedDict):
     steps: Annotated[StepPageResponse | None, "The first page of the task's steps, if it has any."]
     depends_on: list[Id] | None
     parent: Id | None
+    replay: Annotated[Count, "The version by which a worker that has it must replay the steps."]
 
 
 def leases_fitting(leases: Sequence[Lease], bytes_max: int) -> int:
@@ -78,6 +79,7 @@ def shown_lease(given: Lease) -> LeasedTask:
     shown["tenant"] = given.tenant
     shown["key"] = given.key
     shown["parent"] = given.parent
+    shown["replay"] = given.replay
     if given.payload_bytes:
         shown["data"], shown["data_bytes"] = None, given.payload_bytes
     if given.traceparent:

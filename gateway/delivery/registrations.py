@@ -22,7 +22,7 @@ from quorate.cluster.state_machine.new_task import TypeOptions
 from quorate.cluster.state_machine.scheduling.commands import Register, SetTypeOptions
 from quorate.cluster.state_machine.scheduling.queries import GetTypeOptions, GetWorker, WorkerView
 from quorate.cluster.state_machine.scheduling.workers import OPTIONS_KEPT_FROM
-from quorate.cluster.state_machine.step_values import STEPS_FROM
+from quorate.cluster.state_machine.step_values import FIRST_REPLAY, REPLAY_FROM, STEPS_FROM
 from quorate.gateway.schema.outcomes import after_step
 
 LOOK_SECONDS = 0.25
@@ -38,10 +38,11 @@ class Abilities(NamedTuple):
 
     runs_steps: bool = False
     takes_large: bool = False
+    replay: int = FIRST_REPLAY
 
     def are_known_of(self, worker: WorkerView | Register) -> bool:
         """Whether *worker* has all of them."""
-        return worker.runs_steps >= self.runs_steps and worker.takes_large >= self.takes_large
+        return all(getattr(worker, name) >= value for name, value in self._asdict().items())
 
 
 NO_ABILITIES = Abilities()
@@ -62,6 +63,7 @@ class Registrations:
         self._options = _Waiting(OPTIONS_KEPT_FROM, {})
         self._notifications = _Waiting(STEPS_FROM, {})
         self._abilities = _Waiting(STEPS_FROM, {})
+        self._replays = _Waiting(REPLAY_FROM, {})
         self._task: asyncio.Task[None] | None = None  # Waits for the cluster upgrade.
 
     @asynccontextmanager
@@ -92,12 +94,14 @@ class Registrations:
 
     def enable(self, worker_id: str, abilities: Abilities) -> None:
         """Store the abilities of a worker, if it has registered without them."""
-        if not any(abilities):
+        if abilities == NO_ABILITIES:
             return
         worker = self._replica.machine.answer(GetWorker(worker_id))
-        # This node may not know the worker yet.
-        if worker is None or not abilities.are_known_of(worker):
-            self._keep(self._abilities, worker_id, partial(self._enabled, worker_id, abilities))
+        earlier = abilities._replace(replay=FIRST_REPLAY)
+        for waiting, some in ((self._abilities, earlier), (self._replays, abilities)):
+            # This node may not know the worker yet.
+            if worker is None or not some.are_known_of(worker):
+                self._keep(waiting, worker_id, partial(self._enabled, worker_id, some))
 
     async def close(self) -> None:
         """Stop waiting for the cluster upgrade."""
@@ -141,7 +145,7 @@ class Registrations:
             self._task = asyncio.create_task(self._store_later())
 
     async def _store_later(self) -> None:
-        kinds = (self._options, self._notifications, self._abilities)
+        kinds = (self._options, self._notifications, self._abilities, self._replays)
         while any(kind.commands for kind in kinds):
             await asyncio.sleep(LOOK_SECONDS)
             try:

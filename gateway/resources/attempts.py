@@ -13,7 +13,7 @@ from quorate.cluster.results import Committed
 from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX, SLOTS_MAX
 from quorate.cluster.state_machine.payloads import LARGE_FROM
 from quorate.cluster.state_machine.records.durations import BOUNDS_MS, Plain
-from quorate.cluster.state_machine.step_values import STEPS_FROM
+from quorate.cluster.state_machine.step_values import REPLAY_FROM, STEPS_FROM
 from quorate.cluster.state_machine.tasks.commands import (
     Accepted,
     Complete,
@@ -30,6 +30,8 @@ from quorate.cluster.state_machine.tasks.outcomes import (
 )
 from quorate.cluster.state_machine.tasks.queries import ListDurations
 from quorate.gateway.access.roles import WORK
+from quorate.gateway.resources import polls
+from quorate.gateway.resources.step_pages import CURSOR, check_step_name, cursor_of
 from quorate.gateway.resources.submissions import bounded
 from quorate.gateway.resources.task_options import check_name, check_seconds
 from quorate.gateway.resources.tasks import TASK_ID, task_after
@@ -109,6 +111,25 @@ CANCELLED = Field(
     "as cancelled; any other failure of it is retried even after such a request.",
     default=False,
 )
+STEP = Field(
+    "step",
+    check_step_name,
+    "A function of which this run has added a failed attempt. The other fields then apply to that "
+    "step, and the task runs again as soon as any of its steps changes.",
+)
+STEP_CURSOR = Field(
+    "cursor",
+    field_types.or_null(polls.check_cursor(CURSOR)),
+    "With `step`: the cursor up to which the handler has nothing else to do. Without it, the task "
+    "runs again at once.",
+)
+CRASHED = Field(
+    "crashed",
+    field_types.boolean,
+    "`true` if the handler's process has died. Like a timeout, that counts against the functions "
+    "that had begun, if there are any.",
+    default=False,
+)
 
 
 def _both(one: Field[bool], other: Field[bool]) -> field_types.Schema:
@@ -120,6 +141,7 @@ def _both(one: Field[bool], other: Field[bool]) -> field_types.Schema:
 FAILURE = Shape(
     "Failure",
     *(LEASE_TOKEN, ERROR, RETRY, STARTED, EXCEPTION, RETRY_AFTER, COUNTS, PAUSE, CANCELLED),
+    *(STEP, STEP_CURSOR, CRASHED),
     rule={"not": {"anyOf": [_both(COUNTS, RETRY), _both(COUNTS, STARTED)]}},
 )
 HAND_BACK = Shape("HandBack", LEASE_TOKEN)
@@ -201,6 +223,9 @@ def _failure_of(body: Body) -> _Failure:
         counts=members[COUNTS],
         pause=members.get(PAUSE, None),
         is_cancelled=members[CANCELLED] and rules >= STEPS_FROM,
+        step=members.get(STEP, None),
+        cursor=cursor_of(members[STEP_CURSOR]) if members.has(STEP) else None,
+        has_crashed=members[CRASHED],
     )
 
 
@@ -287,6 +312,8 @@ async def fail(call: Call, task_id: str, failure: _Failure) -> Reply[SettledResp
     command = failure(task_id)
     if command.chooses_retry:
         await call.service.check_rules(CHOSEN_RETRIES_FROM, "retry_after, counts and pause")
+    if command.step is not None or command.has_crashed:
+        await call.service.check_rules(REPLAY_FROM, "step and crashed")
     return settled(await call.service.propose(command))
 
 

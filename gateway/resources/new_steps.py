@@ -3,22 +3,46 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
-from quorate.cluster.state_machine.new_task import NewTask
+from quorate.cluster.state_machine.new_task import Backoff, NewTask
 from quorate.cluster.state_machine.step_values import (
+    AFTER_EXCEPTION,
+    AFTER_FAILURE,
     BATCH_STEPS_MAX,
     CANCEL,
     DEPENDENCY_PREFIX,
+    FIRST_REPLAY,
+    NEWEST_REPLAY,
     SIGNAL_PREFIX,
     STEPS_FROM,
+    WARNING_CHARACTERS_MAX,
+    WARNINGS_MAX,
 )
-from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep
+from quorate.cluster.state_machine.workflows.commands import (
+    NEW_STEP_FIELDS_V4,
+    AddSteps,
+    NewAttempt,
+    NewStep,
+)
 from quorate.gateway.resources import polls, submissions
-from quorate.gateway.resources.attempts import EXCEPTION, LEASE_TOKEN, packed_exception
+from quorate.gateway.resources.attempts import (
+    COUNTS,
+    EXCEPTION,
+    LEASE_TOKEN,
+    RETRY_AFTER,
+    packed_exception,
+)
 from quorate.gateway.resources.step_pages import CURSOR, check_step_name, cursor_of
 from quorate.gateway.resources.submissions import bounded
-from quorate.gateway.resources.task_options import CHILD_TASK, NOT_OF_CHILD, check_seconds
+from quorate.gateway.resources.task_options import (
+    ATTEMPTS_MAX,
+    CHILD_TASK,
+    NOT_OF_CHILD,
+    check_backoff,
+    check_seconds,
+)
 from quorate.gateway.schema import field_types
 from quorate.gateway.schema.field_types import Check, Invalid
 from quorate.gateway.schema.fields import Field, Members, Shape
@@ -55,7 +79,7 @@ def _true(value: object) -> bool:
 NAME = Field(
     "name",
     Check(_name, {**check_step_name.schema, "not": {"pattern": _RESERVED}}),
-    "The full name, such as `reserve#1`. A step that exists is left as it is.",
+    "The full name, such as `reserve#1`. A step that has ended is left as it is.",
     is_required=True,
 )
 RESULT = Field("result", field_types.anything, "The result of a function; 1 MiB at most.")
@@ -66,13 +90,40 @@ TASK = Field("task", Check(_child, CHILD_TASK.schema), "A child task, whose end 
 CANCELS = Field(
     "cancel", Check(_true, {"const": True}), "Cancels the step if it is open, and its child."
 )
-_OUTCOMES: tuple[Field[Any], ...] = (RESULT, ERROR, SLEEP, UNTIL, TASK, CANCELS)
+INPUTS = Field(
+    "inputs",
+    field_types.text(characters_max=64),
+    "A digest of what the step is called with, by which a replay can tell it from others.",
+)
+COMPENSATES = Field(
+    "compensates",
+    field_types.one_of({each: each for each in (AFTER_FAILURE, AFTER_EXCEPTION)}),
+    "Marks a compensation, which a request to cancel leaves alone. It reacts to a saved `failure`, "
+    "or to another `exception`, which a replay may not see.",
+)
+_check_attempt = field_types.integer(1, ATTEMPTS_MAX)
+NUMBER = Field("number", _check_attempt, "The step's `failed_attempts` plus one.", default=1)
+MAX_ATTEMPTS = Field("max_attempts", _check_attempt, "Instead of the task's.")
+BACKOFF = Field("backoff", check_backoff, "Instead of the task's.")
+_AFTER = Field(RETRY_AFTER.name, RETRY_AFTER.check, "With `error`: seconds, instead of `backoff`.")
+_COUNTS = Field(COUNTS.name, COUNTS.check, "With `error`: whether it counts.", default=True)
+ATTEMPT = Field(
+    "attempt",
+    Shape("Attempt", NUMBER, MAX_ATTEMPTS, BACKOFF, _AFTER, _COUNTS, what="an attempt").nested(),
+    "An attempt of a function that begins now, or with `error` one that has failed. The step stays "
+    "open.",
+)
+_OUTCOMES = tuple(field.name for field in (RESULT, ERROR, SLEEP, UNTIL, TASK, CANCELS))
 _STEP = Shape(
     "NewStep",
-    *(NAME, *_OUTCOMES, Field(EXCEPTION.name, EXCEPTION.check, "With `error`; 32 KiB at most.")),
+    *(NAME, RESULT, ERROR, SLEEP, UNTIL, TASK, CANCELS, ATTEMPT, INPUTS, COMPENSATES),
+    Field(EXCEPTION.name, EXCEPTION.check, "With `error`; 32 KiB at most."),
     what="a step",
     rule={
-        "oneOf": [{"required": [field.name]} for field in _OUTCOMES],
+        "oneOf": [
+            *({"required": [name]} for name in _OUTCOMES),
+            {"required": [ATTEMPT.name], "not": {"required": [ERROR.name]}},
+        ],
         "dependentRequired": {EXCEPTION.name: [ERROR.name]},
     },
 )
@@ -81,11 +132,12 @@ _STEP = Shape(
 def _step(value: object) -> Members:
     step = _STEP.read(value)
     step.end()
-    has_exception = EXCEPTION.name in step.values
-    if len(step.values) != 2 + has_exception:
-        names = ", ".join(field.name for field in _OUTCOMES)
-        raise field_types.refused(f"must have exactly one of {names}")
-    if has_exception and not step.has(ERROR):
+    given = step.values
+    begins = ATTEMPT.name in given and ERROR.name not in given
+    if len(given.keys() & _OUTCOMES) + begins != 1:
+        names = ", ".join(_OUTCOMES)
+        raise field_types.refused(f"must have exactly one of {names}, or only {ATTEMPT.name}")
+    if EXCEPTION.name in given and ERROR.name not in given:
         raise Invalid((f".{EXCEPTION.name}", f"can only be given together with {ERROR.name}"))
     return step
 
@@ -108,7 +160,34 @@ CONTINUES = Field(
     "reaction to a step that has failed since, so a retry may discard that step.",
     default=False,
 )
-_NEW_STEPS = Shape("NewSteps", LEASE_TOKEN, KNOWN, STEPS, CONTINUES)
+REPLAY = Field(
+    "replay",
+    field_types.integer(FIRST_REPLAY, NEWEST_REPLAY),
+    "The version by which this run replays. The task keeps that of its first step or suspension, "
+    "and then goes only to workers that have it.",
+    default=FIRST_REPLAY,
+)
+WARNINGS = Field(
+    "warnings",
+    field_types.list_of(
+        field_types.text(characters_max=WARNING_CHARACTERS_MAX), items_max=WARNINGS_MAX
+    ),
+    f"Texts to show with the task. It keeps the first {WARNINGS_MAX} different ones.",
+    default=[],
+)
+UNTIMED = Field(
+    "untimed",
+    check_seconds,
+    "Seconds before the task's `timeout` counts anew, because a function has one of its own.",
+)
+_NEW_STEPS = Shape("NewSteps", LEASE_TOKEN, KNOWN, STEPS, CONTINUES, REPLAY, WARNINGS, UNTIMED)
+
+
+def has_newer_fields(command: AddSteps) -> bool:
+    """Whether *command* needs the version `REPLAY_FROM` of the rules."""
+    if command.replay != FIRST_REPLAY or command.warnings or command.untimed_ms:
+        return True
+    return any(len(step.plain) > NEW_STEP_FIELDS_V4 for step in command.steps)
 
 
 def _adding_of(body: Body) -> Adding:
@@ -116,27 +195,44 @@ def _adding_of(body: Body) -> Adding:
     steps: list[NewStep] = []
     children: list[tuple[int, object]] = []
     for place, step in enumerate(members[STEPS]):
+        new = partial(NewStep, step[NAME], inputs=step[INPUTS], compensates=step[COMPENSATES])
         if step.has(TASK):
-            steps.append(NewStep(step[NAME], task=len(children)))
+            steps.append(new(task=len(children)))
             children.append((place, step[TASK]))
         else:
-            steps.append(_new_step(step, place, body.written_in))
-    tasks = _children(children, body) if children else ()
-    token, cursor, continues = members[LEASE_TOKEN], cursor_of(members[KNOWN]), members[CONTINUES]
-    media = str(body.written_in)
-    return lambda task_id: AddSteps(task_id, token, tuple(steps), tasks, media, cursor, continues)
+            steps.append(new(**_outcome(step, place, body.written_in)))
+    return partial(
+        AddSteps,
+        lease_token=members[LEASE_TOKEN],
+        steps=tuple(steps),
+        tasks=_children(children, body) if children else (),
+        content_type=str(body.written_in),
+        cursor=cursor_of(members[KNOWN]),
+        continues=members[CONTINUES],
+        replay=members[REPLAY],
+        warnings=tuple(members[WARNINGS]),
+        untimed_ms=members.get(UNTIMED, 0),
+    )
 
 
-def _new_step(step: Members, place: int, written_in: Format) -> NewStep:
-    name = step[NAME]
+def _outcome(step: Members, place: int, written_in: Format) -> dict[str, Any]:
+    """The fields of `NewStep` that say what has become of a function or a sleep."""
     if step.has(RESULT):
-        return NewStep(name, bounded(encode(step[RESULT], written_in), f"steps[{place}].result"))
+        return {"result": bounded(encode(step[RESULT], written_in), f"steps[{place}].result")}
+    attempt = _attempt(step[ATTEMPT]) if step.has(ATTEMPT) else None
     if step.has(ERROR):
         bounded(step[ERROR].encode(), f"steps[{place}].error")
         exception = packed_exception(step, f"steps[{place}].exception")
-        return NewStep(name, error=step[ERROR], exception=exception)
-    until_ms = max(step[UNTIL], 0) if step.has(UNTIL) else None
-    return NewStep(name, sleep_ms=step[SLEEP], until_ms=until_ms, cancel=step.has(CANCELS))
+        return {"error": step[ERROR], "exception": exception, "attempt": attempt}
+    if step.has(UNTIL):
+        return {"until_ms": max(step[UNTIL], 0)}
+    return {"sleep_ms": step[SLEEP], "cancel": step.has(CANCELS), "attempt": attempt}
+
+
+def _attempt(members: Members) -> NewAttempt:
+    backoff = Backoff(**members[BACKOFF]) if members.has(BACKOFF) else None
+    attempts_max = members.get(MAX_ATTEMPTS, 0)
+    return NewAttempt(members[NUMBER], attempts_max, backoff, members[_AFTER], members[_COUNTS])
 
 
 def _children(given: list[tuple[int, object]], body: Body) -> tuple[NewTask, ...]:

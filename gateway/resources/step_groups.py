@@ -1,4 +1,4 @@
-"""Saves the results of functions from the consecutive `add_steps` calls of one WebSocket message.
+"""Saves beginnings and results of functions from the `add_steps` calls of one WebSocket message.
 
 The calls share an asyncio task and a batch of proposals. Each has its own command, and gets the
 reply that `steps.add_steps` would give.
@@ -16,13 +16,20 @@ import msgspec
 from quorate.cluster.results import Committed
 from quorate.cluster.state_machine.bodies import BodiesMissing
 from quorate.cluster.state_machine.commands import Refused
-from quorate.cluster.state_machine.step_values import STEPS_FROM, StepCursor, StepPage
-from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep
+from quorate.cluster.state_machine.step_values import (
+    FIRST_REPLAY,
+    OPEN,
+    REPLAY_FROM,
+    STEPS_FROM,
+    StepCursor,
+    StepPage,
+)
+from quorate.cluster.state_machine.workflows.commands import AddSteps, NewAttempt, NewStep
 from quorate.cluster.state_machine.workflows.queries import GetSteps
 from quorate.gateway.access.permits import renewed_caller
 from quorate.gateway.access.roles import Roles
 from quorate.gateway.resources.attempts import LEASE_TOKEN
-from quorate.gateway.resources.new_steps import KNOWN, NAME
+from quorate.gateway.resources.new_steps import INPUTS, KNOWN, NAME, REPLAY, has_newer_fields
 from quorate.gateway.resources.step_pages import cursor_of, shown_page
 from quorate.gateway.resources.steps import page_after_adding
 from quorate.gateway.resources.submit_groups import Outcome
@@ -36,29 +43,36 @@ from quorate.gateway.wire.encoding import Format, pack
 from quorate.gateway.wire.frames import Called, packed_reply
 
 _MSGPACK = str(Format.MSGPACK)
+_FIRST = NewAttempt()
 
 _log = logging.getLogger(__name__)
 
 
-class _Result(msgspec.Struct, forbid_unknown_fields=True):
+class _Function(msgspec.Struct, forbid_unknown_fields=True):
     name: str
-    result: Any
+    result: Any = None
+    attempt: Any = None
+    inputs: str | msgspec.UnsetType = msgspec.UNSET
 
 
 class _Saving(msgspec.Struct, forbid_unknown_fields=True):
     id: str
     lease_token: int
-    steps: tuple[_Result]
+    steps: tuple[_Function]
     cursor: str | None = None
     continues: bool = False
+    replay: int = FIRST_REPLAY
 
 
 def fits(call: Called) -> bool:
-    """Whether this `add_steps` call has no options, and saves just one result."""
+    """Whether this `add_steps` call has no options, and saves just one result or beginning."""
     steps = call.members.get("steps")
     if call.extras or type(steps) is not list or len(steps) != 1:
         return False
-    return type(steps[0]) is dict and "result" in steps[0]
+    step = steps[0]
+    if type(step) is not dict:
+        return False
+    return "attempt" not in step if "result" in step else step.get("attempt") == {}
 
 
 async def save(service: Service, calls: Sequence[Called], roles: Roles) -> dict[int, Outcome]:
@@ -70,6 +84,8 @@ async def save(service: Service, calls: Sequence[Called], roles: Roles) -> dict[
         if service.rules < STEPS_FROM or (caller is not None and caller.is_limited):
             return outcomes
         commands = {call.number: each for call in calls if (each := _command(call)) is not None}
+        if service.rules < REPLAY_FROM and any(map(has_newer_fields, commands.values())):
+            return outcomes
         results = await service.propose_each(commands.values())
         for (number, command), result in zip(commands.items(), results, strict=True):
             outcomes[number] = _outcome(service, number, command, result)
@@ -84,14 +100,17 @@ def _command(call: Called) -> AddSteps | None:
     try:
         saving = msgspec.convert(call.members, _Saving)
         (step,) = saving.steps
+        inputs = None if step.inputs is msgspec.UNSET else INPUTS.check.read(step.inputs)
+        result, attempt = (pack(step.result), None) if step.attempt is None else (None, _FIRST)
         return AddSteps(
             TASK_ID.read(saving.id),
             LEASE_TOKEN.check.read(saving.lease_token),
-            (NewStep(NAME.check.read(step.name), pack(step.result)),),
+            (NewStep(NAME.check.read(step.name), result, inputs=inputs, attempt=attempt),),
             (),
             _MSGPACK,
             cursor_of(KNOWN.check.read(saving.cursor)),
             saving.continues,
+            replay=REPLAY.check.read(saving.replay),
         )
     except (msgspec.ValidationError, Invalid, Problem):
         return None
@@ -117,9 +136,10 @@ def _outcome(
 
 def _is_small(page: StepPage, new: NewStep) -> bool:
     """Whether *page* only repeats the call. Others must wait for the loop and the send buffer."""
-    if page.more or page.progress or page.discarded or not page.steps:
+    if page.more or page.progress or page.discarded or page.warnings or not page.steps:
         return False
-    return page.steps[0].result == new.result and page.steps[0].content_type == _MSGPACK
+    step = page.steps[0]
+    return step.result == new.result and (step.content_type == _MSGPACK or step.status is OPEN)
 
 
 def _problem(error: Exception) -> Problem:

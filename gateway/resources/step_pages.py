@@ -20,7 +20,7 @@ from quorate.gateway.schema.responses import Count, Id, LargeSize, Status, Time,
 
 CURSOR = "s[0-9a-f]{1,15}-[0-9a-f]{1,15}"
 SIGNAL_NAME = "[^#:]{1,200}"
-_AROUND_STEP_BYTES = 400  # An upper bound on a step's field names, id, numbers and times.
+_AROUND_STEP_BYTES = 470  # An upper bound on a step's field names, id, numbers and times.
 
 check_step_name = field_types.text(characters_max=255)
 
@@ -46,10 +46,13 @@ class _Step(TypedDict):
     error: str | None
     exception: DescribedException | None
     task_id: Annotated[Id | None, "The child or the dependency."]
-    until: Annotated[Time | None, "The end of a sleep."]
+    until: Annotated[Time | None, "The end of a sleep, or of the backoff of a function."]
     created_at: Time
     finished_at: Time | None
     code_version: str | None
+    inputs: NotRequired[Annotated[str, "The worker's digest of what the step was called with."]]
+    compensates: NotRequired[Annotated[str, "What the step reacts to, if it is a compensation."]]
+    failed_attempts: NotRequired[Annotated[Count, "How often a function was left to a retry."]]
 
 
 class StepPageResponse(TypedDict):
@@ -70,6 +73,9 @@ class StepPageResponse(TypedDict):
         "How often a retry has discarded each function step since the last restart. It is empty "
         "unless `after` is null.",
     ]
+    warnings: NotRequired[Annotated[list[str], "Those of the task, if `after` is null."]]
+    seen: NotRequired[Annotated[Count, "The last position that the handler has reacted to."]]
+    worker_lost: NotRequired[Annotated[bool, "Whether a worker was lost since the last step."]]
 
 
 def cursor_of(text: str | None) -> StepCursor | None:
@@ -81,7 +87,7 @@ def cursor_of(text: str | None) -> StepCursor | None:
 
 
 def shown_page(page: StepPage) -> StepPageResponse:
-    return {
+    shown: StepPageResponse = {
         "steps": [_shown(step) for step in page.steps],
         "status": page.status,
         "progress": stored(page.progress, page.progress_content_type),
@@ -92,13 +98,21 @@ def shown_page(page: StepPage) -> StepPageResponse:
         "emitted": page.emitted,
         "discarded": dict(page.discarded),
     }
+    if page.warnings:
+        shown["warnings"] = list(page.warnings)
+    if page.seen is not None:
+        shown["seen"] = page.seen
+    if page.has_lost_worker:
+        shown["worker_lost"] = True
+    return shown
 
 
 def page_bytes_max(page: StepPage) -> int:
     """An estimate as in `response_sizes.py`."""
     size = stored_bytes(page.progress) + sum(text_bytes_max(name) for name, _ in page.discarded)
+    size += sum(map(text_bytes_max, page.warnings))
     for step in page.steps:
-        texts = f"{step.name}{step.error or ''}{step.code_version or ''}"
+        texts = f"{step.name}{step.error or ''}{step.code_version or ''}{step.inputs or ''}"
         size += _AROUND_STEP_BYTES + text_bytes_max(texts)
         size += len(step.result or step.exception or b"")
     return size
@@ -126,4 +140,10 @@ def _shown(step: StepView) -> _Step:
     }
     if step.result_bytes:
         shown["result_bytes"] = step.result_bytes
+    if step.inputs:
+        shown["inputs"] = step.inputs
+    if step.compensates:
+        shown["compensates"] = step.compensates
+    if step.failed_attempts:
+        shown["failed_attempts"] = step.failed_attempts
     return shown

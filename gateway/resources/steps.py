@@ -7,6 +7,8 @@ from typing import Annotated, Literal, NotRequired, TypedDict, cast
 
 from quorate.cluster.state_machine.model import FINAL
 from quorate.cluster.state_machine.step_values import (
+    FIRST_REPLAY,
+    REPLAY_FROM,
     SIGNAL_PREFIX,
     STEPS_FROM,
     STEPS_MAX,
@@ -19,7 +21,7 @@ from quorate.gateway.access.permits import renewed_caller
 from quorate.gateway.access.roles import READ, SUBMIT, WORK
 from quorate.gateway.resources import polls
 from quorate.gateway.resources.attempts import LEASE_PROBLEMS, LEASE_TOKEN, SettledResponse, settled
-from quorate.gateway.resources.new_steps import ADDING, KNOWN, Adding
+from quorate.gateway.resources.new_steps import ADDING, KNOWN, REPLAY, Adding, has_newer_fields
 from quorate.gateway.resources.polls import Poll
 from quorate.gateway.resources.step_pages import (
     CURSOR,
@@ -43,6 +45,7 @@ from quorate.gateway.server.calls import Body, BodyParser, Call
 from quorate.gateway.wire.encoding import encode
 
 FEATURE = Feature("steps and signals", STEPS_FROM)
+_NEWER_FIELDS = "the fields of version 2 of replays"
 resource = Resource("/tasks", key=TASK_ID, since=FEATURE)
 
 # Reading and adding steps.
@@ -93,6 +96,8 @@ async def add_steps(call: Call, task_id: str, adding: Adding) -> Reply[StepPageR
     command = adding(task_id)
     if command.tasks and (caller := renewed_caller()) is not None:
         caller.check_roles(SUBMIT)
+    if has_newer_fields(command):
+        await call.service.check_rules(REPLAY_FROM, _NEWER_FIELDS)
     committed = await call.service.propose(command)
     return await page_after_adding(command, committed.index, call)
 
@@ -147,6 +152,12 @@ KEPT = Field(
     KNOWN.check,
     "The cursor up to which this worker keeps the steps. Its next leases of the task omit them.",
 )
+SEEN = Field(
+    "seen",
+    field_types.integer(0, (1 << 63) - 1),
+    "The last position that the handler has reacted to. Pages repeat it, so that a replay knows "
+    "which of its lines were logged before.",
+)
 CHECKPOINT = Field("checkpoint", field_types.anything, "For the next run; 1 MiB at most.")
 SIGNALS_READ = Field(
     "read",
@@ -177,12 +188,15 @@ def _restart_of(body: Body) -> _Restarting:
     roles=WORK,
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
-    body=members_of(Shape("Suspension", LEASE_TOKEN, UNTIL, KEPT)),
+    body=members_of(Shape("Suspension", LEASE_TOKEN, UNTIL, KEPT, REPLAY, SEEN)),
     problems=LEASE_PROBLEMS,
 )
 async def suspend(call: Call, task_id: str, body: Members) -> Reply[SettledResponse]:
     """End a run, and block the task until some of its steps have ended. This uses no attempt."""
-    command = Suspend(task_id, body[LEASE_TOKEN], body[UNTIL], cursor_of(body[KEPT]))
+    cursor, replay, seen = cursor_of(body[KEPT]), body[REPLAY], body.get(SEEN, None)
+    if replay != FIRST_REPLAY or seen is not None:
+        await call.service.check_rules(REPLAY_FROM, _NEWER_FIELDS)
+    command = Suspend(task_id, body[LEASE_TOKEN], body[UNTIL], cursor, replay=replay, seen=seen)
     return settled(await call.service.propose(command))
 
 

@@ -154,6 +154,9 @@ def _check_backoff() -> Check[dict[str, int]]:
     return Check(read, nested.schema)
 
 
+check_backoff = _check_backoff()
+
+
 def _check_priority() -> Check[int]:
     words = ", ".join(PRIORITIES)
     level = integer(0, PRIORITY_MAX)
@@ -246,7 +249,7 @@ _TABLE: tuple[Option[Any], ...] = (
     Option("max_attempts", integer(1, ATTEMPTS_MAX), "spec.policy.max_attempts",
         description="Number of attempts before the task fails; 4 by default. If the node's "
         "environment sets `MAX_RETRIES`, the default is that value plus 1."),
-    Option("backoff", _check_backoff(), "spec.policy.backoff", show=_show_backoff,
+    Option("backoff", check_backoff, "spec.policy.backoff", show=_show_backoff,
         description="Delays between attempts."),
     Option("timeout", _check_some_seconds, "spec.policy.timeout_ms", show=number,
         description="Time limit for one attempt, in seconds."),

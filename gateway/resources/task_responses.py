@@ -150,6 +150,7 @@ class TaskResponse(_TaskIdentity, ReturnedOptions, _OptionalFields):
     parent: Annotated[Id | None, "The task of which this task is a step."]
     step_counts: Annotated[dict[str, Count] | None, "The number of its steps, by their status."]
     blocked_on: Annotated[list[str], "The first ten of the steps that the task waits for."]
+    warnings: Annotated[list[str], "What may keep a replay from doing what the first run did."]
 
 
 class BriefTask(TypedDict):
@@ -212,6 +213,7 @@ def shown_task(view: TaskView) -> TaskResponse:
         "parent": None if view.extras is None else view.extras.parent,
         "step_counts": None if counts is None else {name.value: count for name, count in counts},
         "blocked_on": list(view.blocked_on),
+        "warnings": list(view.warnings),
         **_optional_fields(view),
     }
     return shown
@@ -290,5 +292,6 @@ def _task_bytes_max(task: TaskView) -> int:
     return (
         AROUND_BYTES_MAX
         + len(pack((task.spec, task.extras, task.error, task.waiting_detail, task.blocked_on)))
+        + (len(pack(task.warnings)) if task.warnings else 0)
         + sum(map(stored_bytes, stored))
     )

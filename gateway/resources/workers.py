@@ -18,7 +18,12 @@ from quorate.cluster.state_machine.scheduling.commands import (
 )
 from quorate.cluster.state_machine.scheduling.queries import GetWorker, ListWorkers, WorkerView
 from quorate.cluster.state_machine.scheduling.workers import BLOCKED_SLOTS_FROM, CODE_VERSIONS_FROM
-from quorate.cluster.state_machine.step_values import STEPS_FROM
+from quorate.cluster.state_machine.step_values import (
+    FIRST_REPLAY,
+    NEWEST_REPLAY,
+    REPLAY_FROM,
+    STEPS_FROM,
+)
 from quorate.cluster.state_machine.tasks.outcomes import BATCHES_FROM
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.cluster.state_machine.tasks.suspects import HALVING_FROM
@@ -131,6 +136,13 @@ STEPS_AGAIN = Field(
     "Repeats `steps` of the registration, which a cluster cannot store before its upgrade.",
     default=False,
 )
+REPLAY = Field(
+    "replay",
+    field_types.integer(FIRST_REPLAY, NEWEST_REPLAY),
+    "The newest version by which the worker can replay steps. It gets no workflow that has begun "
+    "with a newer one. Repeat it like `steps`.",
+    default=FIRST_REPLAY,
+)
 LARGE = Field(
     "large",
     field_types.boolean,
@@ -158,6 +170,7 @@ REGISTRATION = Shape(
     CHILD_PROCESSES,
     STEPS,
     LARGE,
+    REPLAY,
 )
 
 WANTED_MAX = Field("max", field_types.integer(1, SLOTS_MAX), "Maximum number of tasks.", default=1)
@@ -172,7 +185,7 @@ HELD = Field(
     _check_tokens,
     "Tokens of the leases that the worker holds. The node resends any lease not listed here.",
 )
-WISH = Shape("Wish", WANTED_MAX, WAIT, REQUEST_ID, HELD, STEPS_AGAIN, LARGE_AGAIN)
+WISH = Shape("Wish", WANTED_MAX, WAIT, REQUEST_ID, HELD, STEPS_AGAIN, LARGE_AGAIN, REPLAY)
 
 LEASE_TOKENS = Field(
     "lease_tokens",
@@ -209,7 +222,7 @@ AHEAD = Field(
     ),
     "For each task type, how many tasks the worker prefetches while its slots are busy.",
 )
-OFFER = Shape("Offer", EPOCH, OFFERED_SLOTS, HELD, AHEAD, STEPS_AGAIN, LARGE_AGAIN)
+OFFER = Shape("Offer", EPOCH, OFFERED_SLOTS, HELD, AHEAD, STEPS_AGAIN, LARGE_AGAIN, REPLAY)
 
 
 class Registration(NamedTuple):
@@ -240,6 +253,7 @@ def registration_of(
         has_child_processes=members[CHILD_PROCESSES] and rules >= HALVING_FROM,
         runs_steps=members[STEPS] and rules >= STEPS_FROM,
         takes_large=members[LARGE] and rules >= LARGE_FROM,
+        replay=members[REPLAY] if rules >= REPLAY_FROM else FIRST_REPLAY,
     )
     named = members.get(OPTIONS, None)
     if named is None:
@@ -275,7 +289,7 @@ def _offering_of(body: Body) -> Offering:
 
 
 def _abilities(members: Members) -> Abilities:
-    return Abilities(members[STEPS], members[LARGE])
+    return Abilities(members[STEPS], members[LARGE], members[REPLAY])
 
 
 def _held(members: Members) -> tuple[int, ...] | None:
@@ -309,6 +323,7 @@ class WorkerResponse(TypedDict):
     attempts_failed: Annotated[Count, "Number of failed attempts. `tasks_processed` includes them."]
     child_processes: Annotated[bool, "Whether all handlers run in child processes."]
     steps: Annotated[bool, "Whether the worker gets tasks with steps."]
+    replay: Annotated[Count, "The newest version by which it replays them."]
     large: Annotated[bool, "Whether the worker gets tasks with more than 1 MiB of data."]
     code_version: str | None
     started_at: Time
@@ -531,6 +546,7 @@ def _shown(view: WorkerView) -> WorkerResponse:
         "attempts_failed": view.attempts_failed,
         "child_processes": view.has_child_processes,
         "steps": view.runs_steps,
+        "replay": view.replay,
         "large": view.takes_large,
         "code_version": view.code_version,
         "started_at": timestamps.written(view.started_at_ms),

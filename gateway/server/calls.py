@@ -31,7 +31,7 @@ from quorate.gateway.server.bodies import HEAD_BYTES, Reader, bodies
 from quorate.gateway.server.service import Service, limited_to
 from quorate.gateway.server.uploads import RequestUpload
 from quorate.gateway.wire.encoding import Format, Undecodable, decode, json_bytes_min, written
-from quorate.gateway.wire.frames import HEADERS, NEWEST_PROTOCOL, Called
+from quorate.gateway.wire.frames import HEADERS, NEWEST_PROTOCOL, PROTOCOLS_WITH_STEPS, Called
 from quorate.gateway.wire.ids import normalized
 from quorate.gateway.wire.offload import INLINE_BYTES_MAX, free_gradually, run_on_thread
 from quorate.gateway.wire.send_buffer import Outbox
@@ -368,7 +368,7 @@ class FrameCall(Call):
 
     @property
     def is_of_older_client(self) -> bool:
-        return self._protocol != NEWEST_PROTOCOL
+        return self._protocol not in PROTOCOLS_WITH_STEPS
 
     async def parse(self, parser: BodyParser[T]) -> T:
         body = Body(self._body, _MSGPACK, self)

@@ -104,6 +104,12 @@ class Annotation:
         assert first is not None
         raise first
 
+    @property
+    def has_sets(self) -> bool:
+        """Whether what `read` returns may contain a set."""
+        conversion = None if self._is_of_json else self._conversion
+        return conversion is not None and conversion.has_sets
+
     def _unconverted(self, value: Any) -> Any:
         """Return *value* if it is plain. `read` could not convert any other value back."""
         try:

@@ -12,9 +12,9 @@ from collections.abc import Iterable, Iterator
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.commands import Tick
 from quorate.cluster.state_machine.flow_control import usage
-from quorate.cluster.state_machine.model import PENDING
+from quorate.cluster.state_machine.model import PENDING, due_ms
 from quorate.cluster.state_machine.records.limiters import _STEPS_PER_MS, Limiter
-from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.state import State
 from quorate.node.testing.memory_host import MemoryHost
 
@@ -43,7 +43,7 @@ class Clock:
 
     def next_retry_ms(self, retried: Iterable[Task]) -> int | None:
         """The wall time at which the first wait of these tasks ends, if time can end one."""
-        return min((due_ms for task in retried for due_ms in self._waits_of(task)), default=None)
+        return min((each for task in retried for each in self._waits_of(task)), default=None)
 
     async def skip_towards(self, until_ms: int) -> bool:
         """Skip to the next deadline, but not beyond *until_ms*. Returns False if that has come."""
@@ -62,6 +62,8 @@ class Clock:
         return True
 
     def _waits_of(self, task: Task) -> Iterator[int]:
+        if (own := steps_of(task)) is not None:
+            yield from (due_ms(s.order) for s in own.open_steps() if s.attempts and s.order)
         if task.run is not None and task.run.retry_at_ms is not None:
             yield task.run.retry_at_ms
         elif task.status is PENDING:

@@ -18,7 +18,7 @@ from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import FAILED, RETRYING
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.payloads import Stored
-from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.searches.queries import task_view
 from quorate.cluster.state_machine.uploads.queries import whole
 from quorate.gateway.client.errors import TaskFailed
@@ -110,11 +110,19 @@ class History:
             elif event.kind == "leased":
                 self.runs[task.id] += 1
             elif event.kind == "step":
-                del self.runs[task.id]  # It has come further.
+                self._on_step(task, event.error or "")
             elif event.kind == "failed" and not task.spec.plain.is_child:
                 self._unreported[task.id] = task
             elif event.status == RETRYING:
                 self._retried[task.id] = task
+
+    def _on_step(self, task: Task, name: str) -> None:
+        own = steps_of(task)
+        step = None if own is None else own.by_name.get(name)
+        if step is not None and step.attempts is not None and not step.position:
+            self._retried[task.id] = task
+        else:
+            del self.runs[task.id]  # It has come further.
 
     def missed(self) -> None:
         """Do nothing: a single node misses no events."""

@@ -74,7 +74,7 @@ async def on_loop(enter: Enter, call: Callable[[], Awaitable[Any]], context: Con
                     raised = error
                 if context.workflow is not None:
                     workflow = cast("LeasedWorkflow", context.workflow)
-                    if (finishing := workflow.close()) is not None:
+                    if (finishing := workflow.close(raised)) is not None:
                         await asyncio.wrap_future(finishing)
                     result = workflow.outcome(result, raised)
             except (SystemExit, KeyboardInterrupt) as error:  # Both would stop the event loop.
@@ -132,7 +132,7 @@ def with_steps(call: Callable[[], Any], context: Context) -> Any:
     if context.workflow is None or isinstance(result, CoroutineType):
         return result
     workflow = cast("LeasedWorkflow", context.workflow)
-    if (finishing := workflow.close()) is not None:
+    if (finishing := workflow.close(raised)) is not None:
         finishing.result()
     return workflow.outcome(result, raised)
 

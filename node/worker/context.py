@@ -11,12 +11,15 @@ import importlib
 import logging
 import threading
 from collections.abc import Awaitable, Callable, Iterable, Mapping, MutableMapping, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import InitVar, dataclass, field
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, Literal, NoReturn, ParamSpec, Protocol, TypeVar, overload
 
 from quorate.gateway.client.current_run import log_fields
 from quorate.node.worker.resources import Resource
+from quorate.node.worker.steps import compensation
+from quorate.node.worker.steps.errors import is_saved
 
 if TYPE_CHECKING:
     from quorate.gateway.client.submissions import Submission, Submittable
@@ -78,7 +81,16 @@ class NotStarted(GiveUp):
 
 
 class TaskLog(logging.LoggerAdapter[logging.Logger]):
-    """A logger that begins each message with the task's id."""
+    """A logger that begins each message with the task's id, and is silent during a replay."""
+
+    context: Context | None = None
+
+    def isEnabledFor(self, level: int) -> bool:  # noqa: N802 - Python's name.
+        if self.context is not None and self.context.is_replaying:
+            error = compensation.current().error
+            if not isinstance(error, Exception) or is_saved(error):  # Any other one may be new.
+                return False
+        return super().isEnabledFor(level)
 
     def process(
         self, msg: Any, kwargs: MutableMapping[str, Any]
@@ -95,6 +107,14 @@ def ignore(_value: Any) -> None:
 
 class WorkflowSource(Protocol):
     """The run that a context belongs to."""
+
+    @property
+    def is_resumed(self) -> bool:
+        """Whether the handler is running, and an earlier run has come to a step."""
+
+    @property
+    def sorts_sets(self) -> bool:
+        """Whether the sets in the task's data must iterate in sorted order."""
 
     def open_workflow(self, context: Context) -> Workflow:
         """Create the steps of the run, which has just used its first one."""
@@ -224,8 +244,17 @@ class Context:
 
     @property
     def log(self) -> TaskLog:
-        """A logger that adds the task's id to each message."""
-        return TaskLog(log, log_fields(self))
+        """A logger that adds the task's id to each message, and is silent during a replay."""
+        task_log = TaskLog(log, log_fields(self))
+        task_log.context = self
+        return task_log
+
+    @property
+    def is_replaying(self) -> bool:
+        """Whether an earlier run has run the caller's code. Use it only for logs and metrics."""
+        if self.workflow is not None:
+            return self.workflow.is_replaying
+        return self.source is not None and self.source.is_resumed
 
     def get(self, resource: Resource[T]) -> T:
         """Return the value of a `@resource`. In a handler's process, the first call opens it.
@@ -247,7 +276,10 @@ class Context:
 
     def progress(self, value: Any) -> None:
         """Report the task's progress to users. *value* replaces the previous one."""
-        self.on_progress(value)
+        if self.workflow is not None:
+            self.workflow.progress(value)
+        elif not self.is_replaying:
+            self.on_progress(value)
 
     def emit(self, value: Any) -> None:
         """Append *value* to the task's output, which `handle.output()` yields as it arrives.
@@ -324,6 +356,13 @@ class Context:
     def first(self, *steps: Step[T]) -> Step[Step[T]]:
         """Run *steps* at the same time, return the one that ends first, and cancel the others."""
         return self._open_workflow().first(steps)
+
+    def compensating(self, compensates: bool = True, /) -> AbstractContextManager[None]:
+        """Say that the steps of a `with` block undo earlier ones, or with False that they do not.
+
+        Without this, steps count as a compensation if they are made while an exception is handled.
+        """
+        return compensation.declared(compensates)
 
     def restart(self, checkpoint: Any = None) -> NoReturn:
         """Discard the steps, and start the task again with *checkpoint* as `last_checkpoint`."""

@@ -6,6 +6,7 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
+from quorate.cluster.state_machine.step_values import NEWEST_REPLAY
 from quorate.node.worker.actions import Object
 
 CHILD_PROCESSES = "child_processes"  # Nodes of version 0.2 refuse this field of a registration.
@@ -36,6 +37,7 @@ class Description:
             "types": self.types,
             "tags": self.tags,
             "steps": True,
+            "replay": NEWEST_REPLAY,
         }
         if self.code_version is not None:
             body["code_version"] = self.code_version

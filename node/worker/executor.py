@@ -17,6 +17,7 @@ from types import MappingProxyType
 from typing import Any, NoReturn, Protocol
 
 from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
+from quorate.cluster.state_machine.step_values import FIRST_REPLAY
 from quorate.gateway.client.current_run import current_run
 from quorate.gateway.client.middleware import Middleware, entered
 from quorate.gateway.schema import timestamps
@@ -39,6 +40,7 @@ from quorate.node.worker.outcomes import (
     Completed,
     Failed,
     Outcome,
+    ProcessFailedError,
     Suspended,
     UnreportableError,
     failure,
@@ -49,12 +51,16 @@ from quorate.node.worker.resources import Resource
 from quorate.node.worker.retry import Retry
 from quorate.node.worker.run_logs import log_with_traceback
 from quorate.node.worker.run_variables import restored
+from quorate.node.worker.steps.activity import Activity
+from quorate.node.worker.steps.journal import is_resumed
 from quorate.node.worker.steps.leased import LeasedWorkflow
 from quorate.node.worker.steps.link import RunLink, WorkerSteps
+from quorate.node.worker.steps.ordered import OrderedWorkflow
 from quorate.node.worker.steps.results import of_function
 from quorate.node.worker.tasks import Handler, kept
 
 END_SECONDS = 3.0  # How long an async handler may clean up when its worker stops.
+KILL_SECONDS = 3.0  # How long a cancelled workflow in a process may take to react.
 # How many times workers try to start a task whose data the submitter did not check against the
 # handler's parameters. Together, these tries take about 15 seconds.
 UNCHECKED_STARTS_MAX = 5
@@ -85,6 +91,9 @@ class HandlerRun:
     _is_stopped = False
     _link: RunLink | None = None
     _thread: threading.Thread | None = None
+    _activity: Activity | None = None
+    _killing: asyncio.TimerHandle | None = None
+    _is_killed = False
 
     def __init__(
         self,
@@ -134,12 +143,37 @@ class HandlerRun:
         if handler.in_process or handler.is_async:
             work = on_loop(enter, self._call, context)
             self._follow(self._loop.create_task(work, context=self._variables))
+            if handler.has_context and not handler.in_process:
+                self._watch()
         else:
             name = f"{handler.name} {context.task_id}"
             try:
                 self._follow(on_thread(enter, self._call_on_thread, self._variables, name=name))
             except RuntimeError as reason:  # No thread could be started.
                 self._end_with(Failed(f"the handler could not be started: {reason}"))
+
+    def _watch(self) -> None:
+        """Watch an async handler from its start, unless its type is known to use no steps."""
+        if self._steps is None:
+            return
+        may_use = self._steps.shared.uses_steps.get(self._handler.name, True)
+        if (may_use or self._lease.get("steps")) and not self._is_first_replay:
+            self._activity = Activity(self._loop, self.context, is_late=False)
+
+    @property
+    def _is_first_replay(self) -> bool:
+        return bool(self._lease.get("replay", FIRST_REPLAY) == FIRST_REPLAY)
+
+    @property
+    def sorts_sets(self) -> bool:
+        """Whether the sets in the task's data must iterate in sorted order."""
+        return not self._is_first_replay
+
+    @property
+    def is_resumed(self) -> bool:
+        """Whether the handler is running here, and an earlier run has come to a step."""
+        has_called = self._variables_of_call is not None and not self._handler.in_process
+        return has_called and is_resumed(self._lease.get("steps"))
 
     def _on_data(self, fetching: asyncio.Future[Any]) -> None:
         if fetching.cancelled():
@@ -157,10 +191,19 @@ class HandlerRun:
         cleanup. A workflow that is cancelled goes on, so that it can undo its steps.
         """
         has_steps = self._lease.get("steps") or (self._link is not None and self._link.is_used)
-        if reason == "cancelled" and has_steps:
-            self._linked().cancel()
-        else:
+        if reason != "cancelled" or not has_steps:
             self._stop(reason)
+            return
+        self._linked().cancel()
+        is_news = self._killing is None and not self._lease.get("cancel_requested")
+        if self._handler.in_process and is_news and not self._is_first_replay:
+            self._killing = self._loop.call_later(KILL_SECONDS, self._kill_unless_spared)
+
+    def _kill_unless_spared(self) -> None:
+        """Kill a process that hangs. The task's next run compensates."""
+        if not self._is_stopped and "spare" not in self._linked().news:
+            self._is_killed = True
+            self._stop("cancelled")
 
     def drain(self) -> None:
         """Let a workflow save its running steps, and leave the others to another worker."""
@@ -170,7 +213,16 @@ class HandlerRun:
         """Create the steps of the run, on any thread."""
         link = self._linked()
         root = self._work if isinstance(self._work, asyncio.Task) else self._thread
-        workflow = LeasedWorkflow(context, self._lease, root, link, link.shared)
+        if isinstance(root, asyncio.Task) and not self._is_first_replay:
+            link.shared.uses_steps[self._handler.name] = True
+            activity = self._activity = self._activity or Activity(
+                self._loop, context, is_late=True
+            )
+            workflow: LeasedWorkflow = OrderedWorkflow(
+                context, link.lease, root, link, link.shared, activity
+            )
+        else:
+            workflow = LeasedWorkflow(context, link.lease, root, link, link.shared)
         link.listen(workflow.notify)
         if self._is_stopped:
             workflow.notify("stop")
@@ -178,8 +230,11 @@ class HandlerRun:
 
     def _linked(self) -> RunLink:
         assert self._steps is not None, "only a worker runs handlers with steps"
+        lease, handler = self._lease, self._handler
+        if handler.in_process or handler.match_steps:
+            lease = {**lease, "in_process": handler.in_process, "match_steps": handler.match_steps}
         with _LINK_LOCK:
-            self._link = self._link or RunLink(self._steps, self._lease, self._output, self._stop)
+            self._link = self._link or RunLink(self._steps, lease, self._output, self._stop)
         return self._link
 
     def _stop(self, reason: StopReason) -> None:
@@ -281,6 +336,14 @@ class HandlerRun:
     def _end_with(self, outcome: Outcome) -> None:
         # Break the reference cycles, which would keep the task's data in memory.
         self.context.source = _ENDED
+        if self._activity is not None and self._steps is not None:
+            self._activity.close()
+            if isinstance(outcome, Completed):
+                self._steps.shared.uses_steps.setdefault(self._handler.name, False)
+        if self._killing is not None:
+            self._killing.cancel()
+            if self._is_killed and outcome is STOPPED:
+                outcome = Failed(STOPPED.error, is_returned=True)
         if self._link is not None:
             self._link.close()
             self.context.workflow = None
@@ -304,7 +367,11 @@ class HandlerRun:
             return STOPPED  # A handler on a thread has raised it.
         failed = self._judge_start(failure(error, advises=self.context.parent is None))
         self.variables_for_logs().run(self._log, failed, error)
-        return failed
+        if self._link is None or self._is_first_replay or not failed.started:
+            return failed
+        if isinstance(error, ProcessFailedError) and failed.exception is None:
+            return replace(failed, cause={"crashed": True}) if self._link.is_used else failed
+        return replace(failed, cause=self._link.news.get("blame"))
 
     def _on_stored(self, outcome: Outcome, storing: asyncio.Task[str | None]) -> None:
         """Report the outcome, now that the run's output is in the cluster."""
@@ -319,6 +386,7 @@ class HandlerRun:
         work = self._loop.create_task(finishing, context=self._variables)
         work.add_done_callback(lambda _work: unfinished.close(), context=self._variables)
         self._follow(work)
+        self._watch()
         if self.context.cancelled.reason is not None:
             work.cancel()
 
@@ -407,6 +475,8 @@ def _context_of(
 
 class _EndedRun:
     """Stops the threads and asyncio tasks that outlive their run at their next step."""
+
+    is_resumed = sorts_sets = False
 
     def open_workflow(self, context: Context) -> NoReturn:
         raise asyncio.CancelledError(f"the run of task {context.task_id} has ended")

@@ -18,7 +18,7 @@ import traceback
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from functools import partial
-from typing import Any
+from typing import Any, cast
 
 import msgpack
 
@@ -220,6 +220,7 @@ def _call(
 ) -> Returned:
     current_run.set(context)
     with entered(middleware, context):
+        cast("ProcessLink", context.source).has_called = True
         try:
             result = with_steps(partial(handler.call, context, arguments), context)
         except SystemExit as error:

@@ -402,4 +402,6 @@ class HeldLeases:
                 body["exception"] = outcome.exception
             if outcome.choice:
                 body |= outcome.choice
+            if outcome.cause:
+                body |= outcome.cause
         self._calls.ask(name, body, held.token)

@@ -21,7 +21,7 @@ from quorate.node.worker.exceptions import (
     repr_of,
 )
 from quorate.node.worker.retry import Retry
-from quorate.node.worker.steps.errors import advice_for, is_saved
+from quorate.node.worker.steps.errors import REJECTED, advice_for, is_saved
 
 ERROR_CHARACTERS_MAX = 10_000
 # The exit statuses of a process that SIGTERM or SIGINT ended, both in the form of `subprocess`
@@ -56,6 +56,7 @@ class Failed:
     exception: Description | None = field(default=None, compare=False)
     choice: dict[str, Any] | None = None
     is_returned: bool = False  # Whether to give the task back, as if it had never been leased.
+    cause: dict[str, Any] | None = None  # The fields for `fail` that blame a workflow's functions.
 
     @property
     def is_snooze(self) -> bool:
@@ -189,7 +190,7 @@ def unsuspended(code: object, detail: str) -> Failed:
     """What to report if the cluster has refused to suspend or restart a task."""
     if code == "upgrade_pending":
         return failure(Retry(detail, counts=False))
-    return Failed(f"the cluster rejected a step: {detail}", retry=False)
+    return Failed(f"{REJECTED}: {detail}", retry=False)
 
 
 def _is_interruption(error: BaseException | None) -> bool:

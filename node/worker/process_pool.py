@@ -41,6 +41,7 @@ END_SECONDS = 2.0  # How long an idle process may take to exit, including its mo
 START_SHARE_MAX = 0.1
 STUCK_SECONDS = 600.0  # A process that starts for longer is killed when a run is stopped.
 _CHUNK_BYTES = 256 * 1024
+_FOR_STEPS = ("steps", "depends_on", "replay", "match_steps", "in_process")  # Fields of a lease.
 # The new process runs this code, which gives it the worker's `sys.path`. Starting it with
 # `python -m` would put the working directory first in `sys.path`.
 _BOOT = (
@@ -136,7 +137,8 @@ class Processes:
                 else:
                     await asyncio.shield(process.kill())
                 raise
-            self._keep(process)
+            if process.is_idle:
+                self._keep(process)
             return result
 
     async def close(self) -> None:
@@ -276,8 +278,8 @@ class _Process:
         fields = _fields_of(context)
         if trace := carried():
             fields["trace"] = trace
-        if link is not None and (page := link.lease.get("steps")):
-            fields["lease"] = {"steps": page, "depends_on": link.lease["depends_on"]}
+        if link is not None:
+            fields["lease"] = {name: link.lease[name] for name in link.lease.keys() & _FOR_STEPS}
         self._send(*place, fields, arguments)
         relay = None if link is None else Relay(link, self._answers)
         try:
@@ -285,7 +287,10 @@ class _Process:
         finally:
             if relay is not None:
                 relay.close()
-        self.is_idle = True
+        if link is not None and "retire" in link.news:
+            await self.kill()  # A function that has timed out is still running in it.
+        else:
+            self.is_idle = True
         return _result(kind, values, context)
 
     async def _follow(

@@ -16,6 +16,7 @@ import logging
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
+from quorate.cluster.state_machine.step_values import NEWEST_REPLAY
 from quorate.node.worker.actions import NOW, Action, Ask, Calls, Joined, MoveOn, Object
 from quorate.node.worker.ahead import Ahead
 from quorate.node.worker.context import StopReason
@@ -299,6 +300,7 @@ class Session:
         if lists_leases:
             body["lease_tokens"] = self.tokens
             body["steps"] = True  # The node that took the registration may have been too old.
+            body["replay"] = NEWEST_REPLAY
             if self._description.takes_large:
                 body["large"] = True
         if self._ahead.wanted:

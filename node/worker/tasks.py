@@ -41,6 +41,7 @@ from quorate.gateway.client.submissions import (
 )
 from quorate.gateway.wire.annotations import Annotation, Misfit, annotations_of, signature_of
 from quorate.gateway.wire.encoding import INTEGER_MAX, INTEGER_MIN, Format, Undecodable, decode
+from quorate.gateway.wire.sorted_sets import with_sorted_sets
 from quorate.gateway.wire.values import plain, simplified
 from quorate.node.worker.context import Context, NotStarted
 from quorate.node.worker.signatures import data_parameters, default_name, takes_context
@@ -90,6 +91,7 @@ All = ParamSpec("All")
 R = TypeVar("R")
 R_co = TypeVar("R_co", covariant=True)
 Result = TypeVar("Result", bound="Sendable")
+MatchSteps = Literal["inputs", "number"]
 
 _NO_OBJECTS = (NoneType, str, bytes, int, float, list, tuple, set, frozenset)
 
@@ -109,7 +111,13 @@ class Handler(Generic[P, R]):
         *,
         in_process: bool = False,
         has_context: bool = True,
+        match_steps: MatchSteps | None = None,
     ) -> None:
+        if match_steps not in (None, *get_args(MatchSteps)):
+            raise ValueError(
+                f"match_steps of {name!r} must be 'inputs' or 'number', not {match_steps!r}"
+            )
+        self.match_steps = match_steps
         self.name = name
         self.function = function
         self.options = options  # Defaults for submissions of this type.
@@ -246,9 +254,16 @@ class Handler(Generic[P, R]):
         Raises:
             NotStarted: an argument does not fit its annotation.
         """
-        if self.has_context:
-            return self.function(context, **self.read(arguments))
-        return self.function(**self.read(arguments))
+        converted = self.read(arguments)
+        if not self.has_context:
+            return self.function(**converted)
+        if self._has_sets and (context.source is None or context.source.sorts_sets):
+            with_sorted_sets(converted)
+        return self.function(context, **converted)
+
+    @cached_property
+    def _has_sets(self) -> bool:
+        return any(self.annotations[name].has_sets for name in self._names)
 
     def check(self, arguments: dict[str, Any]) -> None:
         """Check that the function accepts these arguments.
@@ -413,6 +428,7 @@ def task(  # type: ignore[overload-overlap]  # The first match counts.
     *,
     context: Literal[False],
     process: bool = False,
+    match_steps: MatchSteps | None = None,
     **options: Unpack[TaskOptions],
 ) -> DecoratorWithoutContext: ...
 @overload
@@ -421,6 +437,7 @@ def task(
     *,
     context: bool | None = None,
     process: bool = False,
+    match_steps: MatchSteps | None = None,
     **options: Unpack[TaskOptions],
 ) -> Decorator: ...
 def task(
@@ -428,6 +445,7 @@ def task(
     *,
     context: bool | None = None,
     process: bool = False,
+    match_steps: MatchSteps | None = None,
     **options: Unpack[TaskOptions],
 ) -> Any:
     """Make a function the handler for tasks of type *name*, by default `module.function`.
@@ -436,9 +454,12 @@ def task(
     *context* to decide this yourself. An `async def` handler runs on the worker's event loop. Any
     other handler runs on its own thread or, with *process*, in a separate process. The *options*,
     such as `queue`, `timeout` (seconds) and `max_attempts`, are defaults for submissions.
+
+    A replay matches the steps of one name by number, and stops if their inputs prove a mix-up.
+    With *match_steps*, it goes by the `inputs` alone, or by the `number` alone.
     """
     if callable(name):
-        return task(context=context, process=process, **options)(name)
+        return task(context=context, process=process, match_steps=match_steps, **options)(name)
     if not isinstance(name, str | None):
         raise TypeError(f"@task takes a function or the name of a task type, not {name!r}")
     if unknown := ", ".join(sorted(options.keys() - TaskOptions.__annotations__.keys())):
@@ -458,6 +479,7 @@ def task(
             cast("SubmitOptions", options),
             in_process=process,
             has_context=has_context,
+            match_steps=match_steps,
         )
 
     return decorate

@@ -12,6 +12,7 @@ import contextvars
 import logging
 import os
 import socket
+import sys
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -41,6 +42,7 @@ from quorate.node.worker.process_pool import Processes, ProcessSetup
 from quorate.node.worker.run_logs import log_end, mark_records
 from quorate.node.worker.sentry_scopes import in_own_scopes, modules_that_set_up
 from quorate.node.worker.session_driver import SessionDriver
+from quorate.node.worker.steps import compensation
 from quorate.node.worker.steps.link import WorkerSteps
 from quorate.node.worker.steps.saving import Shared
 from quorate.node.worker.tasks import Handler, options_of, queues_of
@@ -181,6 +183,7 @@ class TaskWorker(SessionDriver):
         # Each handler starts with a copy of these context variables.
         self._variables = contextvars.copy_context()
         self._variables.run(Waiting(self._settings.slots).watch)
+        self._variables.run(compensation.of_program.set, sys.exception())
         with cluster_of_worker(self._urls, self._credentials):
             async with self._resources:
                 await unless_set(self._is_stopping, self._resources.open())

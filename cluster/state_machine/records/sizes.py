@@ -70,6 +70,7 @@ STEPS_BYTES: Final = 680  # The record of a task's steps, with its first table.
 STEP_BYTES: Final = 290
 OUTCOME_BYTES: Final = 80
 SHARED_BYTES: Final = 150  # Additional size of an outcome that several tasks have.
+ATTEMPTS_BYTES: Final = 200  # The record of a function's attempts.
 DEPENDENCY_BYTES: Final = 450  # Additional size of an open dependency: its index.
 WAIT_BYTES: Final = 296
 SINGLE_WAIT_BYTES: Final = 40  # A wait for one step has no tables.
@@ -192,7 +193,7 @@ def tables_bytes(own: Steps) -> int:
     """Size of a task's record of steps, without the steps themselves."""
     size = STEPS_BYTES + READER_BYTES * len(own.readers) + names_bytes(own.discarded)
     size += names_bytes(own.signal_counts) + names_bytes(own.signal_ids)
-    size += names_bytes(own.former_children)
+    size += names_bytes(own.former_children) + names_bytes(own.warnings)
     return size if own.wait is None else size + own.wait.memory
 
 
@@ -208,7 +209,9 @@ def name_bytes(name: str) -> int:
 
 def step_bytes(step: Step) -> int:
     """Size of a step, without an outcome that it shares."""
-    size = STEP_BYTES + text_bytes(step.name) + text_bytes(step.task_id)
+    size = STEP_BYTES + text_bytes(step.name) + text_bytes(step.task_id) + text_bytes(step.inputs)
+    if step.attempts is not None:
+        size += ATTEMPTS_BYTES
     if step.outcome is not None and not step.shared:
         return size + outcome_bytes(step.outcome)
     return size + DEPENDENCY_BYTES if step.status is OPEN and step.is_dependency else size

@@ -7,36 +7,51 @@ from operator import attrgetter
 from typing import Any, Final
 
 from quorate.cluster.state_machine.model import due_key
-from quorate.cluster.state_machine.records.steps import Step, StepOutcome, Steps, Wait
+from quorate.cluster.state_machine.new_task import Backoff, without_defaults
+from quorate.cluster.state_machine.records.steps import (
+    SUPERSEDED,
+    Attempts,
+    Step,
+    StepOutcome,
+    Steps,
+    Wait,
+)
 from quorate.cluster.state_machine.step_values import StepKind, StepStatus
 
 _OF_STEPS: Final = (
     "ended", "horizon", "memory", "restarts", "readers", "cancel_token", "has_restarted_cancelled",
     "discarded", "signal_counts", "signal_ids", "former_children",
+    "warnings", "seen", "failed_token", "was_cut_off",
 )  # fmt: skip
 _OF_STEP: Final = (
     "finished_ms", "shared", "added", "changed", "position", "task_id", "is_dated", "code_version",
+    "inputs", "compensates", "attempts",
 )  # fmt: skip
 _values_of_steps: Final = attrgetter(*_OF_STEPS)
 _values_of_step: Final = attrgetter(*_OF_STEP)
 # A sleep's `order` has more than the 64 bits that msgpack allows.
 _ORDER_SPLIT: Final = due_key(1, 0)
-_NOT_LOADED: Final = Step("", StepKind.FUNCTION, 0)
+# Later fields are left out if they are not set, so that Quorate 0.3.0 can read the rows.
+_OF_STEPS_V4: Final = _OF_STEPS.index("warnings")
+_OF_STEP_V4: Final = _OF_STEP.index("inputs")
+_BLANK_STEPS: Final = _values_of_steps(Steps(0))
+_BLANK_STEP: Final = _values_of_step(SUPERSEDED)
 
 
 def head_of(own: Steps) -> tuple[Any, ...]:
     """The values of *own*, without the steps themselves."""
     wait = own.wait and (own.wait.lists, own.wait.missing, own.wait.memory)
-    return own.epoch, len(own.changes), wait, *_values_of_steps(own)
+    values = without_defaults(_values_of_steps(own), _BLANK_STEPS, keep=_OF_STEPS_V4)
+    return own.epoch, len(own.changes), wait, *values
 
 
 def of_head(head: tuple[Any, ...]) -> Steps:
     """The inverse of `head_of`. The caller must `put` each step in."""
     epoch, changes, wait, *values = head
     own = Steps(epoch)
-    own.changes = [_NOT_LOADED] * changes
+    own.changes = [SUPERSEDED] * changes
     own.wait = wait and Wait(dict(wait[0]), list(wait[1]), wait[2])
-    for name, value in zip(_OF_STEPS, values, strict=True):
+    for name, value in zip(_OF_STEPS, values, strict=False):
         setattr(own, name, dict(value) if isinstance(value, dict) else value)
     return own
 
@@ -45,17 +60,20 @@ def row_of(step: Step, outcome: StepOutcome | None) -> tuple[Any, ...]:
     """The values of *step*, with this outcome."""
     order = divmod(step.order, _ORDER_SPLIT)
     row = step.name, step.kind, step.status, step.created_ms, outcome, order
-    return *row, *_values_of_step(step)
+    return *row, *without_defaults(_values_of_step(step), _BLANK_STEP, keep=_OF_STEP_V4)
 
 
 def of_row(row: tuple[Any, ...], intern: Callable[[Any], Any] = lambda value: value) -> Step:
     """The inverse of `row_of`."""
     name, kind, status, created_ms, outcome, order, *values = row
     step = Step(name, StepKind(kind), created_ms)
-    for field, value in zip(_OF_STEP, values, strict=True):
+    for field, value in zip(_OF_STEP, values, strict=False):
         setattr(step, field, value)
     step.status, step.order = StepStatus(status), due_key(*order)
     step.code_version = intern(step.code_version)
+    if step.attempts is not None:
+        attempts = Attempts(*step.attempts)
+        step.attempts = attempts._replace(backoff=attempts.backoff and Backoff(*attempts.backoff))
     if outcome is not None:
         step.outcome = StepOutcome(outcome[0], intern(outcome[1]), *outcome[2:])
     return step

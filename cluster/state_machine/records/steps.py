@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from mypy_extensions import mypyc_attr
 
 from quorate.cluster.state_machine import payloads
+from quorate.cluster.state_machine.new_task import Backoff
 from quorate.cluster.state_machine.payloads import Body, Payload
 from quorate.cluster.state_machine.step_values import (
     DEPENDENCY_PREFIX,
@@ -36,6 +37,25 @@ class StepOutcome(NamedTuple):
     exception: Body | None = None
 
 
+class Attempts(NamedTuple):
+    """The attempts of a function that is an open step, or was one."""
+
+    max_attempts: int = 0  # This and the next: if not set, the task's.
+    backoff: Backoff | None = None
+    failed: int = 0  # Without the attempt that ends the step.
+    token: int = 0  # The lease that has begun an attempt, until that ends.
+    ended_ms: int = 0  # When the newest attempt ended.
+    has_counted: bool = False  # Whether that attempt is one of `failed`.
+
+    def after(self, attempt: int, ended_ms: int, *, counts: bool) -> Attempts:
+        """The record after the end of this *attempt*."""
+        failed = attempt if counts else attempt - 1
+        return Attempts(self.max_attempts, self.backoff, failed, 0, ended_ms, counts)
+
+
+NO_ATTEMPTS: Final = Attempts()
+
+
 def outcome_size(outcome: StepOutcome | None) -> int:
     """How much of `STEPS_BYTES_MAX` an outcome takes."""
     if outcome is None:
@@ -52,10 +72,13 @@ class Step:
 
     __slots__ = (
         "added",
+        "attempts",
         "changed",
         "code_version",
+        "compensates",
         "created_ms",
         "finished_ms",
+        "inputs",
         "is_dated",
         "kind",
         "name",
@@ -82,10 +105,19 @@ class Step:
         self.position = 0  # The order of ending, from 1.
         self.task_id: str | None = None  # The child or the dependency.
         self.code_version: str | None = None
-        # A unique number that sorts dependencies by age. For a sleep, a `due_key` with its end.
+        # A unique number that sorts dependencies by age. For a sleep, or a function in its backoff,
+        # a `due_key` with the end.
         self.order = 0
         self.is_dated = False  # Whether the end of a sleep is calendar time.
         self.owner: Task | None = None  # Set while an index of `Workflows` has the step.
+        self.inputs: str | None = None  # A digest, which only workers understand.
+        self.compensates: str | None = None  # `AFTER_FAILURE` or `AFTER_EXCEPTION`.
+        self.attempts: Attempts | None = None
+
+    @property
+    def needs_worker(self) -> bool:
+        """Whether it is an open function that does not wait for the end of a backoff."""
+        return self.attempts is not None and self.status is OPEN and not self.order
 
     @property
     def is_dependency(self) -> bool:
@@ -94,6 +126,10 @@ class Step:
 
     def __repr__(self) -> str:
         return f"Step({self.name!r}, {self.status}, {self.position}, {self.outcome})"
+
+
+# In `Steps.changes`, this stands for a change that is neither the first nor the last of its step.
+SUPERSEDED: Final = Step("", StepKind.FUNCTION, 0)
 
 
 def children_of(steps: Iterable[Step]) -> list[str]:
@@ -152,6 +188,7 @@ class Steps:
         "ended",
         "epoch",
         "failed",
+        "failed_token",
         "former_children",
         "has_restarted_cancelled",
         "horizon",
@@ -159,18 +196,21 @@ class Steps:
         "open",
         "readers",
         "restarts",
+        "seen",
         "shared",
         "signal_counts",
         "signal_ids",
         "size",
         "stored",
         "wait",
+        "warnings",
+        "was_cut_off",
     )
 
     def __init__(self, epoch: int) -> None:
         self.epoch = epoch  # See `StepCursor`.
         self.by_name: dict[str, Step] = {}  # In the order of adding.
-        self.changes: list[Step] = []  # A step that was open is listed again when it ends.
+        self.changes: list[Step] = []  # A step that was open is listed again when it changes.
         self.ended = 0  # The highest `Step.position` so far.
         self.horizon = 0  # The value of `ended` when the handler last decided on a step.
         self.open = 0
@@ -192,6 +232,18 @@ class Steps:
         # The lease during which the cancellation was requested. That run may not know of it.
         self.cancel_token = 0
         self.has_restarted_cancelled = False
+        self.warnings: tuple[str, ...] = ()
+        self.seen: int | None = None  # See `StepPage`.
+        self.failed_token = 0  # The newest lease that has failed because of a function.
+        # Whether a timeout or a crash has ended the last run, and no step was known to be running.
+        self.was_cut_off = False
+
+    def list_again(self, step: Step) -> None:
+        """Let readers learn of a change of *step*."""
+        if step.changed != step.added:
+            self.changes[step.changed - 1] = SUPERSEDED
+        self.changes.append(step)
+        step.changed = len(self.changes)
 
     def count(self, step: Step, sign: int) -> None:
         """Add *step* to the counts (1), or subtract it (-1)."""

@@ -94,7 +94,9 @@ class SharedSpec:
         self.is_child = plain.is_child
         self.has_steps = plain.has_steps
         self.notify = plain.notify
-        self.requires = plain.requires + ability_tags(steps=plain.has_steps, large=plain.is_large)
+        self.requires = plain.requires + ability_tags(
+            steps=plain.has_steps, large=plain.is_large, replay=plain.replay
+        )
         self.namespace = plain.namespace
         self.argument = plain.argument
         self.meta = plain.meta

@@ -165,7 +165,9 @@ class WorkerGroups:
                 sorted(
                     dict.fromkeys(
                         worker.tags
-                        + ability_tags(steps=worker.runs_steps, large=worker.takes_large)
+                        + ability_tags(
+                            steps=worker.runs_steps, large=worker.takes_large, replay=worker.replay
+                        )
                     )
                 )
             ),

@@ -6,15 +6,17 @@ from dataclasses import dataclass
 from typing import Final
 
 from quorate.cluster.state_machine.model import WorkerStatus
+from quorate.cluster.state_machine.step_values import FIRST_REPLAY
 
 # The scheduler treats the abilities of a worker as tags. Users cannot write these.
 STEPS_TAG: Final = "\0steps"
 LARGE_TAG: Final = "\0large"
+REPLAY_TAG: Final = "\0replay"
 
 
-def ability_tags(*, steps: bool, large: bool) -> tuple[str, ...]:
-    """The tags for running steps and for fetching large data."""
-    return (STEPS_TAG,) * steps + (LARGE_TAG,) * large
+def ability_tags(*, steps: bool, large: bool, replay: int) -> tuple[str, ...]:
+    """The tags for running steps, for fetching large data, and for the newest replays."""
+    return (STEPS_TAG,) * steps + (LARGE_TAG,) * large + (REPLAY_TAG,) * (replay > FIRST_REPLAY)
 
 
 @dataclass(slots=True, eq=False)
@@ -61,5 +63,6 @@ class Worker:
     reserved_at_ms: int = 0  # The cluster time at which the newest reservation began.
     runs_steps: bool = False  # Other workers would run a task's saved steps again.
     takes_large: bool = False  # Other workers would run a task without its large data.
+    replay: int = FIRST_REPLAY  # The newest version by which it can replay.
     # The worker's sort key in its worker group. It is set only while the worker has free slots.
     load_key: tuple[int, int, int] | None = None

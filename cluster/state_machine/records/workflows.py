@@ -52,8 +52,8 @@ class Workflows:
 
     def __init__(self) -> None:
         self.newest = 0  # The counter for `Step.order`.
-        self.sleeps: Ordered[Step] = Ordered(_by_order)  # Open sleeps that end in wall time.
-        self.dated: Ordered[Step] = Ordered(_by_order)  # Those that end in calendar time.
+        self.sleeps: Ordered[Step] = Ordered(_by_order)  # Backoffs, and sleeps in wall time.
+        self.dated: Ordered[Step] = Ordered(_by_order)  # Sleeps in calendar time.
         # The open steps that stand for a dependency, by its namespace and id.
         self.dependants: dict[tuple[str, str], Ordered[Step]] = {}
         self.shared: dict[int, SharedOutcome] = {}  # By `Ending.key`.
@@ -68,6 +68,8 @@ class Workflows:
 
     def watch(self, task: Task, step: Step) -> None:
         """Index an open step. A child needs no index, because it names its step."""
+        if step.needs_worker:
+            return
         if step.task_id is None:
             step.owner = task
             (self.dated if step.is_dated else self.sleeps).add(step)

@@ -15,6 +15,7 @@ from quorate.cluster.state_machine.new_task import (
     DEFAULT_NAMESPACE,
     TypeOptions,
 )
+from quorate.cluster.state_machine.step_values import FIRST_REPLAY
 
 
 class Registered(NamedTuple):
@@ -48,6 +49,8 @@ class Register(Command[Registered | Refused]):
     runs_steps: bool = field(default=False, metadata={"since": 4})
     # Whether the worker fetches large data. It can be turned on in the same way.
     takes_large: bool = field(default=False, metadata={"since": 4})
+    # The newest version by which it can replay. It can be raised in the same way.
+    replay: int = field(default=FIRST_REPLAY, metadata={"since": 5})
 
 
 class Offered(NamedTuple):

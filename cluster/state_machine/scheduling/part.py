@@ -67,7 +67,7 @@ QUEUES = Part(
 
 _WORKERS = Layout(
     Worker,
-    last={2: "newest_token", 3: "ahead"},
+    last={2: "newest_token", 3: "ahead", 4: "takes_large"},
     derived=("load_key",),
     shared=("status", "node", "namespace", "queues", "types", "tags", "code_version"),
 )

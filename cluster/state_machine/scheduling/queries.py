@@ -32,6 +32,7 @@ from quorate.cluster.state_machine.scope import (
     of_worker,
 )
 from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.step_values import FIRST_REPLAY
 from quorate.cluster.state_machine.tasks import leases
 
 _TYPES_A_LOOK = 50  # Listing this many types of a worker costs about as much as one lease.
@@ -68,6 +69,7 @@ class WorkerView(NamedTuple):
     has_child_processes: bool = False
     runs_steps: bool = False
     takes_large: bool = False
+    replay: int = FIRST_REPLAY
 
     @property
     def current_tasks(self) -> tuple[str, ...]:
@@ -251,6 +253,7 @@ def _worker(state: State, worker: Worker) -> WorkerView:
         has_child_processes=worker.has_child_processes,
         runs_steps=worker.runs_steps,
         takes_large=worker.takes_large,
+        replay=worker.replay,
     )
 
 

@@ -60,7 +60,7 @@ from quorate.cluster.state_machine.scope import (
     of_worker,
 )
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import STEPS_FROM
+from quorate.cluster.state_machine.step_values import FIRST_REPLAY, REPLAY_FROM, STEPS_FROM
 from quorate.cluster.state_machine.tasks import leases, overruns, suspects, transitions
 
 # The first state machine version in which heartbeats report blocked slots.
@@ -91,11 +91,14 @@ def register(state: State, command: Register) -> Registered | Refused:
     """Start a session. The worker gets no tasks until it asks for them with an `Offer`."""
     runs_steps = command.runs_steps and state.machine_version >= STEPS_FROM
     takes_large = command.takes_large and state.machine_version >= LARGE_FROM
+    replay = command.replay if state.machine_version >= REPLAY_FROM else FIRST_REPLAY
     worker = state.namespace(command.namespace).workers.get(command.worker_id)
     if worker is not None:
         if worker.status is WorkerStatus.LOST:
             return _lost(worker)
-        if (runs_steps and not worker.runs_steps) or (takes_large and not worker.takes_large):
+        is_abler = runs_steps > worker.runs_steps or takes_large > worker.takes_large
+        if is_abler or replay > worker.replay:
+            worker.replay = max(worker.replay, replay)
             worker.runs_steps |= runs_steps
             worker.takes_large |= takes_large
             state.groups.regroup(worker, state.ready)
@@ -124,6 +127,7 @@ def register(state: State, command: Register) -> Registered | Refused:
         ),
         runs_steps=runs_steps,
         takes_large=takes_large,
+        replay=replay,
     )
     namespace = state.open_namespace(worker.namespace)
     namespace.workers[worker.id] = worker

@@ -82,6 +82,7 @@ class TaskView(NamedTuple):
     has_lost_bodies: bool = False  # Only in lists: some of its bodies are shown as null.
     payload_bytes: int | None = None  # The size of a large payload, which is left out.
     result_bytes: int | None = None  # The same for the result.
+    warnings: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -296,6 +297,7 @@ def task_view(state: State, task: Task) -> TaskView:
         schedule=spec.schedule,
         step_counts=None if run.steps is None else run.steps.counts(),
         blocked_on=() if run.steps is None else blocked_on(run.steps),
+        warnings=() if run.steps is None else run.steps.warnings,
         payload_bytes=payloads.large_size(task.payload),
         result_bytes=payloads.large_size(run.result),
     )

@@ -14,7 +14,7 @@ from quorate.cluster.state_machine.records.tasks import Run, SharedSpec, Task, k
 from quorate.cluster.state_machine.records.worker_groups import WorkerGroup
 from quorate.cluster.state_machine.scheduling import isolation
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import SIGNAL_PREFIX
+from quorate.cluster.state_machine.step_values import FIRST_REPLAY, SIGNAL_PREFIX
 from quorate.cluster.state_machine.tasks.suspects import HALVING_FROM
 
 
@@ -47,7 +47,10 @@ def waiting(state: State, task: Task) -> Waiting:
     groups = _telling_groups(state, spec)
     if not groups:
         tags = f" with the tags {', '.join(spec.plain.requires)}" if spec.plain.requires else ""
-        needs = ["run steps"] * spec.has_steps + ["take data over 1 MiB"] * spec.plain.is_large
+        how = "" if spec.plain.replay == FIRST_REPLAY else " as Quorate 0.4 does"
+        needs = [f"run steps{how}"] * spec.has_steps + [
+            "take data over 1 MiB"
+        ] * spec.plain.is_large
         tags += f" that can {' and '.join(needs)}" if needs else ""
         detail = f"no worker{tags} serves the type {spec.type} in the queue {spec.queue}"
         return Waiting("worker", detail)
@@ -110,6 +113,8 @@ def _step_text(own: Steps, name: str) -> str:
         return f"the signal {name.removeprefix(SIGNAL_PREFIX).partition('#')[0]!r}"
     if step.is_dependency:
         return f"the dependency {step.task_id}"
+    if step.attempts is not None:
+        return f"the next attempt of {name!r}"
     return f"the sleep {name!r}" if step.task_id is None else f"the child {name!r}"
 
 

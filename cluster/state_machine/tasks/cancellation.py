@@ -64,7 +64,7 @@ def add_cancel_step(state: State, task: Task, run: Run) -> None:
     step = Step(CANCEL, StepKind.CANCEL, state.now.wall_ms)
     steps.add_ended(state, task, step, StepStatus.COMPLETED, None)
     steps.announce(state, task, step)
-    cancel_open_steps(state, task)
+    cancel_open_steps(state, task, is_end=False)
     if task.status is BLOCKED:
         wait_for_children(state, task)
     elif task.status is RETRYING:
@@ -72,24 +72,25 @@ def add_cancel_step(state: State, task: Task, run: Run) -> None:
 
 
 def wait_for_children(state: State, task: Task) -> None:
-    """Let a blocked task wait for its unfinished children, and for nothing else."""
-    still_open = steps.of(state, task).open_steps()
+    """Let a blocked task wait for the children that are being cancelled, and for nothing else."""
+    still_open = [step for step in steps.of(state, task).open_steps() if not step.compensates]
     steps.block(state, task, [[step.name for step in still_open if step.task_id is not None]])
 
 
-def cancel_open_steps(state: State, task: Task) -> None:
-    """End the sleeps and the waits for dependencies now, and cancel the children soon.
+def cancel_open_steps(state: State, task: Task, *, is_end: bool) -> None:
+    """End the sleeps, backoffs and waits for dependencies now, and cancel the children soon.
 
-    A child's step stays open until the child ends, because it may still complete.
+    A child's step stays open until the child ends, because it may still complete. Compensations and
+    running functions go on, unless this *is_end* of the task.
     """
     own = steps.of(state, task)
     if not own.open:
         return
     steps.spend(state, len(own.by_name))
-    still_open = own.open_steps()
+    still_open = [step for step in own.open_steps() if is_end or not step.compensates]
     cancel_children(state, task, children_of(still_open), force=False)
     for step in still_open:
-        if step.owner is not None:
+        if step.owner is not None or (is_end and step.needs_worker):
             steps.end(state, task, step, StepStatus.CANCELLED)
 
 

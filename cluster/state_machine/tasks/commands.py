@@ -131,6 +131,12 @@ class Fail(Command[Accepted | Refused]):
     # Whether the handler has ended because of a request to cancel. A task with steps needs this,
     # because its other failures are retried even after such a request.
     is_cancelled: bool = field(default=False, metadata={"since": 4})
+    # The function whose newest attempt has ended the run. The other fields then apply to that step.
+    step: str | None = field(default=None, metadata={"since": 5})
+    # With `step`: the `StepCursor` up to which the handler has nothing else to do.
+    cursor: tuple[int, int] | None = field(default=None, metadata={"since": 5})
+    # Whether the handler's process has died, which counts against the functions that had begun.
+    has_crashed: bool = field(default=False, metadata={"since": 5})
 
     @property
     def chooses_retry(self) -> bool:

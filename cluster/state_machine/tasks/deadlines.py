@@ -37,7 +37,7 @@ def time_out(state: State) -> bool:
     leases.mark_if_silent(state, worker, run)
     if state.machine_version >= leases.FAILURES_COUNTED_FROM:
         worker.tasks_processed += 1
-    outcomes.fail_attempt(state, task, "timeout", may_retry=True, worker_id=worker.id)
+    outcomes.cut_off(state, task, "timeout", worker.id)
     # A suspect that times out stays a suspect, because it may have crashed the worker.
     run.is_suspect = is_suspect
     return True

@@ -33,7 +33,7 @@ from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.tasks import Run, Task, ends_cancelled
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import StepPage
+from quorate.cluster.state_machine.step_values import NEWEST_REPLAY, REPLAY_FROM, StepPage
 from quorate.cluster.state_machine.tasks import durations, step_output, step_pages, transitions
 
 # The first state machine version that passes a task's progress on to its next run.
@@ -66,6 +66,7 @@ def grant(state: State, task: Task, worker: Worker) -> None:
         run.progress = run.progress_content_type = None
     transitions.move(state, task, PROCESSING)
     if task.spec.policy.timeout_ms is not None:
+        run.stepped_at_ms = min(run.stepped_at_ms, state.now.cluster_ms)
         set_timeout(state, task, task.spec.policy.timeout_ms)
     worker.leases[token] = task.id
     if run.is_suspect:
@@ -86,12 +87,12 @@ def set_timeout(state: State, task: Task, timeout_ms: int) -> None:
     state.timeouts.add(task)
 
 
-def restart_timeout(state: State, task: Task, run: Run) -> None:
-    """Count the timeout of a running task from now, because it has added a step."""
+def restart_timeout(state: State, task: Task, run: Run, after_ms: int) -> None:
+    """Count the timeout of a running task anew, because it has added a step."""
     timeout_ms = task.spec.policy.timeout_ms
     if timeout_ms is not None:
         state.timeouts.remove(task)
-        run.stepped_at_ms = state.now.cluster_ms
+        run.stepped_at_ms = state.now.cluster_ms + after_ms
         set_timeout(state, task, timeout_ms)
 
 
@@ -265,6 +266,9 @@ def lease_of(state: State, task: Task, token: int, steps: StepPage | None) -> Le
         extras.depends_on,
         extras.parent,
         payloads.size_of(task.payload) if spec.plain.is_large else None,
+        spec.plain.replay
+        if spec.has_steps or state.machine_version < REPLAY_FROM
+        else NEWEST_REPLAY,
     )
     return _new(Lease, values)
 

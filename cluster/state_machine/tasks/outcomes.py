@@ -17,6 +17,7 @@ from quorate.cluster.state_machine.model import COMPLETED, PAYLOAD_BYTES_MAX, PR
 from quorate.cluster.state_machine.new_task import Backoff
 from quorate.cluster.state_machine.payloads import Payload
 from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.steps import Step
 from quorate.cluster.state_machine.records.tasks import Run, Task, ends_cancelled
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.scope import (
@@ -30,6 +31,9 @@ from quorate.cluster.state_machine.tasks import (
     exceptions,
     leases,
     overruns,
+    step_attempts,
+    step_failures,
+    step_retries,
     suspects,
     transitions,
     uploads,
@@ -75,11 +79,7 @@ def fail_attempt(
     if ends_cancelled(task, run):
         transitions.finish(state, task, TaskStatus.CANCELLED, worker_id=worker_id, error=error)
         return
-    forget_unstarted(state, run)
-    run.attempts += 1
-    durations.add_run(state, task, run, has_failed=True)
-    if worker_id is not None and state.machine_version >= leases.FAILURES_COUNTED_FROM:
-        task.spec.namespace_record.workers[worker_id].attempts_failed += 1
+    _count_failure(state, task, run, worker_id)
     if not may_retry or run.attempts >= task.spec.policy.max_attempts:
         transitions.finish(
             state,
@@ -94,6 +94,36 @@ def fail_attempt(
     transitions.set_error(state, run, error)
     _retry_after(state, task, _delay_ms(task, run.attempts, chosen_ms))
     state.happened("retrying", task, worker_id, run.attempts, error)
+
+
+def _count_failure(state: State, task: Task, run: Run, worker_id: str | None) -> None:
+    forget_unstarted(state, run)
+    run.attempts += 1
+    durations.add_run(state, task, run, has_failed=True)
+    if worker_id is not None and state.machine_version >= leases.FAILURES_COUNTED_FROM:
+        task.spec.namespace_record.workers[worker_id].attempts_failed += 1
+
+
+def cut_off(state: State, task: Task, error: str, worker_id: str | None) -> None:
+    """Count a run that a timeout or a crash has ended: against its functions, or else the task."""
+    run = transitions.run_of(state, task)
+    if begun := step_attempts.cut_off(state, task, run, error, is_final=False):
+        _fail_functions(state, task, error, worker_id, step_failures.soonest_ms(state, begun))
+    else:
+        fail_attempt(state, task, error, may_retry=True, worker_id=worker_id)
+
+
+def _fail_functions(
+    state: State, task: Task, error: str, worker_id: str | None, delay_ms: int
+) -> None:
+    """Count a run that has failed because of functions. The task always keeps one attempt."""
+    run = transitions.run_of(state, task)
+    suspects.forget_losses(run)
+    _count_failure(state, task, run, worker_id)
+    attempt, run.attempts = run.attempts, min(run.attempts, task.spec.policy.max_attempts - 1)
+    transitions.set_error(state, run, error)
+    step_failures.wait(state, task, run, delay_ms)
+    state.happened("retrying", task, worker_id, attempt, error)
 
 
 def snooze(
@@ -248,7 +278,8 @@ def _accept(state: State, task: Task, run: Run, result: Payload, content_type: s
 def fail(state: State, command: Fail) -> Accepted | Refused:
     """Count the failure or snooze the task, unless a newer lease has superseded the token.
 
-    Refused: LIMIT_UNUSED and LIMIT_UNKNOWN if the limit cannot be paused. The lease then goes on.
+    Refused: LIMIT_UNUSED and LIMIT_UNKNOWN if the limit cannot be paused, and STEP_UNKNOWN. The
+    lease then goes on.
     """
     if state.machine_version < CHOSEN_RETRIES_FROM and command.chooses_retry:
         return too_early(state.machine_version, "a chosen retry", CHOSEN_RETRIES_FROM)
@@ -265,12 +296,32 @@ def fail(state: State, command: Fail) -> Accepted | Refused:
     if run is None:
         return leases.lost(task, token)
 
+    step = None if command.step is None else step_failures.failing_step(run, command.step)
+    if command.step is not None and step is None:
+        detail = f"step: task {task.id} has no failed attempt of a step {command.step!r}"
+        return Refused(Refusal.STEP_UNKNOWN, detail)
     if command.pause is not None:
         delay_ms = _delay_ms(task, run.attempts + 1, command.retry_after_ms)
         if refused := pauses.begin(state, task, command.pause, delay_ms):
             return refused
-    _accept_failure(state, task, run, command)
+    if step is None:
+        _accept_failure(state, task, run, command)
+    else:
+        _accept_step_failure(state, task, run, step, command)
     return Accepted(task.id, task.status)
+
+
+def _accept_step_failure(state: State, task: Task, run: Run, step: Step, command: Fail) -> None:
+    delay_ms = step_failures.revise(state, task, step, command)
+    worker_id = end_run(state, task, run)
+    if command.counts:
+        if command.exception is not None:
+            exceptions.keep(state, run, command.lease_token, command.exception)
+        _fail_functions(state, task, command.error, worker_id, delay_ms)
+        return
+    suspects.forget_losses(run)
+    step_failures.wait(state, task, run, delay_ms)
+    state.happened("snoozed", task, worker_id, run.attempts + 1, command.error)
 
 
 def _accept_failure(state: State, task: Task, run: Run, command: Fail) -> None:
@@ -279,6 +330,8 @@ def _accept_failure(state: State, task: Task, run: Run, command: Fail) -> None:
     if command.is_cancelled and run.cancel_requested:
         transitions.finish(state, task, TaskStatus.CANCELLED, worker_id)
         return
+    if command.started and not command.has_crashed:
+        step_retries.discard_timers(state, task, run)
     if not command.counts:
         snooze(state, task, error, worker_id=worker_id, chosen_ms=chosen_ms)
         return
@@ -286,6 +339,8 @@ def _accept_failure(state: State, task: Task, run: Run, command: Fail) -> None:
         exceptions.keep(state, run, command.lease_token, command.exception)
     if not command.started and state.machine_version >= UNSTARTED_RETRIED_FROM:
         fail_unstarted(state, task, error, worker_id=worker_id, chosen_ms=chosen_ms)
+    elif command.has_crashed and command.retry:
+        cut_off(state, task, error, worker_id)
     else:
         fail_attempt(
             state, task, error, may_retry=command.retry, worker_id=worker_id, chosen_ms=chosen_ms

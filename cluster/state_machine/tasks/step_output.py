@@ -74,7 +74,8 @@ def retried(run: Run, discarded: list[Step]) -> None:
 
 def _is_outdated(source: Source, own: Steps, outdated_from: int | None) -> bool:
     if source.step is not None:
-        return source.step not in own.by_name
+        step = own.by_name.get(source.step)
+        return step is None or (step.attempts is not None and not step.position)
     return outdated_from is not None and source.position >= outdated_from
 
 

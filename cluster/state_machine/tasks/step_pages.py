@@ -44,6 +44,9 @@ def page_after(state: State, task: Task, after: StepCursor | None, limit: int) -
         own.restarts,
         tuple(own.discarded.items()) if after is None and own.discarded else (),
         step_output.emitted(run),
+        own.warnings if after is None else (),
+        own.seen,
+        run.losses > 0,
     )
     return _new(StepPage, values)
 
@@ -76,7 +79,7 @@ def _view(state: State, step: Step) -> StepView:
     offset_ms = state.calendar_offset_ms
     outcome = step.outcome or _NO_OUTCOME
     until_ms = None
-    if step.kind is StepKind.SLEEP:
+    if step.kind is StepKind.SLEEP or (step.attempts is not None and step.owner is not None):
         until_ms = due_ms(step.order) + (0 if step.is_dated else offset_ms)
     values = (
         step.name,
@@ -94,5 +97,8 @@ def _view(state: State, step: Step) -> StepView:
         None if step.finished_ms is None else step.finished_ms + offset_ms,
         step.code_version,
         payloads.large_size(outcome.result),
+        step.inputs,
+        step.compensates,
+        0 if step.attempts is None else step.attempts.failed,
     )
     return _new(StepView, values)

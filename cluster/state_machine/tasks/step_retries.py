@@ -6,13 +6,17 @@ from typing import Final
 
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.steps import Step, Steps
-from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
+    BEGUN_PREFIX,
     CANCEL,
     DEPENDENCY_PREFIX,
+    FIRST_REPLAY,
     OPEN,
+    RETRIES_FROM,
     STEPS_MAX,
+    TIMER_PREFIX,
     StepKind,
     StepStatus,
 )
@@ -34,13 +38,50 @@ def discard(state: State, task: Task, own: Steps, start: Step | None) -> dict[st
     if lost:
         steps.discard(state, task, lost)
         step_output.retried(transitions.run_of(state, task), lost)
-    own.has_restarted_cancelled = False
-    _remember(state, task, own, [step.name for step in lost if step.kind is StepKind.FUNCTION])
+    own.has_restarted_cancelled = own.was_cut_off = False
+    own.seen = None
+    names = [step.name for step in lost if _needs_new_key(task, step)]
+    if start is not None and task.spec.plain.replay != FIRST_REPLAY:
+        names.append(RETRIES_FROM)  # Also a function that was never saved may have been undone.
+    _remember(state, task, own, names)
+    for step in lost:
+        if start is None or step.added < start.added:
+            _keep_beginning(state, task, own, step)
     return {
         step.name.removeprefix(DEPENDENCY_PREFIX): step.task_id or ""
         for step in lost
         if step.is_dependency
     }
+
+
+def discard_timers(state: State, task: Task, run: Run) -> None:
+    """Start anew the timeouts to which a handler has not reacted before it raised."""
+    own = run.steps
+    if own is None or task.spec.plain.replay == FIRST_REPLAY:
+        return
+    steps.spend(state, len(own.by_name))
+    timers = [step for step in own.by_name.values() if step.name.startswith(TIMER_PREFIX)]
+    lost = [step for step in timers if step.kind is StepKind.SLEEP and step.position > own.horizon]
+    if lost:
+        steps.discard(state, task, lost)
+
+
+def _needs_new_key(task: Task, step: Step) -> bool:
+    """A function that was cut off may have had its effect, so it keeps its `step_key`."""
+    if step.status is StepStatus.CANCELLED and task.spec.plain.replay != FIRST_REPLAY:
+        return False
+    if step.attempts is None:
+        return step.kind is StepKind.FUNCTION
+    return step.outcome is not None and step.outcome.exception is not None
+
+
+def _keep_beginning(state: State, task: Task, own: Steps, lost: Step) -> None:
+    """Keep runs from passing a compensation by that has failed, and may have had its effect."""
+    name = BEGUN_PREFIX + lost.name
+    if lost.compensates and lost.kind is not StepKind.SLEEP and name not in own.by_name:
+        step = Step(name, StepKind.FUNCTION, state.now.wall_ms)
+        step.compensates = lost.compensates
+        steps.add_ended(state, task, step, StepStatus.COMPLETED, None)
 
 
 def _is_lost(step: Step, horizon: int, start: Step | None) -> bool:

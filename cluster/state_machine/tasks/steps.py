@@ -9,9 +9,16 @@ from collections.abc import Sequence
 from typing import Final
 
 from quorate.cluster.state_machine import calendar
-from quorate.cluster.state_machine.model import FINAL, SCHEDULED
+from quorate.cluster.state_machine.model import FINAL, RETRYING, SCHEDULED
 from quorate.cluster.state_machine.records import sizes
-from quorate.cluster.state_machine.records.steps import Step, StepOutcome, Steps, Wait, children_of
+from quorate.cluster.state_machine.records.steps import (
+    Attempts,
+    Step,
+    StepOutcome,
+    Steps,
+    Wait,
+    children_of,
+)
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.workflows import SharedOutcome
 from quorate.cluster.state_machine.state import State
@@ -19,7 +26,9 @@ from quorate.cluster.state_machine.step_values import OPEN, StepStatus
 from quorate.cluster.state_machine.tasks import transitions
 
 STEPS_A_UNIT: Final = 10  # Changing one task takes about as long as changing this many steps.
+SUPERSEDED_MAX: Final = 1_000  # Beyond this, `compact` takes effect.
 _FIRST_LIST: Final[tuple[int, ...]] = (0,)
+_COMPLETED: Final = StepStatus.COMPLETED  # Looking up an enum member is slow in Python 3.11.
 
 
 def of(state: State, task: Task) -> Steps:
@@ -68,10 +77,36 @@ def end(
     own = of(state, task)
     state.workflows.unwatch(step)
     _count(state, task, own, step, -1)
-    own.changes.append(step)
-    step.changed = len(own.changes)
+    own.list_again(step)
     step.shared = shared
+    if status is _COMPLETED and step.attempts is not None and not step.attempts.failed:
+        step.attempts = None
     _close(state, task, own, step, status, outcome)
+
+
+def change(
+    state: State,
+    task: Task,
+    step: Step,
+    attempts: Attempts,
+    outcome: StepOutcome | None,
+    order: int,
+) -> None:
+    """Change a function that stays open."""
+    own = of(state, task)
+    state.workflows.unwatch(step)
+    _count(state, task, own, step, -1)
+    own.list_again(step)
+    step.attempts, step.outcome, step.order = attempts, outcome, order
+    _count(state, task, own, step, 1)
+    state.workflows.watch(task, step)
+
+
+def compact(state: State, task: Task) -> None:
+    """Shorten the list of changes between two runs. A function may be tried again without end."""
+    own = of(state, task)
+    if len(own.changes) > 2 * len(own.by_name) + SUPERSEDED_MAX:
+        discard(state, task, [])
 
 
 def announce(state: State, task: Task, step: Step) -> None:
@@ -79,9 +114,13 @@ def announce(state: State, task: Task, step: Step) -> None:
     if task.status in FINAL:
         return
     state.happened("step", task, error=step.name)
-    wait = of(state, task).wait
-    if wait is not None and wait.is_ended_by(step.name):
+    own = of(state, task)
+    if own.wait is not None and own.wait.is_ended_by(step.name):
         wake(state, task)
+    elif (
+        task.status is RETRYING and own.failed_token == transitions.run_of(state, task).lease_token
+    ):
+        transitions.make_ready(state, task)
 
 
 def discard(state: State, task: Task, discarded: list[Step]) -> None:
@@ -110,6 +149,9 @@ def block(state: State, task: Task, until: Sequence[Sequence[str]]) -> None:
     for number, names in enumerate(until):
         for name in names:
             step = own.by_name.get(name)
+            if step is not None and step.needs_worker:
+                wake(state, task)
+                return
             if step is None or step.status is OPEN:
                 lists.setdefault(name if step is None else step.name, []).append(number)
                 missing[number] += 1

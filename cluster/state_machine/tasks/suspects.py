@@ -32,7 +32,7 @@ from quorate.cluster.state_machine.model import (
 from quorate.cluster.state_machine.records.tasks import Run, Task, ends_cancelled
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import leases, transitions
+from quorate.cluster.state_machine.tasks import leases, step_attempts, transitions
 
 SUSPECTS_FROM = 3  # The first state machine version in which a lost worker's tasks become suspects.
 HALVING_FROM: Final = 4  # The first state machine version with the rules of this module.
@@ -72,6 +72,10 @@ def lose_delivery(state: State, task: Task, run: Run) -> None:
     The token stays valid until the task is leased again.
     """
     verdict = _verdict(run)
+    if verdict is not None and step_attempts.cut_off(state, task, run, verdict, is_final=True):
+        acquit(state, task, run)  # The functions are blamed, and do not run again.
+        leases.give_back(state, task, why="worker lost")
+        return
     if verdict is not None and not ends_cancelled(task, run):
         worker = leases.take_back(state, task)
         transitions.finish(state, task, TaskStatus.FAILED, worker_id=worker.id, error=verdict)

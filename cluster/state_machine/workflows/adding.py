@@ -11,7 +11,14 @@ from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import FAILED, PAYLOAD_BYTES_MAX, due_key
 from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.records import sizes
-from quorate.cluster.state_machine.records.steps import Step, StepOutcome, Steps, children_of
+from quorate.cluster.state_machine.records.steps import (
+    NO_ATTEMPTS,
+    Attempts,
+    Step,
+    StepOutcome,
+    Steps,
+    children_of,
+)
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.scope import Scope, new_tasks, of_task
@@ -19,6 +26,7 @@ from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
     ANCESTORS_MAX,
     CANCEL,
+    FIRST_REPLAY,
     OPEN,
     STEPS_BYTES_MAX,
     STEPS_FROM,
@@ -31,14 +39,16 @@ from quorate.cluster.state_machine.tasks import (
     dependencies,
     leases,
     outcomes,
+    step_attempts,
     steps,
     transitions,
 )
 from quorate.cluster.state_machine.tasks.commands import Accepted
-from quorate.cluster.state_machine.workflows import children, runs
-from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep
+from quorate.cluster.state_machine.workflows import children, runs, warning_texts
+from quorate.cluster.state_machine.workflows.commands import AddSteps, NewAttempt, NewStep
 
 _new: Final = tuple.__new__  # Creates a NamedTuple three times as fast as its constructor.
+_COMPLETED: Final = StepStatus.COMPLETED
 
 
 def _described(command: AddSteps) -> dict[str, Any]:
@@ -76,7 +86,7 @@ def add_steps(state: State, command: AddSteps) -> Accepted | Refused:
         return leases.lost(task, command.lease_token)
 
     run = transitions.run_of(state, task)
-    news = _unknown(run.steps, command.steps)
+    news = _news(run.steps, command)
     if news:
         given = [command.tasks[new.task] for new in news if new.task is not None]
         if refused := _refusal(state, command, news, given):
@@ -88,16 +98,29 @@ def add_steps(state: State, command: AddSteps) -> Accepted | Refused:
         _add(state, task, command, news, ancestors)
     names = [new.name for new in command.steps if new.cancel]
     cancelled = _cancel(state, task, names) if names else 0
+    if command.warnings:
+        warning_texts.keep(state, task, command.warnings)
     outcomes.hear_owner(state, task, run)
     return _new(Accepted, (task.id, task.status, not (news or cancelled)))
 
 
-def _unknown(own: Steps | None, given: tuple[NewStep, ...]) -> list[NewStep]:
+def _news(own: Steps | None, command: AddSteps) -> list[NewStep]:
+    """The steps that are new, or say something new about an open function."""
     news: dict[str, NewStep] = {}
-    for new in given:
-        if own is None or new.name not in own.by_name:
+    for new in command.steps:
+        step = None if own is None else own.by_name.get(new.name)
+        if step is None or _changes(step, new, command.lease_token):
             news.setdefault(new.name, new)
     return list(news.values())
+
+
+def _changes(step: Step, new: NewStep, token: int) -> bool:
+    if step.attempts is None or step.status is not OPEN:
+        return False
+    if new.attempt is None:
+        return new.result is not None or new.error is not None
+    is_due = step.needs_worker and new.attempt.number > step.attempts.failed
+    return is_due and (new.error is not None or step.attempts.token != token)
 
 
 def _size(new: NewStep) -> int:
@@ -114,7 +137,7 @@ def _refusal(
         if size > PAYLOAD_BYTES_MAX:
             return outcomes.too_large(f"step {new.name!r}", command.task_id, size)
         need += sizes.STEP_BYTES + sizes.text_bytes(new.name) + sizes.text_bytes(new.error)
-        need += sizes.new_blob_bytes(new.result, version)
+        need += sizes.text_bytes(new.inputs) + sizes.new_blob_bytes(new.result, version)
         need += sizes.new_blob_bytes(new.exception, version)
         stored += payloads.new_stored_size(new.result) + payloads.new_stored_size(new.exception)
     if given:
@@ -128,7 +151,8 @@ def _refusal(
 
 def _excess(own: Steps | None, news: list[NewStep], ancestors: int) -> str | None:
     """The task's error, if *news* exceed a limit."""
-    count = len(news) + (0 if own is None else len(own.by_name))
+    known = {} if own is None else own.by_name
+    count = len(known) + len([new for new in news if new.name not in known])
     if count > STEPS_MAX:
         return steps.full_error("steps", count, STEPS_MAX)
     size = sum([_size(new) for new in news]) + (0 if own is None else own.size)
@@ -146,37 +170,85 @@ def _add(
     state: State, task: Task, command: AddSteps, news: list[NewStep], ancestors: list[Task]
 ) -> None:
     run = transitions.run_of(state, task)
-    own = runs.advance(state, task, run)
-    runs.reset_attempts(state, run)
-    leases.restart_timeout(state, task, run)
+    own = runs.begin(state, task, run, command.replay)
+    if any(new.attempt is None for new in news):  # An attempt that stays open is no progress.
+        runs.advance(state, task, run)
+        runs.reset_attempts(state, run)
+    leases.restart_timeout(state, task, run, command.untimed_ms)
     is_too_late = _has_missed_cancellation(own, command)
-    if not (command.continues or is_too_late or all(new.cancel for new in news)):
-        own.horizon = own.ended
+    if not (command.continues or all(new.cancel or new.name in own.by_name for new in news)):
+        _keep_failures(own, command, is_too_late=is_too_late)
     wanted: list[tuple[Step, NewTask]] = []  # Adjacent children, which are added together.
     for new in news:
         if wanted and new.task is None:
             children.add(state, ancestors, wanted)
             wanted = []
-        step = _step(state, new)
+        step = own.by_name.get(new.name) or _step(state, new)
         step.code_version = run.code_version
-        if new.cancel or (is_too_late and step.kind is not StepKind.FUNCTION):
+        is_unwanted = is_too_late and not new.compensates and step.kind is not StepKind.FUNCTION
+        if new.cancel or is_unwanted:
             steps.add_ended(state, task, step, StepStatus.CANCELLED, None)
         elif new.task is not None:
             wanted.append((step, command.tasks[new.task]))
             continue
         elif step.kind is StepKind.SLEEP:
             steps.add_open(state, task, step)
-        elif new.error is None:
-            result = None if new.result is None else state.store(new.result)
-            outcome = _new(StepOutcome, (result, command.content_type, None, None))
-            steps.add_ended(state, task, step, StepStatus.COMPLETED, outcome)
+        elif new.attempt is None:
+            _end_function(state, task, step, new, command.content_type)
+        elif new.error is not None:
+            _fail_attempt(state, task, step, new.attempt, new.error)
         else:
-            exception = None if new.exception is None else state.store(new.exception)
-            outcome = StepOutcome(None, None, new.error, exception)
-            steps.add_ended(state, task, step, StepStatus.FAILED, outcome)
+            _begin_attempt(state, task, step, new.attempt, command.lease_token)
+            continue
         steps.announce(state, task, step)
     if wanted:
         children.add(state, ancestors, wanted)
+    own.was_cut_off = False
+
+
+def _keep_failures(own: Steps, command: AddSteps, *, is_too_late: bool) -> None:
+    """Note that the handler may have reacted to the failures so far, so a retry must keep them."""
+    if not is_too_late:
+        own.horizon = own.ended
+    elif command.replay != FIRST_REPLAY:
+        own.horizon = max(own.horizon, own.by_name[CANCEL].position - 1)
+
+
+def _end_function(state: State, task: Task, step: Step, new: NewStep, content_type: str) -> None:
+    if new.error is None:
+        result = None if new.result is None else state.store(new.result)
+        status, outcome = _COMPLETED, _new(StepOutcome, (result, content_type, None, None))
+    else:
+        exception = None if new.exception is None else state.store(new.exception)
+        status, outcome = StepStatus.FAILED, StepOutcome(None, None, new.error, exception)
+    if step.added:
+        steps.end(state, task, step, status, outcome)
+    else:
+        steps.add_ended(state, task, step, status, outcome)
+
+
+def _begin_attempt(state: State, task: Task, step: Step, new: NewAttempt, token: int) -> None:
+    before = step.attempts or NO_ATTEMPTS
+    values = (new.max_attempts, new.backoff, before.failed, token, before.ended_ms, False)
+    attempts: Attempts = _new(Attempts, values)
+    if step.added:
+        steps.change(state, task, step, attempts, step.outcome, 0)
+        return
+    # The functions that a run begins first are those that the last run has not saved.
+    if steps.of(state, task).was_cut_off and step_attempts.attempts_max(task, attempts) > 1:
+        attempts = attempts._replace(failed=1)
+    step.attempts = attempts
+    steps.add_open(state, task, step)
+
+
+def _fail_attempt(state: State, task: Task, step: Step, new: NewAttempt, error: str) -> None:
+    if not step.added:
+        step.attempts = NO_ATTEMPTS
+        steps.add_open(state, task, step)
+    limits = Attempts(new.max_attempts, new.backoff)
+    attempts = limits.after(new.number, state.now.wall_ms, counts=new.counts)
+    wait_ms = step_attempts.delay_ms(task, attempts, new.retry_after_ms)
+    step_attempts.back_off(state, task, step, attempts, error, wait_ms)
 
 
 def _has_missed_cancellation(own: Steps, command: AddSteps) -> bool:
@@ -191,10 +263,12 @@ def _step(state: State, new: NewStep) -> Step:
     now_ms = state.now.wall_ms
     end_ms = new.until_ms if new.sleep_ms is None else now_ms + new.sleep_ms
     if end_ms is None:
-        return Step(new.name, StepKind.FUNCTION if new.task is None else StepKind.TASK, now_ms)
-    step = Step(new.name, StepKind.SLEEP, now_ms)
-    step.order = due_key(end_ms, state.workflows.next_order())
-    step.is_dated = new.sleep_ms is None
+        step = Step(new.name, StepKind.FUNCTION if new.task is None else StepKind.TASK, now_ms)
+    else:
+        step = Step(new.name, StepKind.SLEEP, now_ms)
+        step.order = due_key(end_ms, state.workflows.next_order())
+        step.is_dated = new.sleep_ms is None
+    step.inputs, step.compensates = new.inputs, new.compensates
     return step
 
 

@@ -2,16 +2,33 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, ClassVar, NamedTuple
 
 from quorate.cluster.state_machine.commands import Command, Refused
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, UNKNOWN_CONTENT_TYPE, NewTask
+from quorate.cluster.state_machine.new_task import (
+    DEFAULT_NAMESPACE,
+    UNKNOWN_CONTENT_TYPE,
+    Backoff,
+    NewTask,
+    without_defaults,
+)
+from quorate.cluster.state_machine.step_values import FIRST_REPLAY
 from quorate.cluster.state_machine.tasks.commands import Accepted
 
 
+class NewAttempt(NamedTuple):
+    """An attempt of a function whose step stays open. It begins now, or has failed."""
+
+    number: int = 1
+    max_attempts: int = 0  # This and the next: if not set, the task's.
+    backoff: Backoff | None = None
+    retry_after_ms: int | None = None  # This and the next: as in `Fail`.
+    counts: bool = True
+
+
 class NewStep(NamedTuple):
-    """A step from a worker. Besides the name, it has one of the six fields that follow it."""
+    """A step from a worker. It has one of the six fields after the name, or else `attempt`."""
 
     name: str
     result: bytes | None = None
@@ -21,17 +38,34 @@ class NewStep(NamedTuple):
     task: int | None = None  # The child's index in `AddSteps.tasks`.
     cancel: bool = False
     exception: bytes | None = None  # With `error`, as in `Fail`.
+    # The fields of state machine version 5. See `Step`.
+    inputs: str | None = None
+    compensates: str | None = None
+    attempt: NewAttempt | None = None  # With `error`, it has failed.
 
     @classmethod
     def of_plain(cls, values: tuple[Any, ...]) -> NewStep:
         """Build the step from unpacked *values*."""
-        # `tuple.__new__` is three times as fast, but does not check the number of values.
-        return tuple.__new__(cls, values) if len(values) == len(cls._fields) else cls(*values)
+        if len(values) < len(_BLANK):  # `tuple.__new__` is three times as fast as `cls`.
+            return tuple.__new__(cls, values + _BLANK[len(values) :])
+        attempt = NewAttempt(*values[-1])
+        if attempt.backoff is not None:
+            attempt = attempt._replace(backoff=Backoff(*attempt.backoff))
+        return cls._make((*values[:-1], attempt))
+
+    @property
+    def plain(self) -> tuple[Any, ...]:
+        """The values to serialize. Quorate 0.3.0 can read them if no newer field is set."""
+        return without_defaults(self, _BLANK, keep=NEW_STEP_FIELDS_V4)
+
+
+NEW_STEP_FIELDS_V4 = NewStep._fields.index("inputs")
+_BLANK = NewStep("")
 
 
 @dataclass(frozen=True, slots=True)
 class AddSteps(Command[Accepted | Refused]):
-    """Add all the steps, or none. A name that exists is left alone, unless it is cancelled.
+    """Add all the steps, or none. A step that exists changes only if it is open.
 
     If the task would exceed a limit of its steps, it fails, and the reply has that status.
     """
@@ -49,6 +83,11 @@ class AddSteps(Command[Accepted | Refused]):
     continues: bool = False
     visible: tuple[str, ...] | None = None  # As in `Submit`.
     namespace: str = DEFAULT_NAMESPACE
+    # The version by which the run replays. The task keeps that of its first step or suspension.
+    replay: int = field(default=FIRST_REPLAY, metadata={"since": 5})
+    warnings: tuple[str, ...] = field(default=(), metadata={"since": 5})
+    # How long the task's timeout does not count, because a function has one of its own.
+    untimed_ms: int = field(default=0, metadata={"since": 5})
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +101,8 @@ class Suspend(Command[Accepted | Refused]):
     # The `StepCursor` up to which the worker keeps the steps. Its next leases leave these out.
     cursor: tuple[int, int] | None = None
     namespace: str = DEFAULT_NAMESPACE
+    replay: int = field(default=FIRST_REPLAY, metadata={"since": 5})  # As in `AddSteps`.
+    seen: int | None = field(default=None, metadata={"since": 5})  # See `StepPage`.
 
 
 @dataclass(frozen=True, slots=True)

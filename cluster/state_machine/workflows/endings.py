@@ -12,7 +12,7 @@ from quorate.cluster.state_machine.records.steps import Step
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import OPEN, StepStatus
-from quorate.cluster.state_machine.tasks import cancellation, dependencies, steps
+from quorate.cluster.state_machine.tasks import cancellation, dependencies, step_attempts, steps
 from quorate.cluster.state_machine.workflows import children, notifications
 
 
@@ -22,7 +22,7 @@ def task_ended(state: State, task: Task) -> None:
     if task.run is not None and task.run.steps is not None:
         steps.stop_waiting(state, task)
         steps.count_shared(state, task, users=0, unfinished=-1)
-        cancellation.cancel_open_steps(state, task)
+        cancellation.cancel_open_steps(state, task, is_end=True)
     if workflows.dependants and (spec.namespace, task.id) in workflows.dependants:
         workflows.endings.append(dependencies.ending_of(state, task))
     if spec.is_child:
@@ -92,19 +92,22 @@ def _tell_dependant(state: State) -> None:
 
 
 def next_sleep_ms(state: State) -> int | None:
-    """The wall time at which the next sleep ends."""
+    """The wall time at which the next sleep or backoff ends."""
     step = _next_sleep(state)
     return None if step is None else _end_ms(state, step)
 
 
 def end_sleep(state: State) -> bool:
-    """End the sleep that is due first. Return False if none is due."""
+    """End the sleep or backoff that is due first. Return False if none is due."""
     step = _next_sleep(state)
     if step is None or _end_ms(state, step) > state.now.wall_ms:
         return False
     task = step.owner
     assert task is not None, "a step in an index must name its task"
-    steps.end(state, task, step, StepStatus.COMPLETED)
+    if step.attempts is None:
+        steps.end(state, task, step, StepStatus.COMPLETED)
+    else:
+        step_attempts.end_backoff(state, task, step)
     steps.announce(state, task, step)
     return True
 

@@ -8,7 +8,7 @@ from operator import attrgetter
 from quorate.cluster.state_machine.model import BLOCKED
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.records import sizes
-from quorate.cluster.state_machine.records.steps import Steps
+from quorate.cluster.state_machine.records.steps import SUPERSEDED, Steps
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import OPEN
@@ -34,7 +34,7 @@ def check(state: State) -> Iterator[str]:
 
 def _counts(task: Task, own: Steps) -> Iterator[str]:
     expected = Steps(0)
-    changes = {}
+    changes = dict.fromkeys(range(1, len(own.changes) + 1), SUPERSEDED)
     for step in own.by_name.values():
         expected.count(step, 1)
         changes[step.added] = changes[step.changed] = step
@@ -66,7 +66,7 @@ def _open_steps(state: State, owners: list[tuple[Task, Steps]]) -> Iterator[str]
     expected = {}
     for task, own in owners:
         for step in own.open_steps():
-            if step.task_id is None or step.is_dependency:
+            if (step.task_id is None and not step.needs_worker) or step.is_dependency:
                 expected[step] = task
             if (task.id, step.name, True) in state.archive.awaited:
                 continue

@@ -48,20 +48,24 @@ def find(state: State, namespace: str, task_id: str) -> Task | Refused:
     return lookups.named_task(state, namespace, task_id) or leases.unknown(task_id)
 
 
-def advance(state: State, task: Task, run: Run) -> Steps:
-    """Note that the handler of a running task uses steps, and has come further. Return them."""
+def begin(state: State, task: Task, run: Run, replay: int) -> Steps:
+    """Note that the handler of a running task uses steps. Return them."""
     if not task.spec.has_steps:
         size = sizes.task_bytes(task)
         task.expires_at_ms = None
         state.bytes_used += sizes.task_bytes(task) - size
-        quota.change_spec(state, task, with_steps(task.spec.plain))
+        quota.change_spec(state, task, with_steps(task.spec.plain, replay))
         if run.cancel_requested:
             cancellation.add_cancel_step(state, task, run)
+    return steps.of(state, task)
+
+
+def advance(state: State, task: Task, run: Run) -> None:
+    """Note that the handler has come further, so it neither crashes its worker nor misfits it."""
     suspects.acquit(state, task, run)
     if run.unstarted_by:
         outcomes.forget_unstarted(state, run)
         transitions.set_error(state, run, None)
-    return steps.of(state, task)
 
 
 def reset_attempts(state: State, run: Run) -> None:
@@ -106,7 +110,10 @@ def suspend(state: State, command: Suspend) -> Accepted | Refused:
             if name not in known and not name.startswith(SIGNAL_PREFIX):
                 return Refused(Refusal.STEP_UNKNOWN, f"until: task {task.id} has no step {name!r}")
 
-    own = advance(state, task, run)
+    own = begin(state, task, run, command.replay)
+    advance(state, task, run)
+    own.seen, own.was_cut_off = command.seen, False
+    steps.compact(state, task)
     worker_id = outcomes.end_run(state, task, run)
     run.worker_id = None
     transitions.move(state, task, BLOCKED)
@@ -141,7 +148,11 @@ def restart(state: State, command: Restart) -> Accepted | Refused:
     if refused := quota.refuse_steps(state, grown, stored, "the checkpoint needs"):
         return refused
 
-    own = advance(state, task, run)
+    replay = task.spec.namespace_record.workers[run.worker_id or ""].replay
+    own = begin(state, task, run, replay)
+    if replay > task.spec.plain.replay:
+        quota.change_spec(state, task, with_steps(task.spec.plain, replay))
+    advance(state, task, run)
     worker_id = outcomes.end_run(state, task, run)
     if own.has_restarted_cancelled:  # Otherwise a loop that never waits could not be cancelled.
         transitions.finish(state, task, TaskStatus.CANCELLED, worker_id)
@@ -204,4 +215,5 @@ def _start_over(state: State, task: Task, own: Steps, read: dict[str, int]) -> N
     own.by_name = {step.name: step for step in own.by_name.values()}
     own.signal_counts, own.discarded = counts or None, None
     own.restarts += 1
+    own.seen, own.was_cut_off = None, False
     steps.grow(state, task, own, sizes.steps_bytes(own) - own.memory)

@@ -6,7 +6,7 @@ Import this module only when a value needs it, because it imports pydantic.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Set
 from enum import Enum
 from types import NoneType, UnionType
 from typing import Annotated, Any, Literal, Union, get_args, get_origin
@@ -48,6 +48,7 @@ class Conversion:
         shapes = _Shapes(is_result=is_result)
         self._shape = shapes(hint)
         self._convert = converter(hint, inner=_classes_in(self._shape))
+        self.has_sets = any(issubclass(each, Set) for each in _classes_in(self._shape))
 
     def read(self, data: Any) -> Any:
         """Convert a plain value to the annotated type.

@@ -1,6 +1,7 @@
 """The steps of handlers: `context.step`, `sleep`, `signal`, `all`, `first` and `restart`.
 
-`replay.py` decides without I/O what a run does next, from the saved steps (`journal.py`) and those
-that the handler waits for (`kinds.py`). `workflow.py` creates the steps. `leased.py` carries the
-decisions out for a worker, through `link.py` or `process_link.py`, and `bare.py` for a test.
+`workflow.py` creates the steps (`kinds.py`). From them and the saved ones (`journal.py`),
+`replay.py` decides without I/O what a run does next, and `matching.py` whether it may go on at all.
+`leased.py` carries the decisions out for a worker, `ordered.py` adds what the branches of an async
+handler need, and `bare.py` does it for a test. docs/internals/replay.md explains the rules.
 """

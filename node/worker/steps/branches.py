@@ -12,7 +12,6 @@ from typing import Any
 
 from quorate.gateway.wire.annotations import shown
 from quorate.node.worker.context import GiveUp
-from quorate.node.worker.steps.errors import INVALID_PREFIX
 
 NAME_CHARACTERS_MAX = 200
 _DEPTH_MAX = 32  # The thread of a pool is a new branch in each run that it serves.
@@ -91,13 +90,6 @@ class Branches:
         self.uses += 1
         self._names[key] = (count, branch, self.uses)
         return f"{key}#{count}"
-
-    def has_used(self, full_name: str) -> bool:
-        """Whether `number` has returned this name. A rejected signal needs no number."""
-        if full_name.startswith(INVALID_PREFIX):
-            return True
-        key, _, count = full_name.rpartition("#")
-        return key in self._names and count.isdecimal() and int(count) <= self._names[key][0]
 
     def alive(self) -> set[Owner]:
         """The owners of the root and of the other branches that have not ended."""

@@ -14,12 +14,14 @@ from typing import Any
 from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
 from quorate.cluster.state_machine.payloads import LARGE_BYTES_MAX
 from quorate.node.worker.actions import Object
+from quorate.node.worker.context import Cancellation, StopReason
 from quorate.node.worker.outcomes import Completed, UnreportableError, exited, failure
 from quorate.node.worker.steps.kinds import Single
 from quorate.node.worker.tasks import kept_with_size
 
 # The step whose function is calling, also on its thread and in a handler's process.
 running_step: ContextVar[Single | None] = ContextVar("quorate.running_step", default=None)
+running_function: ContextVar[FunctionRun | None] = ContextVar("quorate.function", default=None)
 # Wraps each function that gets a thread of its own. Django closes that thread's connections in it.
 around_thread: ContextVar[Callable[[], contextlib.AbstractContextManager[object]]] = ContextVar(
     "quorate.around_thread", default=contextlib.nullcontext
@@ -31,23 +33,33 @@ Ended = Completed | BaseException
 class FunctionRun:
     """One call of a step's function. Its asynchronous part, if it has one, runs on *loop*."""
 
+    attempt = max_attempts = 1
+    has_started = False  # Until then, it waits for the cluster to save that it begins.
+    has_timed_out = False
+    timer: asyncio.TimerHandle | None = None
+
     def __init__(
         self,
         step: Single,
-        attempt: int,
         variables: contextvars.Context,
         loop: asyncio.AbstractEventLoop,
         on_end: Callable[[FunctionRun, Ended], None],
     ) -> None:
         self.step = step
-        self.attempt = attempt
+        self.cancelled = Cancellation()
         self.is_async = inspect.iscoroutinefunction(step.call[0])
         self.is_interrupted = False
         self.variables = variables.copy()
         self.variables.run(running_step.set, step)
+        self.variables.run(running_function.set, self)
         self._loop = loop
         self._on_end = on_end
         self._task: asyncio.Task[Ended] | None = None
+
+    @property
+    def is_on_thread(self) -> bool:
+        """Whether it is a plain function that has not returned something to await."""
+        return not self.is_async and self._task is None
 
     def start(self) -> None:
         """Start an async function on the loop, and a plain one on a new thread."""
@@ -68,16 +80,20 @@ class FunctionRun:
         else:
             call_on(self._loop, self._start_task, ended)
 
-    def interrupt(self) -> None:
+    def interrupt(self, reason: StopReason) -> None:
         """Cancel an async function, once. A thread cannot be stopped."""
-        if not self.is_interrupted:
-            self.is_interrupted = True
-            if self._task is not None:
-                call_on(self._loop, self._task.cancel)
+        self.cancelled.set(reason)
+        if self.is_interrupted:
+            return
+        self.is_interrupted = True
+        if not self.has_started:
+            self._on_end(self, asyncio.CancelledError())
+        elif self._task is not None:
+            call_on(self._loop, self._task.cancel)
 
     def _start_task(self, work: Awaitable[Any] | None) -> None:
         self._task = self._loop.create_task(awaited(self.step, work), context=self.variables)
-        self._task.add_done_callback(self._on_done)
+        self._task.add_done_callback(self._on_done, context=contextvars.Context())
         if self.is_interrupted:
             self._loop.call_soon(self._task.cancel)
 

@@ -11,24 +11,54 @@ from typing import Any
 
 import msgpack
 
-from quorate.cluster.state_machine.step_values import CANCEL
+from quorate.cluster.state_machine.step_values import BEGUN_PREFIX, CANCEL, SIGNAL_PREFIX
 from quorate.node.worker.actions import Object
-from quorate.node.worker.steps.errors import StepFailed
+from quorate.node.worker.steps.errors import INVALID_PREFIX, StepFailed
 
 CACHE_BYTES_MAX = 64 << 20
 _STEP_BYTES = 400  # A step without its outcome.
+SKIPPED_PREFIX = "skipped:"  # Of the step which says that no run must wait for the earlier ones.
+
+
+def is_asked_for(name: str) -> bool:
+    """Whether the step of this name is one that the handler's code makes."""
+    return "#" in name and not name.startswith((SIGNAL_PREFIX, INVALID_PREFIX, BEGUN_PREFIX))
+
+
+def is_resumed(page: Object | None) -> bool:
+    """Whether the *page* of a lease shows that an earlier run has come to a step."""
+    if page is None:
+        return False
+    has_steps = any(is_asked_for(each["name"]) for each in page["steps"])
+    return has_steps or "seen" in page or page["after"] is not None
 
 
 class Saved:
     """A step as the cluster has it. `position` is None while it is open."""
 
-    __slots__ = ("_is_packed", "_outcome", "added", "kind", "position", "size", "status")
+    __slots__ = (
+        "_is_packed",
+        "_outcome",
+        "added",
+        "compensates",
+        "failed_attempts",
+        "inputs",
+        "is_backing_off",
+        "kind",
+        "position",
+        "size",
+        "status",
+    )
 
     def __init__(self, step: Object) -> None:
         self.kind: str = step["kind"]
         self.status: str = step["status"]
         self.added: int = step["added"]
         self.position: int | None = step["position"]
+        self.inputs: str | None = step.get("inputs")
+        self.compensates: str | None = step.get("compensates")
+        self.failed_attempts: int = step.get("failed_attempts", 0)
+        self.is_backing_off = self.kind == "function" and step.get("until") is not None
         outcome: Any = step.get("result")
         if self.status in ("failed", "cancelled"):
             outcome = [step.get("error"), step.get("exception")]
@@ -54,25 +84,47 @@ class Saved:
 class Journal:
     """The steps of one task up to `cursor`."""
 
+    seen: int | None = None  # The last position that the handler has reacted to.
+    newest: str | None = None  # The last step that the handler has added.
+    has_compensations = False
+    is_by_inputs = False  # Whether steps are named after their inputs.
+
     def __init__(self) -> None:
         self.steps: dict[str, Saved] = {}
         self.cursor: str | None = None
         self.restarts = 0
         self.discarded: Object = {}
         self.size = 0  # Roughly the bytes of memory.
+        self.warnings: set[str] = set()
+
+    @property
+    def is_of_workflow(self) -> bool:
+        """Whether the cluster certainly knows that the handler uses steps."""
+        return self.newest is not None or self.seen is not None or self.restarts > 0
 
     def read(self, page: Object) -> None:
         """Add a page that continues `cursor`, or that starts from the beginning."""
         if page["after"] is None:
             self.steps.clear()
-            self.size = 0
+            self.size, self.newest = 0, None
+            self.warnings.update(page.get("warnings", ()))
             self.discarded = page.get("discarded") or {}
         for step in page["steps"]:
             before = self.steps.get(step["name"])
             saved = self.steps[step["name"]] = Saved(step)
             self.size += saved.size - (before.size if before else 0)
+            if before is None:
+                self._note(step["name"], saved)
         self.cursor = page["next"]
         self.restarts = page["restarts"]
+        self.seen = page.get("seen")
+
+    def _note(self, name: str, saved: Saved) -> None:
+        self.has_compensations |= saved.compensates is not None
+        if is_asked_for(name):
+            self.is_by_inputs |= saved.inputs is not None and "-" in name.rpartition("#")[2]
+            if self.newest is None or saved.added > self.steps[self.newest].added:
+                self.newest = name
 
     def cancelled_children(self) -> list[str]:
         """The steps of the children that the request to cancel has reached, and that still run."""
@@ -81,6 +133,7 @@ class Journal:
             name
             for name, step in self.steps.items()
             if step.position is None and step.kind == "task" and step.added < request.added
+            if not step.compensates
         ]
 
 

@@ -6,20 +6,25 @@ replay decides the same. This module does no I/O.
 
 from __future__ import annotations
 
+import itertools
 from abc import abstractmethod
-from collections.abc import Callable, Generator, Iterator, Sequence
+from collections.abc import Generator, Iterator, Sequence
+from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
 
 from quorate.cluster.state_machine.step_values import SIGNAL_PREFIX, signal_step
 from quorate.gateway.wire.annotations import Misfit
+from quorate.gateway.wire.sorted_sets import with_sorted_sets
 from quorate.node.worker.actions import Object
 from quorate.node.worker.context import NotStarted
 from quorate.node.worker.steps.errors import (
     INVALID_PREFIX,
+    REJECTED,
     InvalidSignal,
     SignalTimeout,
     StepFailed,
 )
+from quorate.node.worker.steps.journal import Saved
 from quorate.node.worker.steps.results import ANYTHING, ResultType
 from quorate.node.worker.steps.step import Step
 
@@ -29,7 +34,9 @@ if TYPE_CHECKING:
 
 Claims = dict[str, int]  # How many signals of each name the earlier parts of one wait would read.
 Until = list[list[str]]  # As in the call `suspend`.
-Call = tuple[Callable[..., Any], tuple[Any, ...], dict[str, Any]]
+Call = tuple[Any, tuple[Any, ...], dict[str, Any]]  # A function or a child, and its arguments.
+
+_numbers = itertools.count()
 
 
 class StepsChanged(NotStarted):
@@ -39,6 +46,23 @@ class StepsChanged(NotStarted):
         super().__init__(f"steps_changed: step {name!r} {how}")
 
 
+class Wait:
+    """One branch's wait for a step."""
+
+    is_started = False
+    is_remote = False  # Whether it includes a step that the cluster ends.
+    is_cancelled = False  # Whether the task's cancellation has hit it.
+    must_finish = False  # Whether the handler has returned, and its functions must still run.
+    # Whether saving its steps tells nothing new about how the handler reacted to a failure. If it
+    # does, a retry keeps that failure, because the steps may be a compensation.
+    continues = True
+
+    def __init__(self, step: Part) -> None:
+        self.step = step
+        # Sorts waits that end together. `as_completed` starts its branches in a random order.
+        self.rank = step.name, next(_numbers)
+
+
 class Part(Step[Any]):
     """A step as a part of a wait. `unended` and `until` rely on the latest `look`."""
 
@@ -46,6 +70,8 @@ class Part(Step[Any]):
     position: int | None = None  # Where in the journal it has ended.
     is_settled = False  # Whether `value` or `error` is final.
     has_lost = False  # Whether another step has won a race against it.
+    compensates: str | None = None  # What it reacts to, if it is part of a compensation.
+    is_protected = False  # Whether it does the work of a compensation, which no cancel may cut.
     value: Any = None
     error: Exception | None = None
 
@@ -89,6 +115,11 @@ class Part(Step[Any]):
             self.error = StepFailed(self.name, "cancelled")
 
 
+def _read(returns: ResultType, saved: Saved, replay: Replay) -> Any:
+    value = returns.read(saved.result())
+    return with_sorted_sets(value) if returns.has_sets and not replay.is_first_version else value
+
+
 class Single(Part):
     """A function, a sleep, a child or a dependency: one step of the journal."""
 
@@ -97,6 +128,10 @@ class Single(Part):
     request_bytes = 0
     is_started = False  # Whether this run has started it.
     is_racing = False
+    is_needless = False  # Whether this run has cancelled it.
+    has_emitted = False
+    inputs: str | None = None
+    options: Object = MappingProxyType({})  # Those of a function, from `using`.
 
     def __init__(
         self, workflow: Workflow, name: str, kind: str, returns: ResultType = ANYTHING
@@ -109,16 +144,20 @@ class Single(Part):
     def look(self, replay: Replay, _claims: Claims, /) -> int | None:
         saved = replay.saved.get(self.name)
         if saved is not None:
-            if saved.kind != self.kind:
+            if saved.kind != self.kind and not self._was_rejected(saved):
                 raise StepsChanged(self.name, f"is a {self.kind}, but was saved as a {saved.kind}")
             self.position = saved.position
         return self.position
+
+    def _was_rejected(self, saved: Saved) -> bool:
+        error = saved.failure(self.name).error if saved.status == "failed" else None
+        return (error or "").startswith(REJECTED)
 
     def settle(self, replay: Replay) -> None:
         saved = replay.saved[self.name]
         if saved.status == "completed":
             try:
-                self.value = self.returns.read(saved.result())
+                self.value = _read(self.returns, saved, replay)
             except Misfit as error:
                 raise StepsChanged(self.name, f"has a saved result that {error}") from None
         else:
@@ -200,7 +239,7 @@ class Signal(Part):
             replay.show_failure(self.error)
             return
         try:
-            self.value = self._returns.read(replay.saved[self.name].result())
+            self.value = _read(self._returns, replay.saved[self.name], replay)
         except Misfit as error:
             self.error = InvalidSignal(f"the data of the signal {self.signal!r} {error}")
             replay.reject(Single(self.workflow, self._rejection, "function"), self.error)
@@ -251,6 +290,10 @@ class All(Group):
 
     _latest = 0  # The last position of the members that have left `_open`.
 
+    def __init__(self, workflow: Workflow, members: Sequence[Part]) -> None:
+        super().__init__(workflow, members)
+        self.is_protected = bool(members) and all(each.is_protected for each in members)
+
     def look(self, replay: Replay, claims: Claims) -> int | None:
         if self.is_settled:
             return self.position
@@ -287,6 +330,11 @@ class All(Group):
 class First(Group):
     """Ends with the member that ends first, and cancels the others."""
 
+    def __init__(self, workflow: Workflow, members: Sequence[Part]) -> None:
+        super().__init__(workflow, members)
+        if any(each.is_protected for each in members):
+            self.is_protected = all(each.compensates for each in self.singles())
+
     def look(self, replay: Replay, claims: Claims) -> int | None:
         if self.is_settled:
             return self.position
@@ -296,8 +344,10 @@ class First(Group):
             position = each.look(replay, own)
             if position is not None and (self.position is None or position < self.position):
                 self.position, winner = position, (each, own)
-        if winner is not None and replay.may_show(self.position):
-            claims.update(winner[1])
+        if winner is None or self.position is None or not replay.may_show(self.position):
+            return self.position
+        claims.update(winner[1])
+        if len(self._open) > 1 and replay.may_decide(self.position):
             runners, self._open = self._open, [winner[0]]
             for each in runners:
                 if each is not winner[0]:

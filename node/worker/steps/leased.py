@@ -1,7 +1,8 @@
-"""The steps of a run in a worker: runs their functions, wakes their waits, and ends the run.
+"""The steps of a run in a worker: wakes their waits, and ends the run.
 
 A step that has ended returns on the caller's thread. All else happens in `_advance`, on the event
-loop. One lock guards the state.
+loop. One lock guards the state. Here, a wait ends as soon as it can. That is right for one branch,
+and it is how the first version of replays works. `ordered.py` replaces it for async handlers.
 """
 
 from __future__ import annotations
@@ -9,36 +10,34 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import contextvars
-import logging
-from collections.abc import Generator
+from collections.abc import Callable, Generator, Sequence, Set
 from concurrent.futures import Future
 from functools import partial
 from typing import Any, Literal, NoReturn, cast
 
-from quorate.cluster.state_machine.step_values import CANCEL
+from quorate.cluster.state_machine.step_values import CANCEL, FIRST_REPLAY, NEWEST_REPLAY
 from quorate.node.worker.actions import Object
 from quorate.node.worker.context import Context, GiveUp
-from quorate.node.worker.exceptions import frames_of_handler
-from quorate.node.worker.outcomes import Completed, HandlerCancelledError, Suspended
+from quorate.node.worker.outcomes import Suspended
 from quorate.node.worker.output import OfStep
-from quorate.node.worker.retry import Retry
+from quorate.node.worker.steps import hash_order
+from quorate.node.worker.steps.attempts import Attempts
 from quorate.node.worker.steps.branches import Owner
 from quorate.node.worker.steps.functions import (
-    Ended,
-    FunctionRun,
     call_on,
-    failure_fields,
     running_step,
 )
-from quorate.node.worker.steps.journal import Journal
-from quorate.node.worker.steps.kinds import Part, Single
+from quorate.node.worker.steps.journal import Journal, is_resumed
+from quorate.node.worker.steps.kinds import Part, Single, StepsChanged, Until
+from quorate.node.worker.steps.matching import base_of
 from quorate.node.worker.steps.replay import AT_ONCE, Replay
 from quorate.node.worker.steps.saving import Link, Saver, Shared
+from quorate.node.worker.steps.step import Step
+from quorate.node.worker.steps.step_context import StepContext
 from quorate.node.worker.steps.waiters import TaskWaiter, ThreadWaiter, Waiter
 from quorate.node.worker.steps.workflow import Workflow
 from quorate.node.worker.tasks import kept
 
-THREADS_MAX = 32  # How many plain functions of one run may run at the same time.
 # If a branch waits for something else than a step, such as `gather`, it gets this long to go on.
 QUIET_SECONDS = 0.05
 _LATE_TURNS = 10  # It also gets turns of the loop, because a busy loop makes few in that time.
@@ -46,46 +45,58 @@ _QUIET_TURNS = 3  # Otherwise, new asyncio tasks get this many turns to reach a 
 
 Notice = Literal["cancel", "drain", "stop"]
 
-log = logging.getLogger(__name__)
-
 
 class LeasedWorkflow(Workflow):
     """The steps of one lease. When the handler has ended, call `close` and then `outcome`."""
 
+    # Defaults of the class, because most runs change few of them.
+    _ending: Suspended | BaseException | None = None  # It replaces the handler's outcome.
+    _root_knows = False  # Whether the root has been interrupted for the ending.
+    _was_hasty = False  # Whether the run was ended without `QUIET_SECONDS`.
+    _known: Set[Owner] = frozenset()  # The branches at that time.
+    _is_planned = _is_closed = False
+    _quiet: asyncio.Handle | None = None
+    _finishing: Future[None] | None = None
+    _forgotten: Sequence[Step[Any]] = ()  # The steps without a wait when the handler ended.
+    _progress: tuple[Any] | None = None  # The latest one of code that has run before.
+
     def __init__(
         self, context: Context, lease: Object, root: Owner | None, link: Link, shared: Shared
     ) -> None:
+        version = min(lease.get("replay", FIRST_REPLAY), NEWEST_REPLAY)
         if (page := lease.get("steps")) is not None:
             journal, is_loaded = shared.cache.take(context.task_id, page)
         else:  # No function may run before it is certain that the cluster can save it.
-            journal, is_loaded = Journal(), shared.is_upgraded
-        replay = Replay(journal, is_loaded=is_loaded)
+            journal, is_loaded = Journal(), shared.is_upgraded or version != FIRST_REPLAY
+        salt, match = context.task_id, lease.get("match_steps")
+        replay = Replay(journal, is_loaded=is_loaded, version=version, salt=salt, match=match)
         super().__init__(context, replay, root, lease.get("depends_on") or ())
         self._link = link
         self._shared = shared
-        self._loop = shared.loop
-        self._saver = Saver(replay, link, shared, self._lock, self._advance)
+        self._loop = loop = shared.loop
+        self._cancelled = context.cancelled  # That of the run, also if a function is calling.
+        self._may_replay = is_resumed(page) or (not is_loaded and context.deliveries > 1)
+        self._attempts = Attempts(context, lease, replay, link, loop, self._lock, self._plan)
+        untimed = self._attempts.untimed_seconds
+        self._saver = Saver(context, replay, link, shared, self._lock, self._advance, untimed)
         self._variables = contextvars.Context()  # What the worker does is no part of the run.
-        self._functions: dict[Single, FunctionRun] = {}  # With the losers of races.
-        self._threads: set[Single] = set()  # The plain ones, without the losers.
         self._woken: set[Waiter] = set()  # Their branches have not continued yet.
-        self._ending: Suspended | BaseException | None = None  # It replaces the handler's outcome.
-        self._root_knows = False  # Whether the root has been interrupted for the ending.
-        self._was_hasty = False  # Whether the run was suspended without `QUIET_SECONDS`.
-        self._known: set[Owner] = set()  # The branches at that time.
-        self._is_planned = self._is_closed = False
-        self._quiet: asyncio.Handle | None = None
-        self._finishing: Future[None] | None = None
+        context.__class__ = StepContext
 
     # The handler's side.
 
     def wait(self, step: Part) -> Generator[Any, None, Any]:
         if self._branches.has_others and self._is_new_branch():
             yield  # Let the others begin, so that a replay knows them as the first run did.
+        return (yield from self._wait(step, TaskWaiter))
+
+    def _wait(
+        self, step: Part, new_waiter: Callable[[Part, Owner], TaskWaiter]
+    ) -> Generator[Any, None, Any]:
         with self._lock:
             waiter = None
             if not self._settle(step):
-                waiter = TaskWaiter(step, self._branches.current().owner)
+                waiter = new_waiter(step, self._branches.current().owner)
                 self._begin(waiter)
         if waiter is not None:
             try:
@@ -120,17 +131,44 @@ class LeasedWorkflow(Workflow):
     def restart(self, checkpoint: Any) -> NoReturn:
         self._check_caller("restart")
         fields = {"checkpoint": kept(checkpoint), "read": dict(self.replay.read)}
-        self._unwind(self.replay.failure or self._unreached() or Suspended("restart", fields))
+        self._unwind(self.replay.failure or self._objection() or Suspended("restart", fields))
 
     @property
     def defers_cancel(self) -> bool:
         return self.replay.is_cancelling and self._ending is None and self.calling_step is None
+
+    @property
+    def is_replaying(self) -> bool:
+        if self._is_closed or self.calling_step is not None:
+            return False
+        if self._cancelled.reason in ("suspended", "failed"):
+            return True  # A later run leaves through the same `finally` blocks.
+        return self._may_replay and self.replay.is_replaying
+
+    def progress(self, value: Any) -> None:
+        # A replay must not let the progress go back. Its last value may never have been stored.
+        if not self.is_replaying:
+            self._progress = None
+            super().progress(value)
+        elif self._ending is None:
+            self._progress = (kept(value),)
 
     def emit(self, value: Any) -> None:
         # What a handler emits while it unwinds, in `finally`, a replay would not repeat.
         step = self.calling_step
         if self._ending is None and (step is None or step in self.replay.running):
             super().emit(value if step is None else OfStep(step.name, value))
+            if step is not None:
+                step.has_emitted = True
+
+    def _add(self, step: Single) -> None:
+        super()._add(step)
+        if self._shared.replays and step.inputs and step.name.endswith("#2"):
+            loop = self.context.type, step.name
+            if loop not in self._shared.searched_loops:
+                if mistake := hash_order.mistake_in(step):
+                    self._reject(mistake)
+                self._shared.searched_loops.add(loop)
 
     def _reject(self, mistake: GiveUp) -> NoReturn:
         self._unwind(mistake)
@@ -150,21 +188,40 @@ class LeasedWorkflow(Workflow):
     def _settle(self, step: Part) -> bool:
         if running_step.get() is not None and not step.is_settled:
             self._check_caller(step.name)
-        self._unwaited.pop(step, None)
-        if self._ending is not None:
+        if not self._is_closed:
+            self._unwaited.pop(step, None)
+        if self._ending is not None or not (step.is_settled or self._may_end_at_once()):
             return False
         is_settled = self.replay.settle(step)
-        if self.replay.unsaved:  # The losers of a race.
+        if self.replay.backlog.steps or self.replay.waits:  # Losers of a race, or other branches.
             self._plan()
         return is_settled
+
+    def _may_end_at_once(self) -> bool:
+        """Whether the caller may have an outcome without regard to other branches."""
+        return True
+
+    def _admit(self, waiter: Waiter) -> None:
+        """Add a wait that has not ended at once."""
+        if self.replay.waits and not self.replay.is_first_version:
+            self._warn_of_threads()
+        self.replay.begin(waiter)
+        self.replay.start(waiter)
+
+    def _warn_of_threads(self) -> None:
+        self.replay.backlog.warn(
+            "branches outside the worker's event loop wait for steps, so a replay may order them"
+            " differently: use context.all, or asyncio tasks in an async handler"
+        )
 
     def _begin(self, waiter: Waiter) -> None:
         if self._ending is None:
             if self._branches.uses:  # Reading its dependencies does not make a task a workflow.
-                self._link.use()
-            self.replay.begin(waiter)
-            self._start_functions()
-            if waiter.step not in self.replay.running:
+                self._link.tell("use")
+            self._admit(waiter)
+            if waiter.is_started:
+                self._attempts.start_due()
+            if waiter.step not in self.replay.running or self._saver.is_busy or self._progress:
                 self._plan()
             return
         if self._was_hasty and waiter.owner not in self._known:
@@ -198,20 +255,34 @@ class LeasedWorkflow(Workflow):
                 self._saver.must_read = True
             self._plan()
 
-    def close(self) -> Future[None] | None:
+    def close(self, error: BaseException | None) -> Future[None] | None:
         """Note that the handler has ended. If other branches must finish, wait for the result."""
         with self._lock:
-            replay = self.replay
             self._is_closed = self._root_knows = True
-            # `gather` raises as soon as one branch has, while others may still be compensating.
-            is_compensating = replay.has_shown_cancel and self._branches.has_others
-            replay.is_leaving |= not is_compensating
-            is_busy = self._ending is None and (self._saver.is_busy or is_compensating)
-            if is_busy or replay.running:
+            self._forgotten = list(self._unwaited)
+            has_branches = self._close_branches(error)
+            self.replay.is_leaving |= not has_branches
+            if error is None and self._ending is None:
+                self._warn_of_changed_inputs()
+            is_busy = self._ending is None and (self._saver.is_busy or has_branches)
+            if is_busy or self.replay.running:
                 self._finishing = Future()
                 self._finishing.set_running_or_notify_cancel()
                 self._plan()
             return self._finishing
+
+    def _close_branches(self, _error: BaseException | None, /) -> bool:
+        """Return whether other branches may still start steps."""
+        # `gather` raises as soon as one branch has, while others may still be compensating.
+        return self.replay.has_shown_cancel and self._branches.has_others
+
+    def _warn_of_changed_inputs(self) -> None:
+        matching = self.replay.matching
+        if matching.mode == "inputs" and (name := matching.first_unasked()):
+            self.replay.backlog.warn(
+                f"the step {base_of(name)!r} was saved with inputs that the last run did not give"
+                ' it. With match_steps="inputs", a step runs again whenever its inputs change'
+            )
 
     def outcome(self, result: Any, error: BaseException | None) -> Any:
         """Return or raise how the run has ended, given what the handler has returned or raised."""
@@ -219,88 +290,53 @@ class LeasedWorkflow(Workflow):
             ending = self._ending or self.replay.failure or self._own_ending(error)
             self._was_hasty = False
             self._interrupt_all(asyncio.CancelledError())
+        if isinstance(ending, StepsChanged) and self._shared.replays:
+            raise GiveUp(str(ending))  # A test must not pass because a later try is lucky.
         if isinstance(ending, BaseException):
             raise ending
         if ending is None:
             return result
-        journal = self.replay.journal
-        if ending.call == "suspend" and self._shared.cache.keep(self.context.task_id, journal):
-            return Suspended(ending.call, {**ending.fields, "cursor": journal.cursor})
-        return ending
+        if ending.call != "suspend":
+            return ending
+        fields, journal = dict(ending.fields), self.replay.journal
+        if not self.replay.is_first_version:
+            fields |= {"replay": NEWEST_REPLAY, "seen": self.replay.shown}
+        if self._shared.cache.keep(self.context.task_id, journal):
+            fields["cursor"] = journal.cursor
+        return Suspended(ending.call, fields)
 
     def _own_ending(self, error: BaseException | None) -> BaseException | None:
+        if mixed := self.replay.matching.mix_up():
+            return mixed
         if self.replay.has_shown_cancel:
             if isinstance(error, asyncio.CancelledError):
-                self.context.cancelled.set()
-            return error
+                self._cancelled.set()
+            elif error is not None:
+                return error
+            return self.replay.matching.objection() or error
         if error is not None:
             return error
-        if self.context.cancelled.was_noticed:
+        if self._cancelled.was_noticed:
             return asyncio.CancelledError()
-        for step in self._unwaited:
-            return GiveUp(
-                f"the handler returned without waiting for step {step.name!r}, which never started:"
-                " await it, or call its result() in a plain handler"
-            )
-        return self._unreached()
-
-    def _unreached(self) -> GiveUp | None:
-        """In a test of replays, the error if the handler has not come to a saved step."""
-        for name, step in self.replay.saved.items() if self._shared.replays else ():
-            if step.kind != "signal" and "#" in name and not self._branches.has_used(name):
+        for step in self._forgotten:
+            if step in self._unwaited and step.name not in self.replay.saved:
                 return GiveUp(
-                    f"a replay did not reach the saved step {name!r}: the code between steps must"
-                    " depend only on the task's data and on the results of steps"
+                    f"the handler returned without waiting for step {step.name!r}, which never"
+                    " started: await it, or call its result() in a plain handler"
                 )
-        return None
+        return self._objection()
 
-    # Functions.
-
-    def _start_functions(self) -> None:
-        while len(self._threads) < THREADS_MAX and (due := self.replay.next_function()):
-            step, waiter = due[0], cast("Waiter", due[1])
-            function = self._functions[step] = FunctionRun(
-                step, self.context.attempt, waiter.variables, waiter.loop, self._on_function_end
+    def _objection(self) -> GiveUp | None:
+        """Why the run must not end well. In a test of replays, it must come to each saved step."""
+        matching = self.replay.matching
+        objection = matching.objection()
+        is_strict = self._shared.replays and (matching.mode != "inputs" or self._is_closed)
+        if objection is None and is_strict and (name := matching.first_unasked()):
+            return GiveUp(
+                f"a replay did not reach the saved step {name!r}: the code between steps must"
+                " depend only on the task's data and on the results of steps"
             )
-            if not function.is_async:
-                self._threads.add(step)
-            waiter.start(function)
-
-    def _on_function_end(self, function: FunctionRun, ended: Ended) -> None:
-        step, replay = function.step, self.replay
-        with self._lock:
-            del self._functions[step]
-            self._threads.discard(step)
-            self._plan()
-            if step not in replay.running:
-                return  # It has lost a race.
-            # A function that knew of its stop may have returned a part of its result.
-            if isinstance(ended, Completed) and not self.context.cancelled.was_noticed:
-                replay.returned(step, ended.result, ended.size)
-            elif isinstance(ended, Completed) or function.is_interrupted or replay.is_cancelling:
-                replay.interrupted(step)
-            else:
-                self._on_function_error(function, ended)
-
-    def _on_function_error(self, function: FunctionRun, error: BaseException) -> None:
-        step, context = function.step, self.context
-        if isinstance(error, asyncio.CancelledError):
-            error = HandlerCancelledError(f"step {step.name!r} raised CancelledError by itself")
-        is_last = function.attempt >= context.max_attempts
-        counts = not isinstance(error, Retry) or error.counts
-        if not (isinstance(error, GiveUp) or (is_last and counts)):
-            with contextlib.suppress(Exception):  # The exception may be immutable.
-                error.add_note(f"in step {step.name!r}")
-            self.replay.raised(step, error)
-            return
-        fields = failure_fields(error)
-        self.replay.gave_up(step, fields, len(str(fields)))
-        function.variables.copy().run(
-            log.error,
-            "task %s of type %s: step %r failed",
-            *(context.task_id, context.type, step.name),
-            exc_info=(type(error), error, frames_of_handler(error)),
-        )
+        return objection
 
     # The event loop.
 
@@ -332,25 +368,40 @@ class LeasedWorkflow(Workflow):
             self.context.attempt = 1
         if CANCEL in replay.saved:
             self._request_cancel()
-        replay.review()
-        if replay.to_wake:
-            self._wake(replay.to_wake)
-            replay.to_wake.clear()
-        while replay.to_interrupt:
-            if function := self._functions.get(replay.to_interrupt.pop()):
-                self._threads.discard(function.step)
-                function.interrupt()
-        if replay.to_run:
-            self._start_functions()
-        self._saver.send()
-        if replay.running or self._saver.is_busy or self._woken:
+        replay.release_held()
+        is_delivering = self._deliver()
+        if self._progress is not None and not is_delivering:
+            self.context.on_progress(*self._progress)
+            self._progress = None
+        self._attempts.carry_out()
+        if replay.is_cancelling and any(each.compensates for each in replay.running):
+            self._link.tell("spare")
+        self._saver.send(self._must_poll)
+        if replay.running or self._saver.is_busy or self._woken or is_delivering:
             return
         if replay.failure is not None:
             self._end(replay.failure)
-        elif self._is_closed and not replay.has_shown_cancel:
-            self._finish()
+        elif self._is_closed and not (replay.has_shown_cancel or self._owes_steps):
+            replay.warn_of_cut_compensations("the end of the handler")
+            if replay.backlog.warnings:
+                self._plan()
+            else:
+                self._finish()
         elif replay.waits or self._is_closed:
             self._await_quiet(_QUIET_TURNS, self._branches.uses)
+
+    def _deliver(self) -> bool:
+        """End waits, and start steps. Returns whether more of that follows by itself."""
+        self._wake(self.replay.review())
+        return False
+
+    def _must_poll(self) -> bool:
+        """Whether to wait for steps here, because a function keeps the run from ending."""
+        return bool(self.replay.running) and self.replay.waits_for_cluster
+
+    @property
+    def _owes_steps(self) -> bool:
+        return self.replay.is_closing and self.replay.owes_steps
 
     def _await_quiet(self, turns: int, uses: int, *, is_late: bool = False) -> None:
         """Call `_on_quiet` once it is clear that no branch comes to another step by itself."""
@@ -381,18 +432,35 @@ class LeasedWorkflow(Workflow):
         elif not replay.waits:
             self._finish()
         elif replay.show_cancel():
-            self.context.cancelled.clear()
+            self._cancelled.clear()
+            self._link.tell("spare")
             self._show_cancel()
-        elif replay.cancel_needless():
-            self._saver.send()
         else:
-            self._end(self._unreached() or Suspended("suspend", {"until": replay.until()}))
-            self._was_hasty = is_hasty and isinstance(self._ending, Suspended)
+            objection = self._objection()
+            until = AT_ONCE if objection else self._until()
+            if replay.backlog.cancel_needless() or self._saver.is_busy:
+                self._saver.send(self._must_poll)
+                return
+            self._end(objection or self._failed_attempt() or Suspended("suspend", {"until": until}))
+            self._was_hasty = is_hasty and replay.failure is None
+
+    def _until(self) -> Until:
+        return self.replay.until()
+
+    def _failed_attempt(self) -> BaseException | None:
+        """The exception of a function that waits for its next attempt. Middleware must see it."""
+        replay = self.replay
+        if (failed := self._attempts.take_failure()) is None:
+            return None
+        cursor = None if replay.has_work_left else replay.journal.cursor
+        self._link.tell("blame", {"step": failed[0].name, "cursor": cursor})
+        replay.fail(failed[1])
+        return failed[1]
 
     def _request_cancel(self) -> bool:
         is_new = self.replay.request_cancel()
         if is_new and self.replay.is_loaded:
-            self.context.cancelled.set()
+            self._cancelled.set()
         return is_new
 
     def _show_cancel(self) -> None:
@@ -410,7 +478,7 @@ class LeasedWorkflow(Workflow):
         if self._ending is not None:
             return
         if not isinstance(ending, asyncio.CancelledError):
-            self.context.cancelled.set("suspended" if isinstance(ending, Suspended) else "failed")
+            self._cancelled.set("suspended" if isinstance(ending, Suspended) else "failed")
         self._root_knows |= any(each.owner is self._branches.root for each in self._waiters())
         if not self._root_knows:
             call_on(self._loop, self._interrupt_root)
@@ -426,8 +494,7 @@ class LeasedWorkflow(Workflow):
         if self._ending is None:
             self._ending = ending
             self._interrupt(self._waiters())
-            for function in self._functions.values():
-                function.interrupt()
+            self._attempts.close()
             call_on(self._loop, self._saver.close)
 
     def _finish(self) -> None:

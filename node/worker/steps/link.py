@@ -7,14 +7,14 @@ import contextvars
 import threading
 from collections.abc import Callable
 from functools import partial
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from quorate.cluster.state_machine.step_values import CANCEL
 from quorate.node.worker.actions import Object, OnAnswer
 from quorate.node.worker.context import StopReason
 from quorate.node.worker.output import RunOutput
 from quorate.node.worker.steps.leased import Notice
-from quorate.node.worker.steps.saving import Pending, Shared, StartCall, answer_to
+from quorate.node.worker.steps.saving import News, Pending, Shared, StartCall, answer_to
 
 _LEASE_OVER = frozenset({"lease_lost", "task_unknown"})
 
@@ -38,7 +38,7 @@ class RunLink:
     ) -> None:
         self.shared = worker.shared
         self.lease = lease
-        self.is_used = False  # Whether the handler has started a step.
+        self.news: dict[News, Any] = {}  # What the run has told.
         self._call = worker.call
         self._output = output
         self._stop: Callable[[StopReason], None] | None = stop
@@ -47,9 +47,14 @@ class RunLink:
         self._notices: list[Notice] = []
         self._checking: asyncio.Task[None] | None = None
 
-    def use(self) -> None:
-        """Note that the handler has started a step."""
-        self.is_used = True
+    @property
+    def is_used(self) -> bool:
+        """Whether the handler has started a step."""
+        return "use" in self.news
+
+    def tell(self, news: News, value: Any = None) -> None:
+        """Note something about the run."""
+        self.news.setdefault(news, value)
 
     def call(self, name: str, body: Object, extras: Object, on_answer: OnAnswer) -> Pending:
         """Make a call about the task. If the lease turns out to be lost, stop the run."""

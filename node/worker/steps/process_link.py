@@ -18,11 +18,13 @@ from typing import Any
 import msgpack
 
 from quorate.cluster.state_machine.payloads import LARGE_BYTES_MAX
+from quorate.cluster.state_machine.step_values import FIRST_REPLAY
 from quorate.node.worker.actions import Object, OnAnswer
 from quorate.node.worker.context import Context
+from quorate.node.worker.steps.journal import is_resumed
 from quorate.node.worker.steps.leased import LeasedWorkflow
 from quorate.node.worker.steps.link import RunLink
-from quorate.node.worker.steps.saving import Answer, Pending, Shared, answer_to
+from quorate.node.worker.steps.saving import Answer, News, Pending, Shared, answer_to
 
 _CHUNK_BYTES = 256 * 1024
 
@@ -39,8 +41,8 @@ class Relay:
         """Handle a message of `ProcessLink`."""
         if kind == "listen":
             self._link.listen(partial(self._send, None))
-        elif kind == "use":
-            self._link.use()
+        elif kind == "tell":
+            self._link.tell(*call)
         elif kind == "call":
             calling = self._call(number, *call)
             self._calls[number] = asyncio.create_task(calling, context=contextvars.Context())
@@ -101,7 +103,9 @@ class ProcessLink:
         self._numbers = itertools.count()
         self._calls: dict[int, asyncio.Future[Answer]] = {}
         self._workflow: LeasedWorkflow | None = None
-        self._is_used = False
+        self._told: set[News] = set()
+        self.has_called = False  # Whether the handler itself has begun, and not only middleware.
+        self.sorts_sets: bool = lease.get("replay", FIRST_REPLAY) != FIRST_REPLAY
         answers.link = self
 
     def open_workflow(self, context: Context) -> LeasedWorkflow:
@@ -111,11 +115,16 @@ class ProcessLink:
         self._send("listen")
         return self._workflow
 
-    def use(self) -> None:
-        """Tell the worker that the handler has started a step."""
-        if not self._is_used:
-            self._is_used = True
-            self._send("use")
+    @property
+    def is_resumed(self) -> bool:
+        """Whether the handler is running, and an earlier run has come to a step."""
+        return self.has_called and is_resumed(self._lease.get("steps"))
+
+    def tell(self, news: News, value: Any = None) -> None:
+        """Tell the worker something about the run."""
+        if news not in self._told:
+            self._told.add(news)
+            self._send("tell", 0, news, value)
 
     def call(self, name: str, body: Object, extras: Object, on_answer: OnAnswer) -> Pending:
         """Let the worker make a call."""

@@ -6,100 +6,145 @@ of things to do.
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Iterable
-from typing import Any, NamedTuple
+from typing import Any
 
-from quorate.cluster.state_machine.step_values import BATCH_STEPS_MAX, CANCEL
+from quorate.cluster.state_machine.step_values import CANCEL, FIRST_REPLAY, NEWEST_REPLAY
 from quorate.node.worker.actions import Object
-from quorate.node.worker.steps.errors import INVALID_PREFIX, SavedError
+from quorate.node.worker.context import GiveUp
+from quorate.node.worker.steps.errors import SavedError
 from quorate.node.worker.steps.journal import Journal
-from quorate.node.worker.steps.kinds import Part, Single, StepsChanged, Until
+from quorate.node.worker.steps.kinds import Part, Signal, Single, StepsChanged, Until, Wait
+from quorate.node.worker.steps.matching import Matching, base_of
+from quorate.node.worker.steps.unsaved import Backlog, Unsaved
 
-BATCH_BYTES_MAX = 1 << 20  # A larger step is sent alone.
 AT_ONCE: Until = [[]]
-
-
-class Wait:
-    """One branch's wait for a step."""
-
-    is_started = False
-    is_remote = False  # Whether it includes a step that the cluster ends.
-    is_cancelled = False  # Whether the task's cancellation has hit it.
-    # Whether saving its steps tells nothing new about how the handler reacted to a failure. If it
-    # does, a retry keeps that failure, because the steps may be a compensation.
-    continues = True
-
-    def __init__(self, step: Part) -> None:
-        self.step = step
-
-
-class Unsaved(NamedTuple):
-    """A step to send with `add_steps`."""
-
-    step: Single
-    fields: Object
-    size: int = 0
-    wait: Wait | None = None  # The wait that has started it.
 
 
 class Replay:
     """The state of one run."""
 
-    def __init__(self, journal: Journal, *, is_loaded: bool = True) -> None:
+    # Defaults of the class, because most runs change few of them.
+    failure: BaseException | None = None  # It fails the attempt once nothing runs.
+    has_shown_failure = False
+    has_shown_cancel = False
+    has_news = False  # Whether any wait may have ended since they were all looked at.
+    is_leaving = False  # Whether further steps are left to the next run.
+    is_frozen = False  # Whether the results of steps are left to it too.
+    is_closing = False  # Whether the handler has ended, so that only what it owes goes on.
+    _is_live = False  # Whether the run has come to a step that has not ended.
+    shown = 0  # The highest position whose outcome the handler has got.
+    # These three describe the latest `look`.
+    _limit: float = math.inf
+    _is_protected = False
+    next_race: float = math.inf  # The position of the first race that the limit has left open.
+
+    def __init__(
+        self,
+        journal: Journal,
+        *,
+        is_loaded: bool = True,
+        version: int = NEWEST_REPLAY,
+        salt: str = "",
+        match: str | None = "number",
+    ) -> None:
         self.journal = journal
         self.saved = journal.steps
         self.is_loaded = is_loaded  # Whether the journal has all steps of earlier runs.
+        self.is_first_version = version == FIRST_REPLAY
+        self.backlog = Backlog(journal)
+        mode = "number" if self.is_first_version else match
+        self.matching = Matching(journal, salt, mode, self.backlog.warn)
         self.read: dict[str, int] = {}  # How many signals of each name the handler has read.
         self.waits: dict[Wait, None] = {}
         self.running: dict[Single, Wait] = {}  # The functions whose outcome matters.
-        self.failure: BaseException | None = None  # It fails the attempt once nothing runs.
-        self.has_shown_failure = False
         self.unhandled: list[SavedError] = []  # The failures shown since the last new step.
         self.is_cancelling = CANCEL in self.saved  # Whether the handler has yet to learn of it.
-        self.has_shown_cancel = False
-        self.is_leaving = False  # Whether further steps are left to the next run.
-        self.is_frozen = False  # Whether the results of steps are left to it too.
         # The things to do.
         self.to_run: deque[tuple[Single, Wait]] = deque()
         self.to_interrupt: list[Single] = []
-        self.to_wake: list[Wait] = []
-        self.unsaved: dict[str, Unsaved] = {}
+        self.to_begin: list[Single] = []  # Running functions whose beginning is saved now.
         self._held: list[Unsaved] = []  # Final failures, until the functions beside them end.
-        self._needless: list[Single] = []  # Sleeps to cancel with the next request.
-        self._has_news = False
+        self._backing_off: dict[str, Single] = {}
+        if is_loaded:
+            self.matching.load()
 
     @property
-    def may_start(self) -> bool:
-        """Whether further steps may start."""
-        is_ending = self.failure is not None or self.is_cancelling or self.is_leaving
-        return self.is_loaded and not is_ending and not self._held
+    def is_replaying(self) -> bool:
+        """Whether an earlier run has come further than this one has so far."""
+        journal = self.journal
+        if self._is_live or not self.is_loaded:
+            return not self._is_live
+        if journal.seen is not None and self.shown <= journal.seen:
+            return True
+        if journal.newest is None or journal.newest in self.matching.asked:
+            return False
+        return self.shown < (self.saved[journal.newest].position or math.inf)
 
-    def may_show(self, position: int | None) -> bool:
-        """Whether a step has ended, and no cancellation comes before it."""
-        if position is None or not self.is_cancelling:
-            return position is not None
+    # Outcomes.
+
+    def look(self, step: Part, limit: float = math.inf) -> int | None:
+        """The position at which *step* has ended, if the handler may have its outcome.
+
+        This decides the races in it that have ended up to the position *limit*.
+        """
+        self._limit, self._is_protected, self.next_race = limit, step.is_protected, math.inf
+        try:
+            position = step.look(self, {})
+        except StepsChanged as error:
+            self.fail(error)
+            return None
+        return position if position is not None and self.may_show(position) else None
+
+    def may_show(self, position: int) -> bool:
+        """Whether no cancellation comes before *position*, for the step that is looked at."""
+        if not self.is_cancelling or self._is_protected:
+            return True
         request = self.saved.get(CANCEL)
         return request is None or position < (request.position or 0)
 
-    # Waits.
+    def may_decide(self, position: int) -> bool:
+        """Whether a race that has ended at *position* may cancel its losers now."""
+        if not self.may_show(position):
+            return False
+        if position > self._limit:
+            self.next_race = min(self.next_race, position)
+        return position <= self._limit
 
-    def settle(self, step: Part) -> bool:
+    def settle(self, step: Part, limit: float = math.inf) -> bool:
         """Give *step* its outcome, if the handler may have it now."""
         if step.is_settled or not self.is_loaded:
             return step.is_settled
+        position = self.look(step, limit)
+        if position is None or position > limit or self.is_frozen:
+            return False
         try:
-            if self.may_show(step.look(self, {})) and not self.is_frozen:
-                step.settle(self)
+            step.settle(self)
         except StepsChanged as error:
-            self.fail(error)
+            self.fail(self.matching.mix_up() or error)
+        self.shown = max(self.shown, position)
         return step.is_settled
 
+    def review(self) -> list[Wait]:
+        """Remove and return all waits that have ended, and start the others."""
+        ended = []
+        while self.has_news:
+            self.has_news = False
+            for wait in [each for each in self.waits if not each.is_cancelled]:
+                if self.settle(wait.step):
+                    del self.waits[wait]
+                    ended.append(wait)
+        self.start_all()
+        return ended
+
+    # Waits.
+
     def begin(self, wait: Wait) -> None:
-        """Add a wait for a step that `settle` has just left open."""
+        """Add a wait. It starts nothing yet."""
         self.waits[wait] = None
         wait.continues = not self.has_shown_failure
-        self._start(wait)
 
     def abandon(self, wait: Wait) -> None:
         """Remove a wait whose asyncio task was cancelled, and interrupt its functions."""
@@ -107,45 +152,93 @@ class Replay:
         own = [each for each in wait.step.singles() if self.running.get(each) is wait]
         self.to_interrupt += own
 
-    def review(self) -> None:
-        """End or start the waits for which something has changed."""
-        if self._held and not self.running:
-            self.unsaved |= {each.step.name: each for each in self._held}
-            self._held.clear()
-        while self._has_news:
-            self._has_news = False
-            for wait in [each for each in self.waits if not each.is_cancelled]:
-                if self.settle(wait.step):
-                    del self.waits[wait]
-                    self.to_wake.append(wait)
-                elif not wait.is_started:
-                    self._start(wait)
+    def start_all(self) -> None:
+        """Start the waits that have not started."""
+        for wait in self.waits:
+            if not (wait.is_started or wait.is_cancelled):
+                self.start(wait)
 
-    def until(self) -> Until:
-        """What the task must wait for, now that the run can do nothing more."""
-        if self.is_cancelling:
-            # A task without steps gets the step `cancel` when it is suspended.
-            return [self.journal.cancelled_children()] if CANCEL in self.saved else AT_ONCE
-        if self.is_leaving:
-            return AT_ONCE
-        return [names for wait in self.waits for names in wait.step.until()]
-
-    def _start(self, wait: Wait) -> None:
-        if not self.may_start:
+    def start(self, wait: Wait) -> None:
+        """Start the steps of a wait that the latest `look` has left open, if they may start."""
+        if not self._may_start or self.matching.objection():
             return
-        wait.is_started = True
+        if (self.is_cancelling or self.is_closing) and not self._owes(wait):
+            return
+        if wait.step.is_protected and any(each not in self.waits for each in self.running.values()):
+            return  # A compensation must not overtake the function of a cancelled branch.
+        wait.is_started = self._is_live = True
         if not wait.continues:  # An earlier run may have saved a part of these steps.
             own = (each for each in wait.step.singles() if not (each.is_settled or each.is_started))
             wait.continues = any(each.name in self.saved for each in own)
         for step in wait.step.unended():
             wait.is_remote |= type(step) is not Single or step.kind != "function"
-            if type(step) is not Single or step.is_started or step.name in self.saved:
-                continue
-            step.is_started = True
-            if step.kind == "function":
-                self.to_run.append((step, wait))
+            if type(step) is Single and not step.is_started and self._is_wanted(step, wait):
+                self._start_step(step, wait)
+
+    def until(self) -> Until:
+        """What the task must wait for, now that the run can do nothing more."""
+        # A task without steps gets the step `cancel` when it is suspended.
+        if self.is_leaving or (self.is_cancelling and CANCEL not in self.saved):
+            return AT_ONCE
+        if not (self.is_cancelling or self.is_closing):
+            return [names for wait in self.waits for names in wait.step.until()]
+        children = self.journal.cancelled_children() if self.is_cancelling else []
+        until = [children] if children else []
+        for wait in filter(self._owes, self.waits):
+            if wait.step.is_protected:
+                until += wait.step.until()
             else:
-                self.unsaved[step.name] = Unsaved(step, step.request, step.request_bytes, wait)
+                unended = wait.step.unended()
+                until += [[e.name] for e in unended if type(e) is Signal or e.name in self.saved]
+        return until or AT_ONCE
+
+    @property
+    def has_work_left(self) -> bool:
+        """Whether another run would go on, even if no step changed."""
+        if self.is_cancelling and CANCEL not in self.saved:
+            return True
+        has_unstarted = bool(self.to_run) or not all(each.is_started for each in self.waits)
+        return self.is_frozen or (self.is_leaving and has_unstarted)
+
+    @property
+    def owes_steps(self) -> bool:
+        """Whether steps must still finish before a cancellation is shown, or the task ends."""
+        return any(map(self._owes, self.waits))
+
+    @property
+    def waits_for_cluster(self) -> bool:
+        """Whether the cluster may end a step or a backoff that the run waits for."""
+        return bool(self._backing_off) or any(wait.is_remote for wait in self.waits)
+
+    @property
+    def _may_start(self) -> bool:
+        return self.is_loaded and self.failure is None and not (self.is_leaving or self._held)
+
+    def _owes(self, wait: Wait) -> bool:
+        finishes = wait.must_finish and not self.is_cancelling
+        return wait.step.is_protected or any(
+            each.is_protected or (finishes and each.kind == "function")
+            for each in wait.step.unended()
+            if type(each) is Single and each.position is None
+        )
+
+    def _is_wanted(self, step: Single, wait: Wait) -> bool:
+        if step.compensates:
+            return True
+        return not self.is_cancelling and (wait.must_finish or not self.is_closing)
+
+    def _start_step(self, step: Single, wait: Wait) -> None:
+        saved = self.saved.get(step.name)
+        if step.kind != "function":
+            if saved is None:
+                step.is_started = True
+                self.backlog.add(step, step.request, step.request_bytes, wait)
+        elif saved is None or saved.position is None:
+            step.is_started = True
+            if saved is not None and saved.is_backing_off:
+                self._backing_off[step.name] = step
+            else:
+                self.to_run.append((step, wait))
 
     # Failures.
 
@@ -156,7 +249,7 @@ class Replay:
 
     def reject(self, step: Single, error: SavedError) -> None:
         """Save that a signal does not fit, as the failure of *step*."""
-        self.unsaved[step.name] = Unsaved(step, {"error": str(error)})
+        self.backlog.add(step, {"error": str(error)})
         self.show_failure(error)
 
     def keep_failures(self) -> None:
@@ -164,53 +257,68 @@ class Replay:
         while self.unhandled:
             self.unhandled.pop().advise("the first step that must run again")
 
+    def fail(self, error: BaseException) -> None:
+        """Fail the attempt when the running functions are saved. The first error counts."""
+        if self.failure is None:
+            self.failure = error
+
     # Functions.
 
     def next_function(self) -> tuple[Single, Wait] | None:
-        """Take a function that must run now."""
-        while self.to_run and self.may_start:
-            step, wait = self.to_run.popleft()
-            if wait not in self.waits or wait.is_cancelled:
-                self._start_again(step)
-            elif not step.is_settled:
-                self.running[step] = wait
+        """The function that must run next. `run_next` takes it."""
+        while self.to_run and self._may_start:
+            step, wait = self.to_run[0]
+            if wait not in self.waits or wait.is_cancelled or not self._is_wanted(step, wait):
+                self._start_again([step])
+            elif not (step.is_settled or step.is_needless):
                 return step, wait
+            self.to_run.popleft()
         return None
+
+    def run_next(self) -> None:
+        """Note that the next function is running."""
+        step, wait = self.to_run.popleft()
+        self.running[step] = wait
 
     def returned(self, step: Single, result: Any, size: int) -> None:
         """A running function has returned."""
-        self.unsaved[step.name] = Unsaved(step, {"result": result}, size, self.running.pop(step))
+        self.backlog.add(step, {"result": result}, size, self.running.pop(step))
 
     def gave_up(self, step: Single, fields: Object, size: int) -> None:
         """A running function has failed for good."""
         failed = Unsaved(step, fields, size, self.running.pop(step))
         if step.is_racing:
-            self.unsaved[step.name] = failed
+            self.backlog.add(*failed)
         else:  # A compensation must not overtake a function that is still running.
             self._held.append(failed)
 
+    def release_held(self) -> None:
+        """Save the final failures, if no function runs beside them any more."""
+        while self._held and not self.running:
+            self.backlog.add(*self._held.pop(0))
+
+    def backs_off(self, step: Single, fields: Object) -> None:
+        """A running function has failed, and runs again when the cluster says so."""
+        self.backlog.add(step, fields, len(fields["error"]), self.running.pop(step))
+        self._backing_off[step.name] = step
+
     def raised(self, step: Single, error: BaseException) -> None:
-        """A running function has failed, and the next attempt runs it again."""
+        """A running function has failed, and the task's next attempt runs it again."""
         del self.running[step]
         self.fail(error)
 
     def interrupted(self, step: Single) -> None:
         """A running function has stopped, because it was told to."""
         del self.running[step]
-        if self.is_cancelling:
-            self.unsaved[step.name] = Unsaved(step, {"cancel": True})
+        if self.is_cancelling and not step.compensates:
+            self.backlog.add(step, {"cancel": True})
         else:
-            self._start_again(step)
+            self._start_again([step])
 
-    def fail(self, error: BaseException) -> None:
-        """Fail the attempt when the running functions are saved. The first error counts."""
-        if self.failure is None:
-            self.failure = error
-
-    def _start_again(self, step: Single) -> None:
-        """Let another wait for *step*, if there is one, start it."""
-        step.is_started = False
-        self._has_news = True
+    def _start_again(self, steps: list[Single]) -> None:
+        """Let a wait for one of *steps*, if there is one, start it."""
+        for step in steps:
+            step.is_started = False
         for wait in self.waits:
             wait.is_started = False
 
@@ -221,92 +329,91 @@ class Replay:
         saved = self.saved.get(step.name)
         if step.is_settled or (saved is not None and saved.position is not None):
             return
+        step.is_needless = True
+        self._backing_off.pop(step.name, None)
         if self.running.pop(step, None) is not None:
             self.to_interrupt.append(step)
         elif saved is None and (not step.is_started or self._withdraw(step)):
             step.drop()
-            self._has_news = True
+            self.has_news = True
             return
+        queued = self.backlog.steps.get(step.name)
         if step.kind == "sleep":
-            self._needless.append(step)
-        else:
-            self.unsaved.setdefault(step.name, Unsaved(step, {"cancel": True}))
+            self.backlog.needless.append(step)
+        elif queued is None or "attempt" in queued.fields:
+            self.backlog.add(step, {"cancel": True})
 
     def request_cancel(self) -> bool:
         """Note that the task is cancelled. Returns False if that was known."""
         if self.is_cancelling or self.has_shown_cancel:
             return False
-        self.is_cancelling = True
-        self.to_interrupt += self.running
-        for each in list(self.unsaved.values()):
-            if each.step.kind != "function" and each.wait is not None:
-                del self.unsaved[each.step.name]
-                each.step.is_started = False
+        self.is_cancelling = self.has_news = True
+        self.to_interrupt += [each for each in self.running if not each.compensates]
+        for step, _fields, _size, wait in list(self.backlog.steps.values()):
+            if step.kind != "function" and wait is not None and not step.compensates:
+                del self.backlog.steps[step.name]
+                step.is_started = False
         return True
 
     def show_cancel(self) -> bool:
         """Let the cancellation hit the open waits, if its time has come. Later steps run."""
         if not self.is_cancelling or CANCEL not in self.saved or self.is_frozen:
             return False
-        if self.journal.cancelled_children():
+        if self.journal.cancelled_children() or self.owes_steps:
             return False
         self.is_cancelling = False
-        self.has_shown_cancel = self.has_shown_failure = True
+        self.has_shown_cancel = self.has_shown_failure = self.has_news = True
+        self.shown = max(self.shown, self.saved[CANCEL].position or 0)
+        self.warn_of_cut_compensations("a request to cancel")
         for wait in self.waits:
             wait.is_cancelled = True
         return True
+
+    def warn_of_cut_compensations(self, cause: str) -> None:
+        """Say so if *cause* ends a compensation that waits for a sleep or a signal."""
+        for wait in self.waits:
+            for step in wait.step.unended():
+                if step.compensates:
+                    name = base_of(step.name)
+                    self.backlog.warn(f"{cause} has ended a compensation that waited for {name!r}")
 
     def _withdraw(self, step: Single) -> bool:
         """Take back a started step, if it has had no effect yet."""
         if step.kind == "function":
             return any(each is step for each, _wait in self.to_run)
-        unsaved = self.unsaved.get(step.name)
-        if unsaved is None or unsaved.wait is None:
+        queued = self.backlog.steps.get(step.name)
+        if queued is None or queued.wait is None:
             return False
-        del self.unsaved[step.name]
+        del self.backlog.steps[step.name]
         return True
 
     # The cluster.
 
-    def cancel_needless(self) -> bool:
-        """Queue the cancellations that were not worth a request. Returns whether there are any."""
-        needless, self._needless = self._needless, []
-        self.unsaved |= {each.name: Unsaved(each, {"cancel": True}) for each in needless}
-        return bool(needless)
-
-    def take_batch(self) -> tuple[list[Unsaved], bool]:
-        """Take the steps for the next request, and return them with its field `continues`."""
-        self.cancel_needless()
-        batch: list[Unsaved] = []
-        size, continues = 0, True
-        for each in self.unsaved.values():
-            size += each.size
-            if batch and (size > BATCH_BYTES_MAX or len(batch) == BATCH_STEPS_MAX):
-                break
-            batch.append(each)
-            if each.wait is None and each.step.name.startswith(INVALID_PREFIX):
-                break  # Only a later request counts as the reaction to a failure.
-        for each in batch:
-            del self.unsaved[each.step.name]
-            if each.wait is not None and not each.wait.continues:
-                each.wait.continues, continues = True, False
-        return batch, continues
-
     def refused(self, batch: list[Unsaved], error: BaseException, *, continues: bool) -> None:
-        """Fail the attempt. Functions have had their effect, so try to save them on their own."""
-        self.fail(error)
-        has_others = any(each.step.kind != "function" for each in batch)
-        left = [*(batch if has_others else ()), *self.unsaved.values()]
-        self.unsaved = {each.step.name: each for each in left if each.step.kind == "function"}
-        self._needless.clear()
-        for each in batch:
-            if each.wait is not None:
-                each.wait.continues = continues
+        """Fail the child or the sleep that is invalid. Any other refusal fails the attempt."""
+        has_others = any(
+            each.step.kind != "function" and "error" not in each.fields for each in batch
+        )
+        if has_others:
+            self.backlog.put_back(batch, continues=continues)
+        if self.is_first_version or not (has_others and isinstance(error, GiveUp)):
+            self.fail(error)
+            queued = (*batch, *self.backlog.steps.values())
+            self.to_interrupt += [each.step for each in queued if each.is_beginning]
+            self.backlog.keep_only_outcomes()
+        elif len(batch) == 1:
+            self.backlog.add(batch[0].step, {"error": str(error)}, 0, batch[0].wait)
 
     def load(self, pages: Iterable[Object]) -> None:
         """Add pages to the journal. The last one must have no `more`."""
         for page in pages:
             self.journal.read(page)
+            if self._backing_off:
+                names = [each["name"] for each in page["steps"] if each["until"] is None]
+                due = [self._backing_off.pop(name) for name in names if name in self._backing_off]
+                if due:
+                    self._start_again(due)
         if not self.is_loaded:
             self.is_cancelling |= CANCEL in self.saved
-        self.is_loaded = self._has_news = True
+            self.matching.load()
+        self.is_loaded = self.has_news = True

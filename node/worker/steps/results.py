@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable
-from functools import lru_cache, partial
+from functools import cached_property, lru_cache, partial
 from types import FunctionType, MethodType, NoneType, UnionType
 from typing import Any, Union, get_args, get_origin
 
@@ -29,6 +29,11 @@ class ResultType:
             self._hint is NoneType and not is_exact
         )
         self._fitting: set[type] = set()  # The classes whose values have passed the check.
+
+    @cached_property
+    def has_sets(self) -> bool:
+        """Whether a converted value may contain a set."""
+        return self._annotation.has_sets
 
     def read(self, value: Any) -> Any:
         """Convert a plain value. Raises `Misfit` if it does not fit."""

@@ -7,18 +7,22 @@ the cluster has had.
 from __future__ import annotations
 
 import asyncio
+import logging
 import threading
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Protocol
+from typing import Any, Literal, Protocol
 
+from quorate.cluster.state_machine.step_values import NEWEST_REPLAY
 from quorate.gateway.tracing.active import carried
 from quorate.node.worker.actions import Object, OnAnswer
-from quorate.node.worker.context import GiveUp
+from quorate.node.worker.context import Context, GiveUp
 from quorate.node.worker.retry import Retry
+from quorate.node.worker.steps.errors import REJECTED
 from quorate.node.worker.steps.journal import JournalCache
-from quorate.node.worker.steps.replay import Replay, Unsaved
+from quorate.node.worker.steps.replay import Replay
+from quorate.node.worker.steps.unsaved import Unsaved
 
 POLL_SECONDS = 20
 AGAIN_SECONDS = 0.5  # The pause after the cluster had no room for a request.
@@ -26,6 +30,12 @@ GIVE_BACK_SECONDS = 2.0  # The same if the task gives up its slot meanwhile.
 _FULL = 429
 
 Answer = tuple[int, Object]
+# What a run tells its worker. `use`: the handler starts steps, so a cancellation must not stop it.
+# `spare`: it is compensating, so its process must not be killed either. `retire`: that process must
+# end with the run. `blame`: the run fails because of a function; the value has fields for `fail`.
+News = Literal["use", "spare", "retire", "blame"]
+
+log = logging.getLogger(__name__)
 
 
 class Pending(Protocol):
@@ -41,8 +51,8 @@ StartCall = Callable[[str, Object, Object, OnAnswer], Pending]
 class Link(Protocol):
     """A run's way to the cluster."""
 
-    def use(self) -> None:
-        """Note that the handler starts steps, so that a cancellation must not stop it."""
+    def tell(self, news: News, value: Any = None) -> None:
+        """Tell the worker something about the run. Only the first value of each kind counts."""
 
     def call(self, name: str, body: Object, extras: Object, on_answer: OnAnswer) -> Pending:
         """Repeat a call about the task until it is answered. A lost lease stops the run."""
@@ -72,6 +82,9 @@ class Shared:
     cache: JournalCache = field(default_factory=JournalCache)
     is_upgraded: bool = False  # Whether the cluster is known to store steps.
     branching_types: set[str] = field(default_factory=set)  # Their branches may appear late.
+    # Whether a handler has used steps. Until its first run has ended, it may.
+    uses_steps: dict[str, bool] = field(default_factory=dict)
+    searched_loops: set[tuple[str, str]] = field(default_factory=set)  # See `hash_order.py`.
 
 
 class _Exchange:
@@ -127,7 +140,7 @@ def _failure(status: int, problem: Object) -> Exception:
     detail = problem.get("detail", f"HTTP status {status}")
     if status == _FULL or problem.get("code") == "upgrade_pending":
         return Retry(detail, after=GIVE_BACK_SECONDS, counts=False)
-    return GiveUp(f"the cluster rejected a step: {detail}")
+    return GiveUp(f"{REJECTED}: {detail}")
 
 
 class Saver:
@@ -135,15 +148,20 @@ class Saver:
 
     def __init__(
         self,
+        context: Context,
         replay: Replay,
         link: Link,
         shared: Shared,
         lock: threading.RLock,
         on_answer: Callable[[], None],
+        untimed_seconds: Callable[[], float],
     ) -> None:
         self.must_read = not replay.is_loaded
         self.has_added = False  # Then the cluster counts the attempts anew.
+        self._context = context
         self._replay = replay
+        self._backlog = replay.backlog
+        self._untimed_seconds = untimed_seconds
         self._link = link
         self._shared = shared
         self._lock = lock
@@ -155,9 +173,10 @@ class Saver:
     @property
     def is_busy(self) -> bool:
         """Whether an answer is due that does not depend on others."""
-        return self._request is not None or self.must_read or bool(self._replay.unsaved)
+        has_unsent = bool(self._backlog.steps or self._backlog.warnings)
+        return has_unsent or self._request is not None or self.must_read
 
-    def send(self) -> None:
+    def send(self, must_poll: Callable[[], bool]) -> None:
         """Start the next request, if one is needed and none is in flight."""
         if self._request is not None:
             return
@@ -166,10 +185,9 @@ class Saver:
             self._end_poll()
             self.must_read = False
             self._request = self._exchange()
-        elif not (replay.running and any(wait.is_remote for wait in replay.waits)):
+        elif not must_poll():
             self._end_poll()
         elif self._poll is None:
-            # A running function keeps the task from being suspended, so wait for the others here.
             body = {"wait": POLL_SECONDS, "cursor": replay.journal.cursor}
             self._poll = _Exchange(self._link, ("steps", body, {}), self._on_polled)
 
@@ -188,18 +206,36 @@ class Saver:
 
     def _exchange(self) -> _Exchange:
         """Add the next batch of steps, if there is one, and read all that is new."""
-        batch, continues = self._replay.take_batch()
+        batch, continues = self._backlog.take_batch()
         on_end = partial(self._on_exchanged, batch, continues)
         cursor = self._replay.journal.cursor
-        if not batch:
+        newer = self._newer_fields()
+        if not batch and "warnings" not in newer:
             return _Exchange(self._link, ("steps", {"cursor": cursor}, {}), on_end)
         steps, has_children = [], False
-        for each in batch:
-            steps.append({"name": each.step.name, **each.fields})
-            has_children |= "task" in each.fields
-        body = {"steps": steps, "continues": continues, "cursor": cursor}
+        for step, fields, _size, _wait in batch:
+            steps.append(sent := {"name": step.name, **fields})
+            if step.inputs is not None:
+                sent["inputs"] = step.inputs
+            if step.compensates is not None:
+                sent["compensates"] = step.compensates
+            has_children |= "task" in fields
+        body = {"steps": steps, "continues": continues, "cursor": cursor, **newer}
         call = "add_steps", body, self._trace if has_children else {}
         return _Exchange(self._link, call, on_end, has_children=has_children)
+
+    def _newer_fields(self) -> Object:
+        """Log the new warnings, and return the fields that the first version of replays lacks."""
+        fields: dict[str, Any] = {"replay": NEWEST_REPLAY}
+        if self._backlog.warnings:
+            fields["warnings"], self._backlog.warnings = self._backlog.warnings, []
+            for text in fields["warnings"]:
+                log.warning(
+                    "task %s of type %s: %s", self._context.task_id, self._context.type, text
+                )
+        if seconds := self._untimed_seconds():
+            fields["untimed"] = round(seconds, 3)
+        return {} if self._replay.is_first_version else fields
 
     def _on_exchanged(
         self, batch: list[Unsaved], continues: bool, read: list[Object] | Exception
@@ -210,9 +246,14 @@ class Saver:
             else:
                 self._shared.is_upgraded = True
                 self._replay.load(read)
-                self.has_added = self.has_added or any(each.wait for each in batch)
+                for each in batch:
+                    if "attempt" not in each.fields:
+                        self.has_added |= each.wait is not None
+                    elif each.is_beginning:
+                        self._replay.to_begin.append(each.step)
                 if self._shared.replays and self.has_added:
-                    self._replay.is_leaving = self._replay.is_frozen = True
+                    # A running function may end only when its branch learns of another step.
+                    self._replay.is_leaving, self._replay.is_frozen = True, not self._replay.running
             self._request = None
             self._announce()
 

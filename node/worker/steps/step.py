@@ -5,12 +5,23 @@ from __future__ import annotations
 import asyncio
 from abc import abstractmethod
 from collections.abc import Coroutine, Generator
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, Self, TypedDict, TypeVar, Unpack
+
+from quorate.gateway.client.submissions import Backoff
+from quorate.gateway.schema.timestamps import Duration
 
 if TYPE_CHECKING:
     from quorate.node.worker.steps.workflow import Workflow
 
 R_co = TypeVar("R_co", covariant=True)
+
+
+class StepOptions(TypedDict, total=False):
+    """What a function may have of its own. By default, it has the task's."""
+
+    max_attempts: int
+    backoff: Backoff
+    timeout: Duration
 
 
 class Step(Coroutine[Any, Any, R_co]):
@@ -38,6 +49,15 @@ class Step(Coroutine[Any, Any, R_co]):
     def __await__(self) -> Generator[Any, None, R_co]:
         """Wait for the step in an async handler."""
 
+    def using(self, **options: Unpack[StepOptions]) -> Self:
+        """Give a function or a child its own attempts, before you wait for it. Returns the step.
+
+        Raises:
+            TypeError, ValueError: an option is invalid, or the step has no attempts.
+        """
+        self.workflow.set_options(self, options)
+        return self
+
     def __bool__(self) -> bool:
         # Otherwise `if context.signal("approved")` would go on without an approval.
         raise TypeError(f"{self!r} is not its result: await it, or call its result()")
@@ -53,6 +73,7 @@ class Step(Coroutine[Any, Any, R_co]):
 
     def throw(self, *error: Any) -> Any:
         """Raise an exception in the wait of the current asyncio task."""
+        self.workflow.note_wait(self)  # The task may be cancelled before its first turn.
         return self._resume("throw", *error)
 
     def close(self) -> None:

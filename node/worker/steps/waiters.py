@@ -1,4 +1,4 @@
-"""The two ways in which a branch waits: an asyncio task on a future, and a thread on a queue."""
+"""The ways in which a branch waits: an asyncio task on a future, and a thread on a queue."""
 
 from __future__ import annotations
 
@@ -6,11 +6,13 @@ import asyncio
 import contextvars
 import queue
 from abc import ABC, abstractmethod
+from collections.abc import Callable
+from functools import partial
+from typing import Any
 
 from quorate.node.worker.steps.branches import Owner
 from quorate.node.worker.steps.functions import FunctionRun, call_on
-from quorate.node.worker.steps.kinds import Part
-from quorate.node.worker.steps.replay import Wait
+from quorate.node.worker.steps.kinds import Part, Wait
 
 
 class Waiter(Wait, ABC):
@@ -34,9 +36,9 @@ class Waiter(Wait, ABC):
 class TaskWaiter(Waiter):
     """The wait of an asyncio task."""
 
-    def __init__(self, step: Part, owner: Owner) -> None:
+    def __init__(self, step: Part, owner: Owner, woken: asyncio.Future[None] | None = None) -> None:
         super().__init__(step, owner, asyncio.get_running_loop())
-        self.woken: asyncio.Future[None] = self.loop.create_future()
+        self.woken = self.loop.create_future() if woken is None else woken
 
     def wake(self) -> None:
         call_on(self.loop, self._wake)
@@ -44,6 +46,46 @@ class TaskWaiter(Waiter):
     def _wake(self) -> None:
         if not self.woken.done():
             self.woken.set_result(None)
+
+
+class _Asking(asyncio.Future[None]):
+    """A future whose `cancel` only asks for that, as the future of `gather` does."""
+
+    ask: Callable[[], None] | None = None
+    message: Any = None
+
+    def cancel(self, msg: Any = None) -> bool:
+        if self.ask is None:
+            return super().cancel(msg)
+        self.message = msg
+        self.ask()
+        return True
+
+
+class OrderedWaiter(TaskWaiter):
+    """The wait of an asyncio task whose cancellation takes effect when *on_cancel* decides so."""
+
+    woken: _Asking
+
+    def __init__(
+        self,
+        step: Part,
+        owner: Owner,
+        on_cancel: Callable[[OrderedWaiter], None],
+        origin: asyncio.Task[Any] | None,
+    ) -> None:
+        super().__init__(step, owner, _Asking())
+        self.origin = origin  # The asyncio task whose compensation this wait is part of.
+        self.woken.ask = partial(on_cancel, self)
+
+    def cancel(self) -> None:
+        """Raise `CancelledError` in the asyncio task."""
+        self.woken.ask = None
+        self.woken.cancel(self.woken.message)
+
+    def _wake(self) -> None:
+        self.woken.ask = None
+        super()._wake()
 
 
 class ThreadWaiter(Waiter):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 import threading
 from abc import ABC, abstractmethod
@@ -12,23 +13,35 @@ from types import FunctionType
 from typing import Any, NoReturn
 
 from quorate.cluster.state_machine.payloads import LARGE_BYTES_MAX
-from quorate.cluster.state_machine.step_values import DEPENDENCY_PREFIX
+from quorate.cluster.state_machine.step_values import (
+    AFTER_EXCEPTION,
+    AFTER_FAILURE,
+    DEPENDENCY_PREFIX,
+    RETRIES_FROM,
+)
 from quorate.gateway.client.before_submit import prepared
-from quorate.gateway.client.submissions import Submission, Submittable, check_data
+from quorate.gateway.client.submissions import Submission, Submittable, check_data, requested
+from quorate.gateway.resources.task_options import OPTIONS
 from quorate.gateway.schema import timestamps
+from quorate.gateway.schema.field_types import Invalid
 from quorate.gateway.wire.annotations import shown
 from quorate.node.worker.actions import Object
 from quorate.node.worker.context import Context, GiveUp
 from quorate.node.worker.retry import SECONDS_MAX
-from quorate.node.worker.steps import results
+from quorate.node.worker.steps import compensation, results
 from quorate.node.worker.steps.branches import Branches, Owner
+from quorate.node.worker.steps.errors import is_saved
 from quorate.node.worker.steps.functions import running_step
 from quorate.node.worker.steps.kinds import All, First, Part, Signal, Single
 from quorate.node.worker.steps.replay import Replay
-from quorate.node.worker.steps.step import Step
+from quorate.node.worker.steps.step import Step, StepOptions
 from quorate.node.worker.tasks import Handler, kept_with_size
 
 _NOT_FOR_CHILDREN = ("id", "idempotency_key", "unique", "unique_key", "key_on_failure")
+_OPTIONS_WARNING = (
+    "this workflow began before the upgrade to Quorate 0.4, so its functions have the task's"
+    " backoff, and at most the task's attempts and timeout"
+)
 
 
 class Workflow(ABC):
@@ -43,7 +56,7 @@ class Workflow(ABC):
         self._lock = threading.RLock()
         self._branches = Branches(root)
         self._depends_on = depends_on
-        self._unwaited: dict[Part, None] = {}
+        self._unwaited: dict[Step[Any], None] = {}
 
     @abstractmethod
     def wait(self, step: Part) -> Generator[Any, None, Any]:
@@ -70,6 +83,8 @@ class Workflow(ABC):
             step = self._child(name, work, args, kwargs)
         elif callable(work):
             step = Single(self, self._number(name), "function", results.of_function(work))
+            step.call = (work, args, kwargs)
+            self._add(step)
         else:
             self._number(name)  # A missing name is the likelier mistake.
             advice = "pass the function and its arguments, without calling it"
@@ -79,7 +94,6 @@ class Workflow(ABC):
                 f"step {name!r} needs a function, a @task handler or a Submission, not"
                 f" {shown(work)}: {advice}"
             )
-        step.call = (work, args, kwargs)
         self._unwaited[step] = None
         return step
 
@@ -96,6 +110,7 @@ class Workflow(ABC):
         timeout_name = self._number(name, "timeout:")
         sleep = None if timeout is None else self._sleep(timeout_name, timeout)
         step = Signal(self, name, results.of_hint(annotation), sleep)
+        step.compensates = self._compensation()
         self._unwaited[step] = None
         return step
 
@@ -111,6 +126,26 @@ class Workflow(ABC):
         for each in race.singles():
             each.is_racing = True
         return race
+
+    def set_options(self, step: Step[Any], options: Object) -> None:
+        """Give a function or a child its own attempts."""
+        if not isinstance(step, Single) or not hasattr(step, "call"):
+            raise TypeError(f"{step!r} has no attempts: only a function or a child takes options")
+        if step.is_started or step.is_settled:
+            raise TypeError(f"{step!r} has started: call using() before you wait for it")
+        plain = requested({name: each for name, each in options.items() if each is not None})
+        for name, value in plain.items():
+            _check_option(step.name, name, value)
+        if step.kind == "function":
+            step.options = {**step.options, **plain}
+            if self.replay.is_first_version:
+                self.replay.backlog.warn(_OPTIONS_WARNING)
+        elif hasattr(step, "request"):
+            step.request["task"].update(plain)
+
+    def note_wait(self, step: Step[Any]) -> None:
+        """Note that the handler has not forgotten *step*."""
+        self._unwaited.pop(step, None)
 
     @cached_property
     def dependencies(self) -> Sequence[Part]:
@@ -128,6 +163,15 @@ class Workflow(ABC):
         """Whether the caller's next wait will raise the task's cancellation."""
         return False
 
+    @property
+    def is_replaying(self) -> bool:
+        """Whether an earlier run has run the caller's code."""
+        return False
+
+    def progress(self, value: Any) -> None:
+        """Report the task's progress."""
+        self.context.on_progress(value)
+
     def emit(self, value: Any) -> None:
         """Append *value* to the task's output."""
         self.context.on_emit(value)
@@ -139,6 +183,8 @@ class Workflow(ABC):
         journal = self.replay.journal
         discarded = journal.discarded.get(step.name, 0)
         text = f"{self.context.task_id}\n{journal.restarts}\n{step.name}\n{discarded}"
+        if retries := journal.discarded.get(RETRIES_FROM):
+            text += f"\n{retries}"
         return hashlib.sha256(text.encode()).hexdigest()[:32]
 
     def _number(self, name: str, prefix: str = "") -> str:
@@ -152,6 +198,24 @@ class Workflow(ABC):
             except GiveUp as mistake:
                 self._reject(mistake)
 
+    def _add(self, step: Single) -> None:
+        """Note a new function, child or sleep."""
+        if compensates := self._compensation():
+            step.compensates, step.is_protected = compensates, step.kind != "sleep"
+        with self._lock:
+            self.replay.matching.add(step)
+
+    def _compensation(self) -> str | None:
+        """What the caller compensates for, if anything."""
+        scope = compensation.current()
+        if not scope.compensates or self.replay.is_first_version:
+            return None
+        if isinstance(scope.error, asyncio.CancelledError) and self.replay.has_shown_cancel:
+            return AFTER_FAILURE
+        return (
+            AFTER_FAILURE if scope.error is not None and is_saved(scope.error) else AFTER_EXCEPTION
+        )
+
     def _check_caller(self, name: str) -> None:
         if (outer := self.calling_step) is not None:
             mistake = (
@@ -162,6 +226,7 @@ class Workflow(ABC):
 
     def _sleep(self, name: str, duration: object) -> Single:
         step = Single(self, name, "sleep")
+        self._add(step)
         if name not in self.replay.saved:
             step.request = _sleep_fields(name, duration)
         return step
@@ -173,7 +238,7 @@ class Workflow(ABC):
         args: tuple[Any, ...],
         kwargs: dict[str, Any],
     ) -> Single:
-        if Context in map(type, (*args, *kwargs.values())):
+        if any(issubclass(type(each), Context) for each in (*args, *kwargs.values())):
             raise TypeError(
                 f"step {name!r} is a child task, which gets a context of its own: remove the"
                 " context from its arguments"
@@ -187,7 +252,9 @@ class Workflow(ABC):
         else:
             returns = results.of_annotation(work.returns)
         step = Single(self, self._number(name), "task", returns)
-        if step.name not in self.replay.saved:
+        step.call = (work, args, kwargs)
+        self._add(step)
+        if step.name not in self.replay.saved or not self.replay.is_loaded:
             submission = work.submission(*args, **kwargs) if isinstance(work, Handler) else work
             step.request, step.request_bytes = _child_fields(step.name, submission)
         return step
@@ -206,6 +273,17 @@ class Workflow(ABC):
         group = kind(self, members)
         self._unwaited[group] = None
         return group
+
+
+def _check_option(step: str, name: str, value: object) -> None:
+    if name not in StepOptions.__annotations__:
+        known = ", ".join(StepOptions.__annotations__)
+        raise TypeError(f"step {step!r} has the unknown option {name!r}: it takes {known}")
+    try:
+        OPTIONS[name].check.read(value)
+    except Invalid as invalid:
+        path, message = invalid.errors[0]
+        raise ValueError(f"step {step!r}: {name}{path} {message}") from None
 
 
 def _sleep_fields(name: str, duration: object) -> Object:

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import signal
 from concurrent.futures import ThreadPoolExecutor
-from threading import get_ident
+from pathlib import Path
+from threading import Event, get_ident
 
 from quorate import Context, GiveUp, StepFailed, task
 from tests.node.worker.steps.trail import note, noted
@@ -81,3 +84,25 @@ def mistyped() -> int:
 @task("mistyped_in_process", process=True)
 def mistyped_in_process() -> int:
     return "many"
+
+
+@task("troubled", process=True, max_attempts=2)
+def troubled(context: Context, trail: str, how: str) -> None:
+    def charge():
+        note(trail, "charge")
+        note(f"{trail}.pids", str(os.getpid()))
+        if how == "dies":
+            os.kill(os.getpid(), signal.SIGKILL)
+        Event().wait()
+
+    def release():
+        is_alive = any(Path(f"/proc/{pid}").exists() for pid in noted(f"{trail}.pids"))
+        note(trail, "overlap" if is_alive else "release")
+
+    context.step("reserve", int).result()
+    try:
+        step = context.step("charge", charge)
+        (step.using(timeout=0.2) if how == "is slow" else step).result()
+    except (StepFailed, asyncio.CancelledError):
+        context.step("release", release).result()
+        raise

@@ -17,7 +17,6 @@ from quorate import (
 )
 from tests.node.worker.steps.flows import double
 from tests.node.worker.steps.trail import settle, started
-from tests.waiting import until
 
 
 def test_each_step_has_all_the_attempts(quorate_cluster):
@@ -107,24 +106,6 @@ def test_a_retry_does_not_resume_behind_a_compensation(quorate_cluster):
     settle(quorate_cluster)
 
     assert (handle.status(), calls[2:], len(keys)) == ("completed", ["charge", "ship"], 2)
-
-
-def test_a_timeout_runs_no_compensation(quorate_cluster):
-    calls = []
-
-    @task("flow", timeout=0.2, max_attempts=1)
-    async def flow(context):
-        try:
-            await context.step("hang", asyncio.Event().wait)
-        finally:
-            try:
-                await context.step("undo", calls.append, "undo")
-            finally:
-                calls.append(context.cancelled.reason)
-
-    handle = started(quorate_cluster, flow)
-
-    assert (handle.status(), until(lambda: calls)) == ("failed", ["timeout"])
 
 
 @pytest.mark.slow

@@ -98,7 +98,9 @@ async def test_only_the_workflow_that_kills_its_workers_fails(start, trail):
             ended = Counter([(await each.ended())["status"] for each in handles])
             error = (await crashing.ended())["error"]
 
-    assert (ended, error, noted(trail).count("before")) == ({"completed": 199}, LOST, 199)
+    assert (ended, noted(trail).count("before")) == ({"completed": 199}, 199)
+    assert error.startswith("StepFailed")
+    assert LOST in error
 
 
 async def test_no_step_and_no_notification_is_repeated_when_leaders_die(start, trail, monkeypatch):

@@ -1,0 +1,70 @@
+"""The attempts of functions. A function that has begun, or will be tried again, is an open step.
+
+A worker reports the attempts that raise. The cluster counts those that a timeout or a crash has cut
+off, and then fails the step and not the task, so that the handler can compensate.
+"""
+
+from __future__ import annotations
+
+from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
+from quorate.cluster.state_machine.model import due_key
+from quorate.cluster.state_machine.records.steps import NO_ATTEMPTS, Attempts, Step, StepOutcome
+from quorate.cluster.state_machine.records.tasks import Run, Task
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.step_values import FIRST_REPLAY, StepStatus
+from quorate.cluster.state_machine.tasks import steps
+from quorate.cluster.state_machine.tasks.backoff import backoff_ms
+
+
+def attempts_max(task: Task, attempts: Attempts) -> int:
+    """The step's own `max_attempts`, or else the task's."""
+    return attempts.max_attempts or task.spec.policy.max_attempts
+
+
+def delay_ms(task: Task, attempts: Attempts, chosen_ms: int | None, salt: str = "") -> int:
+    """The backoff after the newest attempt. Steps with the same *salt* have the same jitter."""
+    if chosen_ms is not None:
+        return chosen_ms
+    attempt = attempts.failed + (not attempts.has_counted)
+    backoff = attempts.backoff or task.spec.policy.backoff
+    return backoff_ms(backoff, task_id=task.id + salt, attempt=attempt)
+
+
+def back_off(
+    state: State, task: Task, step: Step, attempts: Attempts, error: str, wait_ms: int
+) -> None:
+    """Let a function wait for its next attempt. Until then, it shows the start of its *error*."""
+    order = due_key(attempts.ended_ms + wait_ms, state.workflows.next_order())
+    outcome = StepOutcome(None, None, error[:EVENT_ERROR_MAX])
+    steps.change(state, task, step, attempts, outcome, order)
+
+
+def end_backoff(state: State, task: Task, step: Step) -> None:
+    """Let a function run again, even if the task also waits for other steps."""
+    steps.change(state, task, step, step.attempts or NO_ATTEMPTS, step.outcome, 0)
+    wait = steps.of(state, task).wait
+    if wait is not None and step.name in wait.lists:
+        steps.wake(state, task)
+
+
+def cut_off(state: State, task: Task, run: Run, error: str, *, is_final: bool) -> list[Step]:
+    """Count a failed attempt for each function that the lease has begun and not ended.
+
+    Returns their steps. If there is none, the next run says which functions it begins.
+    """
+    if run.steps is None or task.spec.plain.replay == FIRST_REPLAY:
+        return []
+    steps.spend(state, len(run.steps.by_name))
+    still_open = run.steps.open_steps()
+    begun = [step for step in still_open if (step.attempts or NO_ATTEMPTS).token == run.lease_token]
+    run.steps.was_cut_off = not begun
+    for step in begun:
+        before = step.attempts or NO_ATTEMPTS
+        if is_final or before.failed + 1 >= attempts_max(task, before):
+            steps.end(state, task, step, StepStatus.FAILED, StepOutcome(None, None, error))
+        else:
+            attempts = before.after(before.failed + 1, state.now.wall_ms, counts=True)
+            # Different delays separate a function that crashes from those that ran beside it.
+            back_off(state, task, step, attempts, error, delay_ms(task, attempts, None, step.name))
+        steps.announce(state, task, step)
+    return begun

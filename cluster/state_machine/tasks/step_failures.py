@@ -1,0 +1,61 @@
+"""Ends the runs that fail because of a function. Such a run never makes the task a dead letter.
+
+The task is `retrying` as after any failed attempt, but a change of any of its steps ends that.
+"""
+
+from __future__ import annotations
+
+from quorate.cluster.state_machine.model import RETRYING, due_ms
+from quorate.cluster.state_machine.records.steps import NO_ATTEMPTS, Step, StepOutcome
+from quorate.cluster.state_machine.records.tasks import Run, Task
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.step_values import OPEN, StepStatus
+from quorate.cluster.state_machine.tasks import step_attempts, steps, transitions
+from quorate.cluster.state_machine.tasks.commands import Fail
+
+
+def failing_step(run: Run, name: str) -> Step | None:
+    """The step of this name, if it is a function of which an attempt has been reported."""
+    step = None if run.steps is None else run.steps.by_name.get(name)
+    return step if step is not None and (step.attempts or NO_ATTEMPTS).ended_ms else None
+
+
+def revise(state: State, task: Task, step: Step, command: Fail) -> int:
+    """Let *command* decide anew about the newest attempt, whose exception middleware may replace.
+
+    Returns the time until the task must run again.
+    """
+    own, before = steps.of(state, task), step.attempts or NO_ATTEMPTS
+    has_news = command.cursor != (own.epoch, len(own.changes))
+    if not has_news:
+        own.seen = own.ended
+    if step.status is not OPEN:
+        return 0
+    attempt = before.failed + (not before.has_counted)
+    attempts = before.after(attempt, before.ended_ms, counts=command.counts)
+    if command.retry and attempts.failed < step_attempts.attempts_max(task, attempts):
+        wait_ms = step_attempts.delay_ms(task, attempts, command.retry_after_ms)
+        step_attempts.back_off(state, task, step, attempts, command.error, wait_ms)
+        return 0 if has_news else soonest_ms(state, [step])
+    step.attempts = before.after(attempt, before.ended_ms, counts=False)  # Its end counts.
+    exception = None if command.exception is None else state.store(command.exception)
+    outcome = StepOutcome(None, None, command.error, exception)
+    steps.end(state, task, step, StepStatus.FAILED, outcome)
+    steps.announce(state, task, step)
+    return 0
+
+
+def soonest_ms(state: State, failed: list[Step]) -> int:
+    """The time until one of these functions must run again, or its failure must be shown."""
+    ends = [due_ms(step.order) if step.status is OPEN else 0 for step in failed]
+    return max(0, min(ends) - state.now.wall_ms)
+
+
+def wait(state: State, task: Task, run: Run, delay_ms: int) -> None:
+    """Retry the task after *delay_ms*, or when one of its steps changes."""
+    steps.of(state, task).failed_token = run.lease_token or 0
+    steps.compact(state, task)
+    run.worker_id = None
+    run.retry_at_ms = state.now.wall_ms + delay_ms
+    transitions.move(state, task, RETRYING)
+    run.is_suspect = False

@@ -1,0 +1,19 @@
+"""Keeps what workers have noticed about a handler's use of steps. No rule depends on it."""
+
+from __future__ import annotations
+
+from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.step_values import WARNINGS_MAX
+from quorate.cluster.state_machine.tasks import steps
+
+
+def keep(state: State, task: Task, texts: tuple[str, ...]) -> None:
+    """Add the warnings that are new, until the task has `WARNINGS_MAX`."""
+    own = steps.of(state, task)
+    for text in texts:
+        if text not in own.warnings and len(own.warnings) < WARNINGS_MAX:
+            own.warnings = (*own.warnings, text)
+            steps.grow(state, task, own, sizes.name_bytes(text))
+            state.happened("warning", task, error=text)

@@ -1,0 +1,165 @@
+"""Watches what the code of a run schedules on the worker's event loop.
+
+asyncio cannot say whether a group of tasks has anything left to do. So this module wraps two
+methods of the loop, only while it watches a run. No other module may do that.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import sys
+from collections.abc import Callable
+from typing import Any, Protocol
+
+from quorate.gateway.client.current_run import current_run
+from quorate.node.worker.steps import compensation
+from quorate.node.worker.steps.functions import running_step
+
+Task = asyncio.Task[Any]
+
+_ASYNCIO_TIMEOUTS = ("asyncio.tasks", "asyncio.timeouts")
+_SLEEP = "_set_result_unless_cancelled"  # The callback of `asyncio.sleep`.
+
+
+class TimerListener(Protocol):
+    """The steps of a run."""
+
+    def on_timer(self, timer: Timer) -> None:
+        """The time of *timer* has come. The listener must fire it, now or later."""
+
+    def on_timer_cancelled(self, timer: Timer) -> None:
+        """A timer is no longer needed."""
+
+
+class Timer:
+    """The handle of a timer of `sleep`, `timeout`, `wait_for`, `wait` or `as_completed`."""
+
+    handle: asyncio.TimerHandle
+    is_due = False
+
+    def __init__(
+        self, run: Activity, when: float, callback: Callable[..., object], args: tuple[Any, ...]
+    ) -> None:
+        self.when = when
+        self.is_sleep = callback.__name__ == _SLEEP
+        self.task = asyncio.current_task()
+        self._run = run
+        self._call = (callback, *args)
+        self._variables = contextvars.copy_context()
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.handle, name)
+
+    def cancel(self) -> None:
+        """Do not fire."""
+        if self._remove() and self._run.listener is not None:
+            self._run.listener.on_timer_cancelled(self)
+
+    def fire(self) -> None:
+        """Call the callback, unless that has happened or the timer is cancelled."""
+        if self._remove():
+            self._variables.run(*self._call)
+
+    def on_due(self) -> None:
+        """The loop's own timer has fired."""
+        self.is_due = True
+        if self._run.listener is None:
+            self.fire()
+        else:
+            self._run.listener.on_timer(self)
+
+    def _remove(self) -> bool:
+        self.handle.cancel()
+        return self._run.timers.pop(self, False)
+
+
+class Activity:
+    """What one run has scheduled, apart from the functions of its steps."""
+
+    listener: TimerListener | None = None
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, run: object, *, is_late: bool) -> None:
+        """Watch the code whose `current_run` is *run*, until `close`."""
+        self.is_late = is_late  # Whether the handler may have made tasks and timers before.
+        self.callbacks = 0  # If this stays equal for a turn of the loop, the run is at rest.
+        self.tasks: dict[Task, Task | None] = {}  # The unfinished ones, with their creators.
+        self.timers: dict[Timer, bool] = {}
+        self._key = id(run)
+        self._wrapper = _wrappers.get(loop) or _Wrapper(loop)
+        self._wrapper.runs[self._key] = self
+
+    def release_timers(self) -> None:
+        """Let timers fire by the clock from now on."""
+        self.listener = None
+        for timer in [each for each in self.timers if each.is_due]:
+            timer.fire()
+
+    def close(self) -> None:
+        """Stop watching."""
+        self.release_timers()
+        if self._wrapper.runs.pop(self._key, None) and not self._wrapper.runs:
+            self._wrapper.remove()
+
+
+class _Wrapper:
+    """The wrapped methods of one loop."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self.runs: dict[int, Activity] = {}
+        self._loop = loop
+        # Each kind of loop passes all its timers through one of these two methods.
+        self._is_absolute = isinstance(loop, asyncio.BaseEventLoop)
+        timer = "call_at" if self._is_absolute else "call_later"
+        self._soon, self._timer = loop.call_soon, getattr(loop, timer)
+        self._replaced = {name: vars(loop).get(name) for name in ("call_soon", timer)}
+        self._unwatched = contextvars.Context()
+        vars(loop).update({"call_soon": self._call_soon, timer: self._call_timer})
+        _wrappers[loop] = self
+
+    def remove(self) -> None:
+        del _wrappers[self._loop]
+        for name, replaced in self._replaced.items():
+            delattr(self._loop, name)
+            if replaced is not None:
+                setattr(self._loop, name, replaced)
+
+    def _current(self) -> Activity | None:
+        return self.runs.get(id(current_run.get())) if running_step.get() is None else None
+
+    def _call_soon(
+        self, callback: Any, *args: Any, context: contextvars.Context | None = None
+    ) -> asyncio.Handle:
+        if context is None:
+            if (run := self._current()) is not None:
+                run.callbacks += 1
+        elif (run := self.runs.get(id(context.get(current_run)))) and running_step not in context:
+            run.callbacks += 1
+            if not args and isinstance(task := getattr(callback, "__self__", None), asyncio.Task):
+                self._note(run, task, context)
+        return self._soon(callback, *args, context=context)
+
+    def _note(self, run: Activity, task: Task, variables: contextvars.Context) -> None:
+        creator = asyncio.current_task(self._loop)
+        if task is not creator and task not in run.tasks:
+            run.tasks[task] = creator
+            task.add_done_callback(run.tasks.pop, context=self._unwatched)
+            compensation.pass_on(variables, sys.exception())
+
+    def _call_timer(
+        self, time: float, callback: Any, *args: Any, context: contextvars.Context | None = None
+    ) -> object:
+        run = self._current()
+        is_of_asyncio = run is not None and (
+            getattr(callback, "__module__", None) in _ASYNCIO_TIMEOUTS
+            or getattr(callback, "__name__", None) == _SLEEP
+        )
+        if run is None or not is_of_asyncio:
+            return self._timer(time, callback, *args, context=context)
+        timer = Timer(run, time if self._is_absolute else self._loop.time() + time, callback, args)
+        timer.handle = self._timer(time, timer.on_due, context=self._unwatched)
+        run.timers[timer] = True
+        return timer
+
+
+_wrappers: dict[asyncio.AbstractEventLoop, _Wrapper] = {}

@@ -1,0 +1,256 @@
+"""Runs the attempts of a run's functions, and decides what becomes of each one that fails.
+
+The cluster counts the attempts and ends the backoffs. In a workflow of the first version of
+replays, the attempts are those of the task.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import contextvars
+import logging
+import threading
+from collections.abc import Callable
+from typing import Any, cast
+
+from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
+from quorate.node.worker.actions import Object
+from quorate.node.worker.context import Context, GiveUp
+from quorate.node.worker.exceptions import frames_of_handler
+from quorate.node.worker.outcomes import Completed, HandlerCancelledError
+from quorate.node.worker.retry import Retry
+from quorate.node.worker.steps.functions import Ended, FunctionRun, call_on, failure_fields
+from quorate.node.worker.steps.kinds import Single
+from quorate.node.worker.steps.replay import Replay
+from quorate.node.worker.steps.saving import Link
+from quorate.node.worker.steps.waiters import Waiter
+
+THREADS_MAX = 32  # How many plain functions of one run may run at the same time.
+
+log = logging.getLogger(__name__)
+
+
+class Attempts:
+    """The functions of one run. Call its methods while holding *lock*."""
+
+    def __init__(
+        self,
+        context: Context,
+        lease: Object,
+        replay: Replay,
+        link: Link,
+        loop: asyncio.AbstractEventLoop,
+        lock: threading.RLock,
+        on_change: Callable[[], None],
+    ) -> None:
+        self._context = context
+        self._cancelled = context.cancelled
+        self._attempts_max = context.max_attempts
+        self._replay = replay
+        self._link = link
+        self._loop = loop
+        self._lock = lock
+        self._on_change = on_change
+        self._in_process = lease.get("in_process", False)
+        # Whether a function can end the whole run, and whether that may have happened before.
+        self._may_be_cut_off = self._in_process or lease.get("timeout") is not None
+        self._has_failed = context.attempt > 1
+        self._has_lost_worker = "worker_lost" in (lease.get("steps") or ())
+        self._functions: dict[Single, FunctionRun] = {}  # With the losers of races.
+        self._threads: set[Single] = set()  # The plain ones, without the losers.
+        self._deadlines: dict[FunctionRun, float] = {}  # Of those with a timeout of their own.
+        self._raised: dict[Single, tuple[FunctionRun, BaseException]] = {}  # Not logged yet.
+
+    def carry_out(self) -> None:
+        """Interrupt and start the functions for which the replay has decided that."""
+        replay = self._replay
+        while replay.to_interrupt:
+            if function := self._functions.get(replay.to_interrupt.pop()):
+                self._threads.discard(function.step)
+                function.interrupt(self._cancelled.reason or "cancelled")
+        for step in replay.to_begin:
+            if step in replay.running and not self._functions[step].has_started:
+                self._start(self._functions[step])
+        replay.to_begin.clear()
+        if replay.to_run:
+            self.start_due()
+
+    def start_due(self) -> None:
+        """Start the next functions, or save first that they begin."""
+        replay = self._replay
+        while len(self._threads) < THREADS_MAX and (due := replay.next_function()):
+            step, waiter = due[0], cast("Waiter", due[1])
+            if step in self._raised and not self._may_repeat(step):
+                replay.is_leaving = True
+                return
+            replay.run_next()
+            function = FunctionRun(step, waiter.variables, waiter.loop, self._on_end)
+            self._functions[step] = function
+            if not function.is_async:
+                self._threads.add(step)
+            if "timeout" in step.options:
+                self._deadlines[function] = self._loop.time() + step.options["timeout"]
+            if self._must_be_announced(step):
+                replay.backlog.add(step, {"attempt": self._attempt_fields(step)}, 0, waiter)
+            else:
+                self._start(function)
+
+    def untimed_seconds(self) -> float:
+        """How long the functions with a timeout of their own may still run."""
+        return max(0, max(self._deadlines.values()) - self._loop.time()) if self._deadlines else 0
+
+    def take_failure(self) -> tuple[Single, BaseException] | None:
+        """An exception that ends the run, because the handler waits for another attempt."""
+        if not self._raised:
+            return None
+        awaited = {each for wait in self._replay.waits for each in wait.step.unended()}
+        failed = [step for step in self._raised if step in awaited and step.position is None]
+        step = max(failed, key=lambda each: _pauses(self._raised[each][1]), default=None)
+        return None if step is None else (step, self._raised.pop(step)[1])
+
+    def close(self) -> None:
+        """Interrupt all functions, because the run ends."""
+        for function in list(self._functions.values()):
+            function.interrupt(self._cancelled.reason or "cancelled")
+        while self._raised:
+            self._log_attempt(*self._raised.popitem()[1])
+
+    def _may_repeat(self, step: Single) -> bool:
+        """Whether this run may try a function again. Only running functions are a reason for that.
+
+        The end of a run shows the exception to middleware, and lets the cluster replace the values
+        that the function has emitted.
+        """
+        if step.has_emitted or not self._replay.running:
+            return False
+        self._log_attempt(*self._raised.pop(step))
+        return True
+
+    def _must_be_announced(self, step: Single) -> bool:
+        """Whether the cluster must know of an attempt even if it never ends. That takes a write."""
+        replay = self._replay
+        if replay.is_first_version:
+            return False
+        # Without a step, the task would be cancelled or expire as an ordinary one.
+        if step.compensates or self._has_lost_worker or not replay.journal.is_of_workflow:
+            return True
+        if "timeout" in step.options:
+            return True
+        return self._may_be_cut_off and (
+            self._has_failed
+            or step.name in replay.saved
+            or 1 in (self._attempts_max, step.options.get("max_attempts"))
+        )
+
+    def _attempt_of(self, step: Single) -> int:
+        if self._replay.is_first_version:
+            return self._context.attempt
+        saved = self._replay.saved.get(step.name)
+        return 1 if saved is None else saved.failed_attempts + 1
+
+    def _attempt_fields(self, step: Single) -> dict[str, Any]:
+        fields = {name: value for name, value in step.options.items() if name != "timeout"}
+        if (number := self._attempt_of(step)) > 1:
+            fields["number"] = number
+        return fields
+
+    def _start(self, function: FunctionRun) -> None:
+        step = function.step
+        function.has_started = True
+        function.attempt = self._attempt_of(step)
+        function.max_attempts = step.options.get("max_attempts", self._attempts_max)
+        if self._replay.is_first_version:
+            function.max_attempts = min(function.max_attempts, self._attempts_max)
+        if "timeout" in step.options:
+            call_on(self._loop, self._set_timer, function)
+            function.start()  # The handler's own thread must be free to go on without it.
+        else:
+            cast("Waiter", self._replay.running[step]).start(function)
+
+    def _set_timer(self, function: FunctionRun) -> None:
+        with self._lock:
+            if function in self._deadlines:
+                when = self._loop.time() + function.step.options["timeout"]
+                self._deadlines[function], variables = when, contextvars.Context()
+                function.timer = self._loop.call_at(
+                    when, self._time_out, function, context=variables
+                )
+
+    def _time_out(self, function: FunctionRun) -> None:
+        with self._lock:
+            if function not in self._deadlines:
+                return
+            function.has_timed_out = not function.is_interrupted
+            function.interrupt("timeout")
+            if function.is_on_thread:  # It cannot be stopped, except with its process.
+                if self._in_process:
+                    self._link.tell("retire")
+                    self._replay.is_leaving = True
+                self._on_end(function, asyncio.CancelledError())
+
+    def _on_end(self, function: FunctionRun, ended: Ended) -> None:
+        step, replay = function.step, self._replay
+        with self._lock:
+            if self._functions.get(step) is not function:
+                return  # It has timed out.
+            del self._functions[step]
+            self._threads.discard(step)
+            if self._deadlines.pop(function, None) and function.timer is not None:
+                call_on(self._loop, function.timer.cancel)
+            self._on_change()
+            if step not in replay.running:
+                return  # It has lost a race.
+            # A function that knew of its stop may have returned a part of its result.
+            has_noticed = function.cancelled.was_noticed or (
+                self._cancelled.was_noticed and not step.compensates
+            )
+            is_stopped = function.is_interrupted or (replay.is_cancelling and not step.compensates)
+            if isinstance(ended, Completed) and not has_noticed:
+                replay.returned(step, ended.result, ended.size)
+            elif function.has_timed_out:
+                seconds = step.options["timeout"]
+                self._on_error(function, TimeoutError(f"the step took more than {seconds:g} s"))
+            elif isinstance(ended, Completed) or is_stopped:
+                replay.interrupted(step)
+            else:
+                self._on_error(function, ended)
+
+    def _on_error(self, function: FunctionRun, error: BaseException) -> None:
+        step, replay = function.step, self._replay
+        if isinstance(error, asyncio.CancelledError):
+            error = HandlerCancelledError(f"step {step.name!r} raised CancelledError by itself")
+        choice = error.choice if isinstance(error, Retry) else {}
+        is_last = function.attempt >= function.max_attempts and "counts" not in choice
+        fields = failure_fields(error)
+        if isinstance(error, GiveUp) or is_last:
+            if function.has_timed_out:  # Without an exception, it keeps its `step_key`.
+                fields = {"error": fields["error"]}
+            replay.gave_up(step, fields, len(str(fields)))
+            self._log(function, error, "failed")
+            return
+        with contextlib.suppress(Exception):  # The exception may be immutable.
+            error.add_note(f"in step {step.name!r}")
+        if replay.is_first_version:
+            replay.raised(step, error)
+            return
+        replay.is_leaving |= choice.pop("pause", None) is not None  # Only its end pauses a limit.
+        attempt = self._attempt_fields(step) | choice
+        replay.backs_off(step, {"error": fields["error"][:EVENT_ERROR_MAX], "attempt": attempt})
+        self._raised[step] = function, error
+
+    def _log_attempt(self, function: FunctionRun, error: BaseException) -> None:
+        if not isinstance(error, Retry) or error.counts:
+            self._log(function, error, f"failed in attempt {function.attempt}")
+
+    def _log(self, function: FunctionRun, error: BaseException, how: str) -> None:
+        function.variables.copy().run(
+            log.error,
+            "task %s of type %s: step %r %s",
+            *(self._context.task_id, self._context.type, function.step.name, how),
+            exc_info=(type(error), error, frames_of_handler(error)),
+        )
+
+
+def _pauses(error: BaseException) -> bool:
+    return isinstance(error, Retry) and error.pause is not None

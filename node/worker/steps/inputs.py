@@ -1,0 +1,164 @@
+"""Digests of what a step is called with. They are saved, so they must be equal in all processes.
+
+The usual digest leaves out what often differs between the runs of a correct handler: times, floats
+and objects without a plain value. It reads only the start of large inputs, because each replay
+computes it again. The exact one reads everything that has a plain value.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import math
+import zlib
+from collections.abc import Iterable, Iterator
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from enum import Enum
+from functools import partial
+from hashlib import blake2b
+from itertools import islice
+from pathlib import PurePath
+from types import FunctionType, NoneType
+from typing import Any
+from uuid import UUID
+
+from quorate.gateway.client.submissions import Submission
+from quorate.node.worker.context import Context
+from quorate.node.worker.steps.kinds import Call
+from quorate.node.worker.tasks import Handler
+
+VALUES_MAX = 128  # For each argument.
+CHARACTERS_MAX = 16_384  # From each end of a text.
+_DEPTH_MAX = 8
+_SHORT = 100
+_LEFT_OUT = "?"
+_NAMED = (UUID, Decimal, PurePath, date)
+_CHANGING = (float, datetime, time, timedelta)
+
+
+def digest(salt: str, call: Call) -> str:
+    """The usual digest. It includes the name of a function."""
+    texts = [
+        str(each) if type(each) is int and each.bit_length() < 64 else _USUAL.text(each)
+        for each in values_of(call)
+    ]
+    work = call[0].func if type(call[0]) is partial else call[0]
+    name = "" if isinstance(work, Handler) else getattr(work, "__name__", "")
+    return _hashed(f"{salt} {name}({','.join(texts)})", 6)
+
+
+def exact_digest(salt: str, call: Call) -> tuple[str, bool]:
+    """The exact digest, and whether it has had to leave out an object."""
+    reader = _Reader(is_exact=True)
+    texts = ",".join(map(reader.text, values_of(call)))
+    return _hashed(f"{salt} {texts}", 10), reader.has_left_out
+
+
+def values_of(call: Call) -> list[Any]:
+    """The arguments of a call, and the unchangeable values that its function has captured."""
+    work, args, kwargs = call
+    values = [*args, *(kwargs[name] for name in sorted(kwargs))] if kwargs else [*args]
+    if type(work) is FunctionType:
+        if "<" in work.__qualname__:  # It is a lambda, or was defined inside a function.
+            values += filter(_is_unchangeable, _captured(work))
+    elif isinstance(work, Handler):
+        values.append(work.name)
+    elif type(work) is Submission:
+        values += (work.data, work.type)
+    elif type(work) is partial:
+        values += values_of((work.func, work.args, work.keywords))
+    elif _is_unchangeable(owner := getattr(work, "__self__", None)):
+        values.append(owner)
+    return values
+
+
+def _captured(function: FunctionType) -> Iterator[Any]:
+    yield from function.__defaults__ or ()
+    for cell in function.__closure__ or ():
+        with contextlib.suppress(ValueError):  # The variable has no value yet.
+            yield cell.cell_contents
+
+
+def _is_unchangeable(value: Any) -> bool:
+    return vars(object)["__hash__"] is not type(value).__hash__ is not None and value is not None
+
+
+def _hashed(text: str, size: int) -> str:
+    return blake2b(text.encode(errors="surrogatepass"), digest_size=size).hexdigest()
+
+
+class _Reader:
+    """Writes values as text. It asks only their classes, so that no lazy object is evaluated."""
+
+    has_left_out = False
+
+    def __init__(self, *, is_exact: bool) -> None:
+        self._is_exact = is_exact
+
+    def text(self, value: Any) -> str:
+        try:
+            return self._text(value, math.inf if self._is_exact else VALUES_MAX, _DEPTH_MAX)
+        except (RuntimeError, ValueError):  # Another thread changes it, or a number is huge.
+            return self._leave_out()
+
+    def _text(self, value: Any, budget: float, depth: int) -> str:
+        kind = type(value)
+        if kind in (int, bool, NoneType):
+            return str(value)
+        if issubclass(kind, Enum):
+            return f".{value.name}"
+        if issubclass(kind, str | bytes):
+            return self._of_text(value)
+        if issubclass(kind, _CHANGING):
+            return str(value) if self._is_exact else _LEFT_OUT
+        if issubclass(kind, _NAMED):
+            return str(value)
+        if issubclass(kind, Context):
+            return _LEFT_OUT
+        return self._of_parts(value, budget, depth - 1) if depth else self._leave_out()
+
+    def _of_text(self, value: str | bytes) -> str:
+        if len(value) <= _SHORT or self._is_exact:
+            return ascii(value)
+        checksum = 0
+        for end in (value[:CHARACTERS_MAX], value[-CHARACTERS_MAX:]):
+            content = end.encode(errors="surrogatepass") if isinstance(end, str) else end
+            checksum = zlib.crc32(content, checksum)
+        return f"{len(value)}~{checksum}"
+
+    def _of_parts(self, value: Any, budget: float, depth: int) -> str:
+        kind = type(value)
+        if issubclass(kind, list | tuple):
+            count = int(min(len(value), budget // 4 if budget < len(value) else budget))
+            return f"{len(value)}[{','.join(self._each(value, count, budget, depth))}]"
+        if issubclass(kind, set | frozenset):
+            count = len(value) if len(value) <= budget else 0  # No part of it is the first.
+            return f"{len(value)}{{{','.join(sorted(self._each(value, count, budget, depth)))}}}"
+        fields = value if issubclass(kind, dict) else _fields_of(value)
+        if fields is None:
+            return self._leave_out()
+        count = len(fields) if len(fields) <= budget else 0
+        keys, items = (self._each(part, count, budget, depth) for part in (fields, fields.values()))
+        return f"{len(fields)}{{{','.join(sorted(map('{}:{}'.format, keys, items)))}}}"
+
+    def _each(self, values: Iterable[Any], count: int, budget: float, depth: int) -> list[str]:
+        return [self._text(each, budget / count, depth) for each in islice(values, count)]
+
+    def _leave_out(self) -> str:
+        self.has_left_out = True
+        return _LEFT_OUT
+
+
+def _fields_of(value: Any) -> dict[str, Any] | None:
+    kind = type(value)
+    if dataclasses.is_dataclass(kind):
+        names: Iterable[str] = [each.name for each in dataclasses.fields(kind) if each.compare]
+    elif hasattr(kind, "__pydantic_validator__"):
+        names = getattr(kind, "model_fields", ())
+    else:
+        return None
+    return {name: getattr(value, name, None) for name in names}
+
+
+_USUAL = _Reader(is_exact=False)

@@ -1,0 +1,178 @@
+"""Matches the steps that a run makes with the saved ones, and objects if the run must not go on.
+
+It never guesses, and does no I/O. Until the run has asked for all saved steps, an objection may
+still go away. So it only keeps new steps from starting, and ends the run if nothing else can.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Callable
+from functools import cached_property
+
+from quorate.cluster.state_machine.step_values import AFTER_EXCEPTION, BEGUN_PREFIX
+from quorate.node.worker.context import GiveUp
+from quorate.node.worker.steps import inputs
+from quorate.node.worker.steps.journal import Journal, is_asked_for
+from quorate.node.worker.steps.kinds import Single, StepsChanged
+
+REMEDIES = (
+    "Loop over sorted(…), give each item a step name of its own, or write"
+    ' @task(match_steps="inputs"). If the inputs do not matter, write @task(match_steps="number")'
+)
+
+
+class Matching:
+    """The steps of one run. *mode* is the handler's `match_steps`."""
+
+    _has_loaded = False
+    _has_differences = False
+
+    def __init__(
+        self, journal: Journal, salt: str, mode: str | None, warn: Callable[[str], None]
+    ) -> None:
+        self.asked: dict[str, Single] = {}
+        self.mode = mode
+        self._journal = journal
+        self._saved = journal.steps
+        self._salt = salt
+        self._warn = warn
+        self._early: list[Single] = []  # Made before the journal was complete.
+        self._unreached: dict[str, None] = {}  # Compensations of earlier runs.
+        self._odd: list[tuple[Single, bool]] = []  # Unsaved steps, and saved ones that differ.
+
+    def load(self) -> None:
+        """Note that the journal has all steps of earlier runs."""
+        self._has_loaded = True
+        if self._journal.has_compensations:
+            self._unreached = self._compensations()
+        if self._journal.is_by_inputs:  # Matching by number would run its steps again.
+            self.mode = "inputs"
+        for step in self._early:
+            self._match(step)
+        self._early.clear()
+
+    def add(self, step: Single) -> None:
+        """Note a step that the handler has made. With the mode `inputs`, this renames it."""
+        if step.kind != "sleep" and (self.mode != "number" or self._journal.is_by_inputs):
+            step.inputs = inputs.digest(self._salt, step.call)
+        if self._has_loaded:
+            self._match(step)
+        else:
+            self._early.append(step)
+
+    def objection(self) -> GiveUp | None:
+        """Why the run must have no new effect, unless it asks for further saved steps first."""
+        if self._has_differences and (mixed := self.mix_up()):
+            return mixed
+        for name in self._unreached:
+            return GiveUp(
+                f"an earlier run has compensated with the step {name!r}, and this run would go on"
+                " as if it had not. Retry with from_step set to the first step that was undone. If"
+                f" it undoes nothing, retry with from_step={name!r}, and make that step inside"
+                " `with context.compensating(False):`"
+            )
+        return None
+
+    def mix_up(self) -> StepsChanged | None:
+        """The proof that steps of one name have come in another order, if there is one."""
+        while self._has_differences and self._odd:
+            step, is_saved = self._odd[-1]
+            for name in self._by_inputs.get((base_of(step.name), step.inputs), ()):
+                if self._has_taken(step, name, is_saved=is_saved):
+                    how = f"has the inputs with which {name!r} was saved, so the order has changed"
+                    return StepsChanged(step.name, f"{how}. {REMEDIES}")
+            self._odd.pop()
+        return None
+
+    def first_unasked(self) -> str | None:
+        """A saved step that this run has not made."""
+        names = (name for name in self._saved if name not in self.asked and is_asked_for(name))
+        return next(names, None)
+
+    def _match(self, step: Single) -> None:
+        if self.mode == "inputs" and step.kind != "sleep":
+            step.name = self._name_by_inputs(step)
+        self.asked[step.name] = step
+        saved = self._saved.get(step.name)
+        differs = False
+        if self.mode is None and step.inputs is not None:
+            differs = saved is not None and saved.inputs not in (None, step.inputs)
+            if differs or saved is None:
+                self._odd.append((step, differs))
+        if differs:
+            self._has_differences = True
+            self._warn(
+                f"a replay gave the step {base_of(step.name)!r} other inputs than it was saved"
+                " with. That is harmless for a fresh id, but not for another item of a loop."
+                f" {REMEDIES}"
+            )
+        # An ordinary step may have the name of a compensation.
+        if self._unreached and (step.compensates or not differs):
+            self._unreached.pop(step.name, None)
+
+    def _has_taken(self, step: Single, name: str, *, is_saved: bool) -> bool:
+        """Whether *step* is the call that was saved as *name*, and not just an equal one."""
+        other = self.asked.get(name)
+        if other is None:
+            return is_saved
+        if other.inputs == step.inputs:
+            return False
+        # A list that functions fill stays as it is in a replay, and then grows as it did before.
+        alike = (each for each in self.asked.values() if each.inputs == other.inputs)
+        return is_saved or not any(
+            each is not other and base_of(each.name) == base_of(name) for each in alike
+        )
+
+    def _name_by_inputs(self, step: Single) -> str:
+        base = base_of(step.name)
+        exact, has_left_out = inputs.exact_digest(self._salt, step.call)
+        self._uses[base, exact] += 1
+        if has_left_out and self._uses[base, exact] > 1:
+            self._warn(
+                f"calls of the step {base!r} differ at most in objects that cannot be compared, so"
+                " they are matched by number: pass an id instead of the object"
+            )
+        name = f"{base}#{exact}-{self._uses[base, exact]}"
+        # The handler may have got the option after the workflow had begun.
+        numbered = self._by_inputs.get((base, step.inputs))
+        if name not in self._saved and numbered:
+            return numbered.pop(0)
+        saved = self._saved.get(step.name)
+        return step.name if saved is not None and saved.inputs is None else name
+
+    @cached_property
+    def _uses(self) -> Counter[tuple[str, str]]:
+        return Counter()
+
+    @cached_property
+    def _by_inputs(self) -> dict[tuple[str, str | None], list[str]]:
+        """The numbered steps, in the order of their numbers."""
+        numbered = [name for name in self._saved if name.rpartition("#")[2].isdecimal()]
+        found = defaultdict(list)
+        for name in sorted(numbered, key=lambda name: (len(name), name)):
+            found[base_of(name), self._saved[name].inputs].append(name)
+        return found
+
+    def _compensations(self) -> dict[str, None]:
+        """The saved steps that the run must reach before it has a new effect.
+
+        If the workflow has gone on after a saved failure, the steps between were a fallback.
+        Changed code may then add steps before them, or remove them.
+        """
+        steps = self._saved.items()
+        ordinary = (
+            each.added for name, each in steps if is_asked_for(name) and not each.compensates
+        )
+        went_on = max(ordinary, default=0)
+        return {
+            name.removeprefix(BEGUN_PREFIX): None
+            for name, each in steps
+            if each.compensates and each.kind != "sleep"
+            if each.compensates == AFTER_EXCEPTION or each.added > went_on
+        }
+
+
+def base_of(name: str) -> str:
+    """The name of a step without its number."""
+    return name.rpartition("#")[0] or name

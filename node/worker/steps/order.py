@@ -1,0 +1,83 @@
+"""Ends the waits of a run one at a time, in the order in which their steps ended in the cluster.
+
+A first run knows only the beginning of that order, so it chooses as each replay does. This module
+has no I/O or clock: `ordered.py` calls it whenever the handler's code is at rest.
+"""
+
+from __future__ import annotations
+
+import heapq
+import math
+from functools import cached_property
+
+from quorate.cluster.state_machine.step_values import CANCEL
+from quorate.node.worker.steps.journal import SKIPPED_PREFIX, is_asked_for
+from quorate.node.worker.steps.kinds import Wait
+from quorate.node.worker.steps.replay import Replay
+
+
+class Order:
+    """The waits of one run whose steps have ended."""
+
+    def __init__(self, replay: Replay) -> None:
+        self.fresh: list[Wait] = []  # They have not been looked at.
+        self.timeouts: dict[Wait, None] = {}  # They end in order too, but start nothing.
+        self._replay = replay
+        self._due: list[tuple[float, tuple[str, int], Wait]] = []
+
+    def next_position(self) -> float:
+        """Where the next wait ends, or has a race to decide. Infinite if none does."""
+        replay = self._replay
+        if replay.has_news:
+            replay.has_news, self._due, self.fresh = False, [], [*replay.waits, *self.timeouts]
+        while self.fresh:
+            self._push(self.fresh.pop())
+        # Another wait may have read the signal that this one had come to.
+        while self._due and self._due[0][0] != self._position(self._due[0][2]):
+            self._push(heapq.heappop(self._due)[2])
+        return self._due[0][0] if self._due else math.inf
+
+    def take(self) -> Wait | None:
+        """Go to `next_position`, and return the wait if it ends there."""
+        position, _rank, wait = heapq.heappop(self._due)
+        limit = max(position, self._due[0][0] - 1) if self._due else math.inf
+        if self._replay.settle(wait.step, limit):
+            return wait
+        self.fresh.append(wait)
+        return None
+
+    def missing_before(self, position: float) -> str | None:
+        """A step that has ended before *position*, and that no branch has made yet."""
+        replay, unasked = self._replay, self._unasked
+        while unasked and unasked[-1][1] in replay.matching.asked:
+            unasked.pop()
+        if replay.is_cancelling and CANCEL in replay.saved:  # Later steps may be a reaction to it.
+            position = min(position, replay.saved[CANCEL].position or 0)
+        return unasked[-1][1] if unasked and unasked[-1][0] < position else None
+
+    def skip_missing(self) -> str:
+        """Stop waiting for the steps so far. Returns the name of the step that saves this."""
+        last = self._unasked[0][0]
+        self._unasked.clear()
+        return f"{SKIPPED_PREFIX}{last}"
+
+    @cached_property
+    def _unasked(self) -> list[tuple[int, str]]:
+        ended = [
+            (each.position, name) for name, each in self._replay.saved.items() if each.position
+        ]
+        skipped = max((at for at, name in ended if name.startswith(SKIPPED_PREFIX)), default=0)
+        return sorted((e for e in ended if e[0] > skipped and is_asked_for(e[1])), reverse=True)
+
+    def _push(self, wait: Wait) -> None:
+        if (position := self._position(wait)) < math.inf:
+            heapq.heappush(self._due, (position, wait.rank, wait))
+
+    def _position(self, wait: Wait) -> float:
+        replay = self._replay
+        if wait.is_cancelled or not (wait in replay.waits or wait in self.timeouts):
+            return math.inf
+        if wait.step.is_settled:
+            return wait.step.position or 0
+        position = replay.look(wait.step, -1)
+        return min(math.inf if position is None else position, replay.next_race)

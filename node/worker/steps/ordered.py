@@ -1,0 +1,279 @@
+"""The steps of an async handler, whose branches must see the same order of events in each run.
+
+Whenever the handler's code is at rest, one thing happens: waits are cancelled, or the next wait
+ends (`order.py`). New steps start only if neither is possible. A lone branch needs none of this.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Generator
+from functools import cached_property, partial
+from typing import Any, cast
+
+from quorate.node.worker.actions import Object
+from quorate.node.worker.context import Context
+from quorate.node.worker.steps import compensation
+from quorate.node.worker.steps.activity import Activity, Task, Timer
+from quorate.node.worker.steps.kinds import Part, Single, Until
+from quorate.node.worker.steps.leased import LeasedWorkflow
+from quorate.node.worker.steps.matching import base_of
+from quorate.node.worker.steps.order import Order
+from quorate.node.worker.steps.replay import AT_ONCE
+from quorate.node.worker.steps.saving import Link, Shared
+from quorate.node.worker.steps.timeouts import Timeout, Timeouts
+from quorate.node.worker.steps.waiters import OrderedWaiter, Waiter
+
+TURNS_MAX = 1_000  # After this many turns of the loop, a run counts as at rest.
+MISSING_SECONDS = 2.0  # How long a branch that waits for I/O gets to come to a saved step.
+
+
+class OrderedWorkflow(LeasedWorkflow):
+    """The steps of one lease, for a handler on the worker's event loop."""
+
+    _is_probing = False
+    _is_timing_out = False  # Whether a timeout has fired since the run was last at rest.
+    _latest = ""  # The name of the step that has ended last.
+    _missing: tuple[str, float] | None = None  # The step that the run waits for, and until when.
+
+    def __init__(
+        self,
+        context: Context,
+        lease: Object,
+        root: Task,
+        link: Link,
+        shared: Shared,
+        activity: Activity,
+    ) -> None:
+        super().__init__(context, lease, root, link, shared)
+        self._activity = activity
+        self._order = Order(self.replay)
+        self._calm = -1 if activity.is_late else 0  # `Activity.callbacks` at the last rest.
+        self._to_cancel: list[OrderedWaiter] = []
+        self._owed_cancels: dict[Task, None] = {}  # They were cancelled during a compensation.
+        self._left_children: list[Single] = []  # Their waits were cancelled.
+        self._patience_seconds = min(MISSING_SECONDS, (lease.get("timeout") or math.inf) / 2)
+        activity.listener = self
+
+    @cached_property
+    def _timeouts(self) -> Timeouts:
+        return Timeouts(self, self._activity, self._order)
+
+    # The handler's side.
+
+    def wait(self, step: Part) -> Generator[Any, None, Any]:
+        if asyncio._get_running_loop() is not self._loop:
+            return super().wait(step)
+        return self._wait(step, self._new_waiter)
+
+    def _new_waiter(self, step: Part, owner: Any) -> OrderedWaiter:
+        origin = compensation.current().task or owner if step.is_protected else None
+        return OrderedWaiter(step, owner, self._on_cancel, origin)
+
+    def _may_end_at_once(self) -> bool:
+        activity = self._activity
+        return activity.callbacks == self._calm and not (
+            self.replay.waits or activity.tasks or activity.timers or self._owed_cancels
+        )
+
+    def _admit(self, waiter: Waiter) -> None:
+        if type(waiter) is not OrderedWaiter:
+            self._warn_of_threads()
+        if self._left_children and waiter.step.is_protected:
+            self._warn_of_left_children(waiter.step)
+        is_alone = self._may_end_at_once()
+        self.replay.begin(waiter)
+        if is_alone:
+            self.replay.start(waiter)
+        else:
+            self._order.fresh.append(waiter)
+
+    def _on_cancel(self, waiter: OrderedWaiter) -> None:
+        with self._lock:
+            self._to_cancel.append(waiter)
+            self._plan()
+
+    def _close_branches(self, error: BaseException | None, /) -> bool:
+        if self._may_end_at_once():
+            return False
+        if not self.replay.has_shown_cancel:  # After that, all branches may be compensating.
+            self.replay.is_closing = True
+            for each in self.replay.waits:
+                each.must_finish = error is None
+        return True
+
+    # Timers.
+
+    def on_timer(self, timer: Timer) -> None:
+        with self._lock:
+            if self._ending is not None or not self._timeouts.defers(timer):
+                self._is_timing_out |= not timer.is_sleep
+                self._timeouts.forget(timer)
+                timer.fire()
+            if timer in self._activity.timers or self._saver.is_busy:
+                self._plan()
+
+    def on_timer_cancelled(self, timer: Timer) -> None:
+        with self._lock:
+            self._timeouts.forget(timer)
+
+    def _must_poll(self) -> bool:
+        return super()._must_poll() or (bool(self._order.timeouts) and self._timeouts.is_any_due)
+
+    def _until(self) -> Until:
+        replay, until = self.replay, super()._until()
+        if self._activity.is_late:
+            return AT_ONCE  # The next run is watched from its start, with all its timers.
+        if not self._activity.timers or replay.is_leaving or replay.is_cancelling:
+            return until
+        self._timeouts.save_all(self._loop.time())
+        return until + self._timeouts.until()
+
+    def _interrupt_all(self, ending: Any) -> None:
+        super()._interrupt_all(ending)
+        if self._activity.timers:
+            self._loop.call_soon_threadsafe(self._activity.release_timers, context=self._variables)
+
+    # The event loop.
+
+    def _deliver(self) -> bool:
+        replay, activity = self.replay, self._activity
+        if self._woken or self._is_probing or not replay.is_loaded:
+            return replay.is_loaded
+        if not (replay.waits or self._is_closed or self._order.timeouts or self._owed_cancels):
+            self._fire_unnamed()
+            return False
+        if activity.callbacks != self._calm:
+            self._is_probing = True
+            self._probe(-1, 0)
+            return True
+        if (self._to_cancel or self._owed_cancels or replay.has_shown_cancel) and self._cancel():
+            return True
+        self._is_timing_out = False
+        if activity.timers and replay.waits:
+            self._timeouts.name_new(self._latest)
+        if self._end_next():
+            return True
+        replay.start_all()
+        if self._order.timeouts:
+            self._timeouts.save_due()
+        return False
+
+    def _fire_unnamed(self) -> None:
+        """Fire the timers that became due beside waits that have ended since."""
+        for timer in [each for each in self._activity.timers if each.is_due]:
+            timer.fire()
+
+    def _probe(self, callbacks: int, turns: int) -> None:
+        """Go on when a whole turn of the loop has passed in which the run has scheduled nothing."""
+        now = self._activity.callbacks
+        if now != callbacks and turns < TURNS_MAX:
+            self._loop.call_soon(partial(self._probe, now, turns + 1), context=self._variables)
+            return
+        if now != callbacks:
+            self.replay.backlog.warn(
+                "a branch keeps running while others wait for steps, so a replay may order them"
+                " differently: let it wait for a step, or for an asyncio task"
+            )
+        self._is_probing, self._calm = False, now
+        self._advance()
+
+    def _end_next(self) -> bool:
+        """End one wait. Returns False if none can end before further steps do."""
+        replay, order = self.replay, self._order
+        while not replay.is_frozen and replay.failure is None:
+            position = order.next_position()
+            if self._activity.tasks and self._awaits_missing(position):
+                return True
+            if position == math.inf:
+                break
+            if (wait := order.take()) is None:
+                continue
+            self._latest = wait.rank[0]
+            if type(wait) is Timeout:
+                self._is_timing_out = True
+                self._timeouts.end(wait)
+                self._plan()
+            else:
+                del replay.waits[wait]
+                self._wake([wait])
+                self._calm = self._activity.callbacks  # Nothing but this branch is about to run.
+            return True
+        return False
+
+    def _awaits_missing(self, position: float) -> bool:
+        """Whether to give a branch that waits for I/O more time to come to an earlier step."""
+        name = None if self._is_closed else self._order.missing_before(position)
+        if name is None:
+            return False
+        now = self._loop.time()
+        if self._missing is None or self._missing[0] != name:
+            self._missing = name, now + self._patience_seconds
+        if now < self._missing[1]:
+            self._quiet = self._loop.call_at(self._missing[1], self._advance)
+            return True
+        note = Single(self, self._order.skip_missing(), "function")
+        if not self.replay.matching.objection():
+            self.replay.backlog.add(note, {"result": None})
+            self.replay.backlog.warn(
+                f"no branch came to the saved step {base_of(name)!r} in time, so the others went"
+                " on. That is right if the code has changed. Otherwise, move slow code into a step"
+            )
+        return False
+
+    # Cancelled branches.
+
+    def _cancel(self) -> bool:
+        """Cancel the waits that were asked to. `TaskGroup` asks them in a random order."""
+        if self._repeat_owed_cancels():
+            self._plan()
+            return True
+        asked, self._to_cancel = sorted(self._to_cancel, key=lambda each: each.rank), []
+        cancelled = [each for each in asked if each in self.replay.waits and not self._spares(each)]
+        self._woken.update(cancelled)
+        for each in cancelled:
+            self._left_children += [step for step in each.step.singles() if step.kind == "task"]
+            each.cancel()
+        if not cancelled and self.replay.has_shown_cancel:
+            missed = [each for each in self._waiters() if each.is_cancelled]
+            self._interrupt(sorted(missed, key=lambda each: each.rank))
+        return bool(self._woken)
+
+    def _spares(self, waiter: OrderedWaiter) -> bool:
+        """Whether the wait is part of a compensation, which code outside it wants to cancel."""
+        origin = waiter.origin
+        if origin is None or self._is_timing_out or not origin.cancelling():
+            return False
+        if origin is not waiter.owner:
+            self.replay.backlog.warn(
+                f"a compensation was cancelled while its branch waited for"
+                f" {base_of(waiter.step.name)!r}. Its branches finish, but the code after them does"
+                " not run: use context.all instead of branches"
+            )
+        self._owed_cancels[cast("Task", waiter.owner)] = None
+        return True
+
+    def _repeat_owed_cancels(self) -> bool:
+        """Cancel the spared asyncio tasks again that have come to the end of their compensation."""
+        if not self._owed_cancels:
+            return False
+        spared = {each.owner for each in self._waiters() if each.step.is_protected}
+        due = [each for each in self._owed_cancels if each not in spared]
+        for task in due:
+            del self._owed_cancels[task]
+            if task.cancelling() and not task.done():
+                task.uncancel()
+                task.cancel()
+        return bool(due)
+
+    def _warn_of_left_children(self, step: Part) -> None:
+        left, self._left_children = self._left_children, []
+        for child in left:
+            saved = self.replay.saved.get(child.name)
+            if child.is_started if saved is None else saved.position is None:
+                self.replay.backlog.warn(
+                    f"the compensation {base_of(step.name)!r} began while the child"
+                    f" {base_of(child.name)!r} of a cancelled branch was unfinished: await that"
+                    " step first, or run the children with context.all"
+                )

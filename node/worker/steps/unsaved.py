@@ -1,0 +1,95 @@
+"""What a run has yet to send with `add_steps`, in batches. This module does no I/O."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from quorate.cluster.state_machine.step_values import (
+    BATCH_STEPS_MAX,
+    WARNING_CHARACTERS_MAX,
+    WARNINGS_MAX,
+)
+from quorate.node.worker.actions import Object
+from quorate.node.worker.steps.errors import INVALID_PREFIX
+from quorate.node.worker.steps.journal import Journal
+from quorate.node.worker.steps.kinds import Single, Wait
+
+BATCH_BYTES_MAX = 1 << 20  # A larger step is sent alone.
+
+
+class Unsaved(NamedTuple):
+    """A step to send."""
+
+    step: Single
+    fields: Object
+    size: int = 0
+    wait: Wait | None = None  # The wait that has started it.
+
+    @property
+    def is_beginning(self) -> bool:
+        """Whether it says that a function is about to start."""
+        return "attempt" in self.fields and "error" not in self.fields
+
+
+class Backlog:
+    """The steps and the warnings for the next requests."""
+
+    _batch_max = BATCH_STEPS_MAX
+
+    def __init__(self, journal: Journal) -> None:
+        self.steps: dict[str, Unsaved] = {}
+        self.needless: list[Single] = []  # Sleeps to cancel with the next request.
+        self.warnings: list[str] = []
+        self._journal = journal
+
+    def add(self, step: Single, fields: Object, size: int = 0, wait: Wait | None = None) -> None:
+        """Queue a step, in place of what was queued for it."""
+        self.steps[step.name] = Unsaved(step, fields, size, wait)
+
+    def warn(self, text: str) -> None:
+        """Queue a warning, unless the task has it already."""
+        known, text = self._journal.warnings, text[:WARNING_CHARACTERS_MAX]
+        if text not in known and len(known) < WARNINGS_MAX:
+            known.add(text)
+            self.warnings.append(text)
+
+    def cancel_needless(self) -> bool:
+        """Queue the cancellations that were not worth a request. Returns whether there are any."""
+        needless, self.needless = self.needless, []
+        for each in needless:
+            self.add(each, {"cancel": True})
+        return bool(needless)
+
+    def take_batch(self) -> tuple[list[Unsaved], bool]:
+        """Take the steps for the next request, and return them with its field `continues`."""
+        if self.needless:
+            self.cancel_needless()
+        batch: list[Unsaved] = []
+        size, continues = 0, True
+        for each in self.steps.values():
+            size += each.size
+            if batch and (size > BATCH_BYTES_MAX or len(batch) == self._batch_max):
+                break
+            batch.append(each)
+            if each.wait is None and each.step.name.startswith(INVALID_PREFIX):
+                break  # Only a later request counts as the reaction to a failure.
+        self._batch_max = min(2 * self._batch_max, BATCH_STEPS_MAX)
+        for each in batch:
+            del self.steps[each.step.name]
+            if each.wait is not None and not each.wait.continues:
+                each.wait.continues, continues = True, False
+        return batch, continues
+
+    def put_back(self, batch: list[Unsaved], *, continues: bool) -> None:
+        """Queue a refused batch again, to be sent in halves."""
+        self.steps = {each.step.name: each for each in batch} | self.steps
+        self._batch_max = max(len(batch) // 2, 1)
+        for each in batch:
+            if each.wait is not None:
+                each.wait.continues = continues
+
+    def keep_only_outcomes(self) -> None:
+        """Drop all but the outcomes of functions, which have had their effect."""
+        functions = (each for each in self.steps.values() if each.step.kind == "function")
+        self.steps = {each.step.name: each for each in functions if not each.is_beginning}
+        self.needless.clear()

@@ -1,0 +1,309 @@
+"""However a step fails for good, the handler compensates, and no retry goes on past that."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+
+import pytest
+
+from quorate import BlockingClient, GiveUp, StepFailed, middleware, task
+from tests.node.worker.steps import flows
+from tests.node.worker.steps.flows import double
+from tests.node.worker.steps.trail import noted, settle, started, statuses
+from tests.waiting import until
+
+
+def refuse():
+    raise GiveUp("declined")
+
+
+def offline():
+    raise OSError("offline")
+
+
+async def forever():
+    await asyncio.Event().wait()
+
+
+def order(calls, is_broken, undo, **options):
+    """A workflow whose own code raises between two steps."""
+
+    @task("flow", **options)
+    async def flow(context):
+        await context.step("reserve", calls.append, "reserve")
+        try:
+            if is_broken(context):
+                raise KeyError("address")  # noqa: TRY301 - It stands for a bug.
+        except Exception:
+            await undo(context, calls)
+            raise
+        await context.step("ship", calls.append, "ship")
+
+    return flow
+
+
+async def releases(context, calls):
+    await context.step("release", calls.append, "release")
+
+
+async def releases_in_a_branch(context, calls):
+    await asyncio.gather(releases(context, calls))
+
+
+async def releases_and_fails(context, calls):
+    await context.step("release", lambda: calls.append("release") or refuse())
+
+
+async def releases_under_a_later_name(context, calls):
+    await context.step("ship", calls.append, "release")
+
+
+@pytest.mark.parametrize(
+    "undo", [releases, releases_in_a_branch, releases_and_fails, releases_under_a_later_name]
+)
+def test_mended_code_does_not_go_on_past_a_compensation(quorate_cluster, undo):
+    calls, bugs = [], ["bug"]
+    handle = started(quorate_cluster, order(calls, lambda _: bugs, undo, max_attempts=1))
+
+    bugs.clear()
+    handle.retry()
+    ended = handle.ended(timeout=30)
+    assert (ended["status"], calls) == ("failed", ["reserve", "release"])
+    assert "from_step" in ended["error"]
+    handle.retry(from_step="reserve")
+
+    assert (handle.ended(timeout=30)["status"], calls[2:]) == ("completed", ["reserve", "ship"])
+
+
+async def releases_and_is_cut_off(context, calls):
+    def release():
+        calls.append("release")
+        BlockingClient().call(
+            "release", {"id": context.task_id, "lease_token": context.lease_token}
+        )
+
+    await context.step("release", release)
+
+
+@pytest.mark.parametrize("undo", [releases, releases_and_is_cut_off])
+def test_the_next_run_does_not_go_on_past_a_compensation(quorate_cluster, undo):
+    calls = []
+
+    handle = started(quorate_cluster, order(calls, lambda context: context.deliveries == 1, undo))
+
+    assert (handle.status(), calls) == ("failed", ["reserve", "release"])
+
+
+def test_an_alert_can_be_marked_as_no_compensation(quorate_cluster):
+    async def alerts(context, calls):
+        with context.compensating(False):
+            await context.step("alert", calls.append, "alert")
+
+    calls = []
+
+    handle = started(quorate_cluster, order(calls, lambda context: context.deliveries == 1, alerts))
+
+    assert (handle.status(), calls) == ("completed", ["reserve", "alert", "ship"])
+
+
+def test_a_plain_handler_can_mark_a_compensation(quorate_cluster):
+    @task("flow")
+    def flow(context):
+        if context.deliveries == 1:
+            with context.compensating():
+                context.step("release", int).result()
+            raise KeyError
+        context.step("ship", int).result()
+
+    handle = started(quorate_cluster, flow)
+
+    assert (handle.status(), list(statuses(handle))) == ("failed", ["release#1"])
+
+
+def test_new_code_can_add_a_step_before_a_fallback(quorate_cluster):
+    @task("flow")
+    async def flow(context):
+        if context.deliveries > 1:
+            await context.step("new", int)
+        try:
+            await context.step("card", refuse)
+        except StepFailed:
+            await context.step("invoice", int)
+        return await context.step("pause", double, 1)
+
+    assert started(quorate_cluster, flow, double).result(timeout=30) == 2
+
+
+@pytest.mark.parametrize("how", ["function", "child", "race", "backoff"])
+def test_a_cancel_lets_a_compensation_finish(quorate_cluster, how):
+    calls, go = [], threading.Event()
+
+    async def refund(context):
+        calls.append("begun")
+        await asyncio.to_thread(go.wait, 30)
+        if how == "backoff" and context.attempt == 1:
+            raise OSError
+        calls.append(context.is_cancelled or "refunded")
+
+    child = task("refund")(refund)
+
+    @task("flow")
+    async def flow(context):
+        try:
+            await context.step("ship", refuse)
+        except StepFailed:
+            step = context.step("refund", *([child] if how == "child" else [refund, context]))
+            await (context.first(step, context.sleep("limit", 600)) if how == "race" else step)
+            await context.step("release", calls.append, "released")
+            await context.sleep("rest", 600)
+
+    quorate_cluster.serve(flow, child)
+    handle = flow.submit()
+    until(lambda: calls)
+    handle.cancel()
+    double.submit(1)  # By its answer, the worker has been told.
+    go.set()
+    settle(quorate_cluster)
+
+    assert (handle.status(), calls[-2:]) == ("cancelled", ["refunded", "released"])
+    assert "compensation that waited for 'rest'" in handle.task()["warnings"][0]
+
+
+@pytest.mark.parametrize("joined_by", ["gather", "TaskGroup"])
+def test_the_failure_of_one_branch_does_not_cut_the_compensation_of_another(
+    quorate_cluster, joined_by
+):
+    calls = []
+
+    async def compensates(context):
+        try:
+            await context.step("ship", refuse)
+        except StepFailed:
+            await context.step("refund", double.using(delay=20), 1)
+            await context.step("release", calls.append, "release")
+        await context.step("more", calls.append, "more")
+
+    async def fails(context):
+        await context.sleep("delay", 10)
+        await context.step("check", refuse)
+
+    @task("flow")
+    async def flow(context):
+        if joined_by == "gather":
+            await asyncio.gather(compensates(context), fails(context))
+        async with asyncio.TaskGroup() as group:
+            group.create_task(compensates(context))
+            group.create_task(fails(context))
+
+    handle = started(quorate_cluster, flow, double)
+    quorate_cluster.advance(21)
+
+    assert (handle.status(), calls) == ("failed", ["release"])
+
+
+def saga(calls, work, *, is_first=False, **options):
+    @task("flow", **options)
+    async def flow(context):
+        if not is_first:
+            await context.step("reserve", int)
+        try:
+            await work(context)
+        except (StepFailed, asyncio.CancelledError) as error:
+            await context.step("release", calls.append, getattr(error, "error", "cancelled"))
+            raise
+
+    return flow
+
+
+def test_middleware_that_gives_up_fails_the_step(quorate_cluster):
+    @middleware
+    def classify(_context):
+        try:
+            yield
+        except OSError as error:
+            raise GiveUp("hopeless") from error
+
+    calls = []
+    flow = saga(calls, lambda context: context.step("charge", offline))
+
+    handle = started(quorate_cluster, flow, middleware=[classify])
+
+    assert (handle.status(), calls) == ("failed", ["hopeless"])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("is_first", "attempts"), [(True, 1), (False, 1), (False, 2)])
+def test_the_last_timeout_fails_the_step(quorate_cluster, is_first, attempts):
+    calls = []
+
+    def work(context):
+        return context.step("charge", lambda: calls.append(context.attempt) or forever())
+
+    flow = saga(calls, work, is_first=is_first, timeout=1.5, max_attempts=attempts)
+    handle = started(quorate_cluster, flow)
+
+    assert (handle.status(), calls) == ("failed", [*range(1, attempts + 1), "timeout"])
+
+
+def test_a_child_that_the_cluster_rejects_fails_only_its_step(quorate_cluster):
+    def work(context):
+        children = [double, double, double.using(priority="urgent"), double]
+        return context.all(context.step("child", each, 1) for each in children)
+
+    calls = []
+    handle = started(quorate_cluster, saga(calls, work), double)
+
+    assert [name for name, each in statuses(handle).items() if each != "completed"] == ["child#3"]
+    assert "priority" in calls[0]
+
+
+@pytest.mark.parametrize(("how", "error"), [("cancel", "cancelled"), ("ttl", "OSError: offline")])
+def test_the_backoff_of_the_first_step_does_not_skip_the_compensation(quorate_cluster, how, error):
+    calls = []
+    options = {"is_first": True, "ttl": 60, "backoff": {"initial": 100}, "max_attempts": 2}
+    flow = saga(calls, lambda context: context.step("charge", offline), **options)
+    quorate_cluster.serve(flow)
+    handle = flow.submit()
+    quorate_cluster.advance(1)
+
+    if how == "cancel":
+        handle.cancel()
+    quorate_cluster.advance(200)
+
+    assert calls == [error]
+
+
+def test_a_first_step_that_was_cut_off_is_compensated_after_a_cancel(quorate_cluster):
+    def charge(context):
+        BlockingClient().pause_queue("default")
+        BlockingClient().call(
+            "release", {"id": context.task_id, "lease_token": context.lease_token}
+        )
+
+    calls = []
+    flow = saga(calls, lambda context: context.step("charge", charge, context), is_first=True)
+    handle = started(quorate_cluster, flow)
+
+    handle.cancel()
+    BlockingClient().resume_queue("default")
+
+    assert (handle.ended(timeout=30)["status"], calls) == ("cancelled", ["cancelled"])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("how", "charges"), [("dies", 2), ("is slow", 2), ("hangs", 1)])
+def test_a_step_in_a_process_is_compensated_after_that_has_ended(
+    quorate_cluster, tmp_path, how, charges
+):
+    trail = str(tmp_path / "trail")
+    quorate_cluster.serve(flows.troubled)
+    handle = flows.troubled.submit(trail, how)
+
+    if how == "hangs":
+        until(lambda: noted(trail))
+        handle.cancel()
+    settle(quorate_cluster)
+
+    assert noted(trail) == [*["charge"] * charges, "release"]
+    assert handle.status() == ("cancelled" if how == "hangs" else "failed")
