@@ -1,4 +1,4 @@
-"""Measures HTTP, tokens, tracing, distant nodes, and small tasks compared with version 0.2.0.
+"""Measures HTTP, tokens, tracing, distant nodes, and tasks and workflows beside a release.
 
 Two clusters run side by side, and get tasks in turns. README.md in this directory explains each key
 of the output. The exit status is 0 if all targets are met, otherwise 1.
@@ -58,6 +58,16 @@ async def small(options: argparse.Namespace) -> Results:
     return {key: _rate(pairs, 0.8) for key, pairs in found.items()}
 
 
+async def workflows(options: argparse.Namespace) -> Results:
+    async def turn(each: System) -> Costs:
+        count = CALLERS * -(-options.tasks // (4 * CALLERS))
+        return {"workflows": await each.cost(each.client.ask("workflows", count=count), count)}
+
+    async with system(options.released) as released, system(CURRENT) as current:
+        found = await _in_turns(released, current, turn, options.rounds)
+    return {key: _rate(pairs, 0.85) for key, pairs in found.items()}
+
+
 async def features(options: argparse.Namespace) -> Results:
     async def turn(each: System) -> Costs:
         ask, count, costs = each.client.ask, options.tasks, {}
@@ -111,15 +121,15 @@ def _details(pairs: Pairs, ratios: list[float]) -> dict[str, object]:
 
 def main() -> int:
     """Measure, and print the results."""
-    parts = {each.__name__: each for each in (http, small, features, trips)}
+    parts = {each.__name__: each for each in (http, small, features, trips, workflows)}
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--released", type=Path, metavar="VENV", help="an installation of 0.2.0")
-    parser.add_argument("--only", nargs="+", choices=parts, default=list(parts))
+    parser.add_argument("--released", type=Path, metavar="VENV", help="an installed release")
+    parser.add_argument("--only", nargs="+", choices=parts, default=list(parts)[:-1])
     parser.add_argument("--rounds", type=int, default=5, help="default: %(default)s")
     parser.add_argument("--tasks", type=int, default=9_600, help="in a turn; default: %(default)s")
     options = parser.parse_args()
-    if options.released is None and {"http", "small"}.intersection(options.only):
-        parser.error("the parts http and small need --released")
+    if options.released is None and {"http", "small", "workflows"}.intersection(options.only):
+        parser.error("the parts http, small and workflows need --released")
     if options.tasks <= 0 or options.tasks % CALLERS:
         parser.error(f"--tasks must be a positive multiple of {CALLERS}, not {options.tasks}")
     clean_up_on_sigterm()

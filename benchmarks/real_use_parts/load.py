@@ -1,4 +1,4 @@
-"""The client and the handler of `real_use.py`. They also run with version 0.2.0."""
+"""The client and the handlers of `real_use.py`. They also run with version 0.2.0."""
 
 from __future__ import annotations
 
@@ -23,8 +23,17 @@ async def noop(_context: Context, _data: Any) -> None:
     """Do nothing, so that only the queue's own cost is measured."""
 
 
+async def echo(number: int) -> int:
+    return number
+
+
+@task("benchmark.steps", queue=QUEUE)
+async def three_steps(context: Context) -> int:
+    return sum([await context.step("echo", echo, number) for number in range(3)])
+
+
 class Load:
-    """The queue is paused except during a drain."""
+    """The queue is paused except during a drain, and while workflows run."""
 
     def __init__(self, url: str, *, has_options: bool) -> None:
         self._client = Client([url])
@@ -56,6 +65,15 @@ class Load:
                 await asyncio.sleep(0.02)
         await self._client.pause_queue(QUEUE)
 
+    async def workflows(self, count: int) -> None:
+        async def run() -> None:
+            for _ in range(count // CALLERS):
+                assert await (await self._client.submit(three_steps)).result() == 3
+
+        await self._client.resume_queue(QUEUE)
+        await asyncio.gather(*(run() for _ in range(CALLERS)))
+        await self._client.pause_queue(QUEUE)
+
     async def workers(self) -> int:
         return len(await self._client.workers())
 
@@ -68,5 +86,5 @@ class Load:
 
 if __name__ == "__main__":
     load = Load(**settings())
-    operations = (load.callers, load.batches, load.drain, load.workers)
+    operations = (load.callers, load.batches, load.drain, load.workflows, load.workers)
     uvloop.run(serve({each.__name__: each for each in operations}))
