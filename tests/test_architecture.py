@@ -68,6 +68,8 @@ SEAMS_OF_TIME = {
     "cluster/snapshots/fork.py": "the process that writes a snapshot pauses",
     "cluster/schedule_times.py": "computes dates from cron expressions; reads no clock",
     "node/worker/context.py": "names the type of a schedule's moment",
+    "node/worker/steps/inputs.py": "names the types that a digest leaves out",
+    "gateway/wire/sorted_sets.py": "sorts dates",
     "gateway/wire/ids.py": "a UUIDv7 begins with the time when it was made",
     "gateway/client/sendable.py": "names the types for type checkers",
     "gateway/client/store.py": "an entry has the date of its expiry; reads no clock",
@@ -89,6 +91,8 @@ SEAMS_OF_RANDOMNESS = {
     "cluster/host.py": "election timeouts and incarnations are random",
     "gateway/client/sendable.py": "names the types for type checkers",
     "gateway/tracing/sampling.py": "the ids of traces",
+    "node/worker/steps/inputs.py": "names the type of ids",
+    "node/worker/steps/hash_order.py": "names the type of ids",
     "gateway/wire/ids.py": "the ids of tasks, workers and requests",
 }
 

@@ -18,7 +18,9 @@ from typing import Any
 class SortedSet(set[Any]):
     """A `set` that iterates in sorted order. So do the sets that its methods return."""
 
-    __slots__ = ()
+    __slots__ = ("_to_pop",)
+
+    _to_pop: list[Any]
 
     def __iter__(self) -> Iterator[Any]:
         return iter(_sorted(set.__iter__(self)))
@@ -27,12 +29,14 @@ class SortedSet(set[Any]):
         return f"{{{', '.join(map(repr, self))}}}" if self else "set()"
 
     def pop(self) -> Any:
-        """Remove and return the first item."""
-        if not self:
-            raise KeyError("pop from an empty set")
-        first = min(set.__iter__(self), key=_key_for(set.__iter__(self)))
-        self.remove(first)
-        return first
+        """Remove and return the first item. Those that are added meanwhile come last."""
+        while self:
+            if not getattr(self, "_to_pop", None):  # Sorting for each item would be too slow.
+                self._to_pop = list(self)[::-1]
+            if (item := self._to_pop.pop()) in self:
+                self.remove(item)
+                return item
+        raise KeyError("pop from an empty set")
 
 
 class SortedFrozenSet(frozenset[Any]):
@@ -79,12 +83,8 @@ def _fields(value: Any) -> list[tuple[str, Any]]:
 
 def _sorted(unsorted: Iterable[Any]) -> list[Any]:
     items = list(unsorted)
-    return sorted(items, key=_key_for(items))
-
-
-def _key_for(items: Iterable[Any]) -> Any:
-    """Strings and integers need no key, which is much quicker."""
-    return None if set(map(type, items)) in ({str}, {int}) else _key
+    needs_key = set(map(type, items)) not in ({str}, {int})  # Without one, it is much quicker.
+    return sorted(items, key=_key) if needs_key else sorted(items)
 
 
 def _key(item: Any) -> tuple[str, Any]:

@@ -107,8 +107,10 @@ def _print_logs(logs: Object | None) -> None:
 
 
 def _print_task(task: Object) -> None:
-    """Print the task's fields, then the exceptions of its failed attempts with their tracebacks."""
-    print_object({name: value for name, value in task.items() if name != "exceptions"})
+    """Print the task's fields, its warnings, and the exceptions of its failed attempts."""
+    print_object({name: task[name] for name in task if name not in ("exceptions", "warnings")})
+    for text in task.get("warnings", []):
+        echo(f"\nwarning: {text}")
     for raised in task.get("exceptions", []):  # Nodes that run an older version do not send them.
         echo(f"\nattempt {raised['attempt']} failed with {raised['type'] or 'an exception'}")
         print_object(raised["attributes"])

@@ -63,6 +63,8 @@ async def print_steps(client: Client, task: Object, *, wants_json: bool) -> None
     print_table(rows, STEP_COLUMNS, least_first=STEP_LEAST_FIRST, wants_json=wants_json)
     if task["status"] == "blocked" and not wants_json:  # A signal is no step until it arrives.
         echo(f"quorate: {task['waiting_detail']}", err=True)
+    for text in () if wants_json else task.get("warnings", ()):
+        echo(f"quorate: warning: {text}", err=True)
 
 
 async def print_tree(client: Client, task: Object, *, wants_json: bool) -> None:
@@ -104,7 +106,7 @@ def _branch_of(row: Object) -> str:
 
 def _detail_of(row: Object) -> str:
     """What a step or a task waits for, or the start of what it has ended with."""
-    if row.get("until"):
+    if row.get("until") and row["kind"] == "sleep":
         return f"until {row['until']}"
     if "result_bytes" in row:
         return f"{row['result_bytes']:,} bytes"
@@ -112,4 +114,6 @@ def _detail_of(row: Object) -> str:
         text = "" if row["result"] is None else as_json(row["result"])
     else:
         text = row.get("waiting_detail") or row["error"] or ""
+    if row.get("until"):
+        text = f"attempt {row.get('failed_attempts', 0) + 1} at {row['until']}, after {text}"
     return text if len(text) <= DETAIL_CHARACTERS_MAX else f"{text[:DETAIL_CHARACTERS_MAX]}…"

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, Unpack, cast
 from quorate.django.backend import check_arguments
 from quorate.django.interface import Task, normalize_json
 from quorate.django.task import OPTIONS, QuorateTask
+from quorate.node.worker.tasks import MatchSteps
 
 if TYPE_CHECKING:
     from quorate.gateway.client.schedules import ScheduleOptions
@@ -19,21 +20,25 @@ if TYPE_CHECKING:
 T = TypeVar("T", bound="Task[..., Any]")
 
 
-def options(*, process: bool | None = None, **given: Any) -> Callable[[T], T]:
+def options(
+    *, process: bool | None = None, match_steps: MatchSteps | None = None, **given: Any
+) -> Callable[[T], T]:
     """Give a task options that only Quorate has, such as `timeout`. Write it above `@task`.
 
     With *process*, a plain task runs in a process of its own, which is killed at its `timeout`.
+    *match_steps* is as in `quorate.task`.
 
     Raises:
         TypeError: an option is unknown.
         InvalidTask: a value is invalid.
     """
     if unknown := given.keys() - OPTIONS:
-        known = ", ".join(sorted({*OPTIONS, "process"}))
+        known = ", ".join(sorted({*OPTIONS, "process", "match_steps"}))
         raise TypeError(f"{min(unknown)} is not an option; the options are: {known}")
 
     def decorate(task: T) -> T:
-        return cast("T", _converted(task, "options").using(process=process, **given))
+        converted = _converted(task, "options")
+        return cast("T", converted.using(process=process, match_steps=match_steps, **given))
 
     return decorate
 

@@ -113,6 +113,9 @@ def handler_of(task: Task[..., Any], backend: QuorateBackend) -> Handler[..., An
         function.__module__ = PROCESSES
         function.__qualname__ = f"{backend.alias}:{task.module_path}".replace(".", "/")
     options = options_of(task, backend.options)
-    handler = _TaskHandler(task.module_path, function, options, in_process=in_process)
+    match = getattr(task, "match_steps", None)
+    handler = _TaskHandler(
+        task.module_path, function, options, in_process=in_process, match_steps=match
+    )
     handler.schedules = getattr(task, "schedules", ())
     return handler

@@ -56,8 +56,9 @@ class QuorateTask(Task):  # type: ignore[type-arg]  # Django's own class has no 
     depends_on: Sequence[str | HasId] | None = field(default=None, hash=False)
     on_dependency: Literal["cancel", "run"] | None = None
     notify: Notify | HasType | str | None = field(default=None, hash=False)
-    # These two belong to the task's definition, where the worker and `quorate_apply` read them.
+    # These belong to the task's definition, where the worker and `quorate_apply` read them.
     process: bool = False
+    match_steps: Literal["inputs", "number"] | None = None
     schedules: tuple[Any, ...] = field(default=(), hash=False, repr=False)
 
     def using(self, *, run_after: datetime | timedelta | None = None, **options: Any) -> Self:

@@ -129,6 +129,11 @@ def register(state: State, command: Register) -> Registered | Refused:
         takes_large=takes_large,
         replay=replay,
     )
+    _add(state, worker)
+    return Registered(worker.id)
+
+
+def _add(state: State, worker: Worker) -> None:
     namespace = state.open_namespace(worker.namespace)
     namespace.workers[worker.id] = worker
     namespace.roster.add(worker)
@@ -137,7 +142,6 @@ def register(state: State, command: Register) -> Registered | Refused:
     state.sessions[worker.number] = worker
     state.groups.enlist(worker, state.ready)
     state.happened_to_worker("worker_joined", worker)
-    return Registered(worker.id)
 
 
 @handles(

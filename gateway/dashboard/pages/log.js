@@ -51,6 +51,7 @@ const TASKS = {
 	restarted: "{was} restarted by {worker}",
 	scheduled: "finished waiting for dependencies",
 	step: "added or ended {steps}",
+	warning: "got a warning",
 	cancel_requested: "{was} asked to stop",
 	completed: "{was} completed by {worker}",
 	failed: "failed for good",

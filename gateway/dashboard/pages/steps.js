@@ -160,7 +160,7 @@ function runRows({ runs, waits }, place) {
 }
 
 /**
- * A function is stored only when it has ended. Estimate when each began: with its run, or when the
+ * Most functions are stored only at their end. Estimate when each began: with its run, or when the
  * step before it ended.
  */
 function startsOf(steps, runs) {
@@ -208,7 +208,7 @@ const keyOf = ({ name }) => `step ${name}`;
 const inOrder = ({ steps }) => [...steps.values()].sort((one, other) => one.added - other.added);
 export const isDependency = ({ name }) => name.startsWith("dependency:");
 export const groupOf = (step) =>
-	isDependency(step) ? "dependencies" : step.name.replace(/#\d+$/, "");
+	isDependency(step) ? "dependencies" : step.name.replace(/#([0-9a-f]+-)?\d+$/, "");
 const urgency = (steps) => Math.min(...steps.map((step) => URGENT_FIRST.indexOf(step.status)));
 
 export const mostUrgent = (steps) => URGENT_FIRST[urgency(steps)];
@@ -297,8 +297,9 @@ function toggle(key, label, { tree: { opened }, draw }) {
 	return button([icon("next"), h("span", { title: key }, label)], turn, options);
 }
 
-const outcome = ({ kind, until, error, result, result_bytes: size }) => [
-	until && ["sleep until ", time(until)],
+const outcome = ({ kind, until, error, result, result_bytes: size, compensates }) => [
+	compensates && [h("span.tag", "compensation"), " "],
+	until && [kind === "sleep" ? "sleep until " : "next attempt ", time(until), " "],
 	kind === "cancel" && "the request to cancel the task",
 	error && h("span.bad", brief(error, 120)),
 	size && bytes(size),
@@ -368,6 +369,7 @@ function details(step, other, { tree, retryFrom }) {
 				: fact("Kind", step.kind, other === null && ", which was removed or is hidden from you"),
 			fact("Added", time(step.created_at)),
 			step.finished_at && fact("Ended", time(step.finished_at)),
+			step.failed_attempts && fact("Retries", number(step.failed_attempts)),
 			step.code_version && fact("Version", step.code_version),
 			one?.waiting_detail && fact("Why it waits", one.waiting_detail),
 		),

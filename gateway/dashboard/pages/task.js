@@ -104,6 +104,7 @@ export const task = {
 					h("b", "Retry from"),
 					" a step repeats that step and all later ones, even completed ones.",
 				),
+			one.warnings.map((text) => callout("warn", [h("b", "Warning: "), text])),
 			one.waiting_for === "worker" && h("div.remedy", startWorker(one.queue, one.requires)),
 			one.status !== "completed" && progressBar(one.last_progress),
 			stepsPart(tree, { phases: phasesOf(one, events), draw, retryFrom: retry }),

@@ -52,28 +52,33 @@ def exact_digest(salt: str, call: Call) -> tuple[str, bool]:
     """The exact digest, and whether it has had to leave out an object."""
     reader = _Reader(is_exact=True)
     texts = ",".join(map(reader.text, values_of(call)))
-    return _hashed(f"{salt} {texts}", 10), reader.has_left_out
+    hidden = (each for each in _captured(call[0]) if not _is_unchangeable(each))
+    has_hidden = any(each is not None and not issubclass(type(each), Context) for each in hidden)
+    return _hashed(f"{salt} {texts}", 10), reader.has_left_out or has_hidden
 
 
 def values_of(call: Call) -> list[Any]:
     """The arguments of a call, and the unchangeable values that its function has captured."""
     work, args, kwargs = call
-    values = [*args, *(kwargs[name] for name in sorted(kwargs))] if kwargs else [*args]
-    if type(work) is FunctionType:
-        if "<" in work.__qualname__:  # It is a lambda, or was defined inside a function.
-            values += filter(_is_unchangeable, _captured(work))
-    elif isinstance(work, Handler):
-        values.append(work.name)
+    values = [*args]
+    for name in sorted(kwargs):
+        values += (name, kwargs[name])
+    if isinstance(work, Handler):
+        values += (work.name, work.options.get("tenant"), work.options.get("key"))
     elif type(work) is Submission:
-        values += (work.data, work.type)
+        values += (work.data, work.type, work.options.get("tenant"), work.options.get("key"))
     elif type(work) is partial:
         values += values_of((work.func, work.args, work.keywords))
-    elif _is_unchangeable(owner := getattr(work, "__self__", None)):
-        values.append(owner)
+    elif type(work) is not FunctionType or "<" in work.__qualname__:
+        values += filter(_is_unchangeable, _captured(work))
     return values
 
 
-def _captured(function: FunctionType) -> Iterator[Any]:
+def _captured(function: Any) -> Iterator[Any]:
+    """The object of a method, or the variables of a lambda or an inner function."""
+    if type(function) is not FunctionType or "<" not in function.__qualname__:
+        yield getattr(function, "__self__", None)
+        return
     yield from function.__defaults__ or ()
     for cell in function.__closure__ or ():
         with contextlib.suppress(ValueError):  # The variable has no value yet.
@@ -81,7 +86,9 @@ def _captured(function: FunctionType) -> Iterator[Any]:
 
 
 def _is_unchangeable(value: Any) -> bool:
-    return vars(object)["__hash__"] is not type(value).__hash__ is not None and value is not None
+    """Whether its class has a hash of its own, as strings, tuples and frozen records have."""
+    hashing: object = type(value).__hash__
+    return value is not None and hashing not in (None, object.__hash__)
 
 
 def _hashed(text: str, size: int) -> str:
@@ -120,7 +127,7 @@ class _Reader:
 
     def _of_text(self, value: str | bytes) -> str:
         if len(value) <= _SHORT or self._is_exact:
-            return ascii(value)
+            return ascii(str.__str__(value) if isinstance(value, str) else value)
         checksum = 0
         for end in (value[:CHARACTERS_MAX], value[-CHARACTERS_MAX:]):
             content = end.encode(errors="surrogatepass") if isinstance(end, str) else end

@@ -96,9 +96,9 @@ class Matching:
         self.asked[step.name] = step
         saved = self._saved.get(step.name)
         differs = False
-        if self.mode is None and step.inputs is not None:
+        if self.mode != "number" and step.inputs is not None:
             differs = saved is not None and saved.inputs not in (None, step.inputs)
-            if differs or saved is None:
+            if self.mode is None and (differs or saved is None):
                 self._odd.append((step, differs))
         if differs:
             self._has_differences = True
