@@ -126,7 +126,7 @@ def test_the_task_class_has_each_option_with_the_type_that_the_client_declares()
     declared = get_type_hints(SubmitOptions)
     added = get_annotations(QuorateTask, eval_str=True)
 
-    del added["process"], added["schedules"]
+    del added["process"], added["match_steps"], added["schedules"]
 
     assert added == {name: declared[name] | None for name in OPTIONS}
 

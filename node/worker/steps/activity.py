@@ -18,6 +18,7 @@ from quorate.node.worker.steps.functions import running_step
 
 Task = asyncio.Task[Any]
 
+TURNS_MAX = 1_000  # How many turns of the loop a run gets to come to rest.
 _ASYNCIO_TIMEOUTS = ("asyncio.tasks", "asyncio.timeouts")
 _SLEEP = "_set_result_unless_cancelled"  # The callback of `asyncio.sleep`.
 
@@ -62,7 +63,13 @@ class Timer:
             self._variables.run(*self._call)
 
     def on_due(self) -> None:
-        """The loop's own timer has fired."""
+        """The loop's own timer has fired. The code inside a timeout may be about to reach a step."""
+        if self.is_sleep:
+            self._report()
+        else:
+            self._run.when_at_rest(lambda _has_rested: self._report())
+
+    def _report(self) -> None:
         self.is_due = True
         if self._run.listener is None:
             self.fire()
@@ -88,6 +95,13 @@ class Activity:
         self._key = id(run)
         self._wrapper = _wrappers.get(loop) or _Wrapper(loop)
         self._wrapper.runs[self._key] = self
+
+    def when_at_rest(self, then: Callable[[bool], None], before: int = -1, turns: int = 0) -> None:
+        """Call *then* after a turn in which the run has scheduled nothing, or else with False."""
+        if self.callbacks == before or turns == TURNS_MAX:
+            then(self.callbacks == before)
+        else:
+            self._wrapper.call_unwatched(self.when_at_rest, then, self.callbacks, turns + 1)
 
     def release_timers(self) -> None:
         """Let timers fire by the clock from now on."""
@@ -123,6 +137,9 @@ class _Wrapper:
             delattr(self._loop, name)
             if replaced is not None:
                 setattr(self._loop, name, replaced)
+
+    def call_unwatched(self, callback: Callable[..., None], *args: Any) -> None:
+        self._soon(callback, *args, context=self._unwatched)
 
     def _current(self) -> Activity | None:
         return self.runs.get(id(current_run.get())) if running_step.get() is None else None

@@ -290,6 +290,8 @@ class LeasedWorkflow(Workflow):
             ending = self._ending or self.replay.failure or self._own_ending(error)
             self._was_hasty = False
             self._interrupt_all(asyncio.CancelledError())
+        if type(ending) is GiveUp and (children := self.replay.matching.compensating_children()):
+            ending = Suspended("suspend", {"until": [children]})  # The end would cancel them.
         if isinstance(ending, StepsChanged) and self._shared.replays:
             raise GiveUp(str(ending))  # A test must not pass because a later try is lucky.
         if isinstance(ending, BaseException):

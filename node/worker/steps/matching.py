@@ -65,14 +65,23 @@ class Matching:
         """Why the run must have no new effect, unless it asks for further saved steps first."""
         if self._has_differences and (mixed := self.mix_up()):
             return mixed
-        for name in self._unreached:
-            return GiveUp(
-                f"an earlier run has compensated with the step {name!r}, and this run would go on"
-                " as if it had not. Retry with from_step set to the first step that was undone. If"
-                f" it undoes nothing, retry with from_step={name!r}, and make that step inside"
-                " `with context.compensating(False):`"
-            )
-        return None
+        if not self._unreached:
+            return None
+        first, last = next(iter(self._unreached)), next(reversed(self._unreached))
+        saved = self._saved.get(last)
+        how = "completed" if saved is not None and saved.status == "completed" else "not completed"
+        return GiveUp(
+            f"an earlier run began to compensate with the step {first!r}, and this run would go on"
+            f" as if it had not. Check that the compensation is whole: its last step, {last!r}, has"
+            f" {how}. Then retry with from_step set to the first step that was undone. If nothing"
+            f" was undone, retry with from_step={first!r}, and make that step inside"
+            " `with context.compensating(False):`"
+        )
+
+    def compensating_children(self) -> list[str]:
+        """The unfinished children of compensations that this run has not reached."""
+        saved = ((name, self._saved.get(name)) for name in self._unreached)
+        return [name for name, each in saved if each and each.kind == "task" and not each.position]
 
     def mix_up(self) -> StepsChanged | None:
         """The proof that steps of one name have come in another order, if there is one."""
@@ -160,7 +169,7 @@ class Matching:
         If the workflow has gone on after a saved failure, the steps between were a fallback.
         Changed code may then add steps before them, or remove them.
         """
-        steps = self._saved.items()
+        steps = sorted(self._saved.items(), key=lambda item: item[1].added)
         ordinary = (
             each.added for name, each in steps if is_asked_for(name) and not each.compensates
         )

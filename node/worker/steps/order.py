@@ -25,9 +25,20 @@ class Order:
         self._replay = replay
         self._due: list[tuple[float, tuple[str, int], Wait]] = []
 
+    @property
+    def may_time_out(self) -> bool:
+        """After a request to cancel, timeouts go on only while that waits for a compensation."""
+        replay = self._replay
+        return not replay.is_cancelling or any(each.step.is_protected for each in replay.waits)
+
     def next_position(self) -> float:
         """Where the next wait ends, or has a race to decide. Infinite if none does."""
         replay = self._replay
+        if replay.is_cancelling and self.timeouts:
+            may_time_out = self.may_time_out
+            for each in self.timeouts:
+                replay.has_news |= each.step.is_protected != may_time_out
+                each.step.is_protected = may_time_out
         if replay.has_news:
             replay.has_news, self._due, self.fresh = False, [], [*replay.waits, *self.timeouts]
         while self.fresh:

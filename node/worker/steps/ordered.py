@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Generator
-from functools import cached_property, partial
+from functools import cached_property
 from typing import Any, cast
 
 from quorate.node.worker.actions import Object
@@ -25,7 +25,6 @@ from quorate.node.worker.steps.saving import Link, Shared
 from quorate.node.worker.steps.timeouts import Timeout, Timeouts
 from quorate.node.worker.steps.waiters import OrderedWaiter, Waiter
 
-TURNS_MAX = 1_000  # After this many turns of the loop, a run counts as at rest.
 MISSING_SECONDS = 2.0  # How long a branch that waits for I/O gets to come to a saved step.
 
 
@@ -53,6 +52,7 @@ class OrderedWorkflow(LeasedWorkflow):
         self._to_cancel: list[OrderedWaiter] = []
         self._owed_cancels: dict[Task, None] = {}  # They were cancelled during a compensation.
         self._left_children: list[Single] = []  # Their waits were cancelled.
+        self._unreached: set[object] = set()  # The task's cancellation found them at no step.
         self._patience_seconds = min(MISSING_SECONDS, (lease.get("timeout") or math.inf) / 2)
         activity.listener = self
 
@@ -82,6 +82,10 @@ class OrderedWorkflow(LeasedWorkflow):
             self._warn_of_threads()
         if self._left_children and waiter.step.is_protected:
             self._warn_of_left_children(waiter.step)
+        if waiter.owner in self._unreached:
+            self._unreached.remove(waiter.owner)
+            knows = cast("Task", waiter.owner).cancelling() or compensation.current().error
+            waiter.is_cancelled = not knows
         is_alone = self._may_end_at_once()
         self.replay.begin(waiter)
         if is_alone:
@@ -125,7 +129,7 @@ class OrderedWorkflow(LeasedWorkflow):
         replay, until = self.replay, super()._until()
         if self._activity.is_late:
             return AT_ONCE  # The next run is watched from its start, with all its timers.
-        if not self._activity.timers or replay.is_leaving or replay.is_cancelling:
+        if not self._activity.timers or replay.is_leaving or not self._order.may_time_out:
             return until
         self._timeouts.save_all(self._loop.time())
         return until + self._timeouts.until()
@@ -146,7 +150,7 @@ class OrderedWorkflow(LeasedWorkflow):
             return False
         if activity.callbacks != self._calm:
             self._is_probing = True
-            self._probe(-1, 0)
+            activity.when_at_rest(self._on_rest)
             return True
         if (self._to_cancel or self._owed_cancels or replay.has_shown_cancel) and self._cancel():
             return True
@@ -165,18 +169,13 @@ class OrderedWorkflow(LeasedWorkflow):
         for timer in [each for each in self._activity.timers if each.is_due]:
             timer.fire()
 
-    def _probe(self, callbacks: int, turns: int) -> None:
-        """Go on when a whole turn of the loop has passed in which the run has scheduled nothing."""
-        now = self._activity.callbacks
-        if now != callbacks and turns < TURNS_MAX:
-            self._loop.call_soon(partial(self._probe, now, turns + 1), context=self._variables)
-            return
-        if now != callbacks:
+    def _on_rest(self, has_rested: bool) -> None:
+        if not has_rested:
             self.replay.backlog.warn(
                 "a branch keeps running while others wait for steps, so a replay may order them"
                 " differently: let it wait for a step, or for an asyncio task"
             )
-        self._is_probing, self._calm = False, now
+        self._is_probing, self._calm = False, self._activity.callbacks
         self._advance()
 
     def _end_next(self) -> bool:
@@ -223,6 +222,10 @@ class OrderedWorkflow(LeasedWorkflow):
         return False
 
     # Cancelled branches.
+
+    def _show_cancel(self) -> None:
+        self._unreached.update(self._activity.tasks.keys() - {e.owner for e in self._waiters()})
+        super()._show_cancel()
 
     def _cancel(self) -> bool:
         """Cancel the waits that were asked to. `TaskGroup` asks them in a random order."""

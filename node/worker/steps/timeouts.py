@@ -82,7 +82,7 @@ class Timeouts:
     def defers(self, timer: Timer) -> bool:
         """Whether a timer whose time has come must wait until its sleep is saved."""
         if timer in self._by_timer:
-            return not self._replay.is_cancelling
+            return bool(self._replay.waits) or not self._replay.is_cancelling
         if self._replay.waits and (timer.is_sleep or self._fired >= FIRED_MAX):
             self._replay.backlog.warn(SLEEP_WARNING if timer.is_sleep else _FULL_WARNING)
             return False

@@ -64,7 +64,11 @@ def _plain(action: Action) -> tuple[Any, ...]:
     match action:
         case Ask(name, body, after_seconds):
             delay = (after_seconds,) if after_seconds else ()
-            return (name, *(value for field, value in body.items() if field != "steps"), *delay)
+            return (
+                name,
+                *(value for field, value in body.items() if field not in ("steps", "replay")),
+                *delay,
+            )
         case Start(lease):
             return ("start", lease["lease_token"])
         case Stop(token):

@@ -95,6 +95,19 @@ def test_the_next_run_does_not_go_on_past_a_compensation(quorate_cluster, undo):
     assert (handle.status(), calls) == ("failed", ["reserve", "release"])
 
 
+@pytest.mark.parametrize(("is_child", "how"), [(True, "completed"), (False, "not completed")])
+def test_the_stop_says_how_far_the_compensation_has_come(quorate_cluster, is_child, how):
+    async def undo(context, _calls):
+        work = (double.using(delay=20), 1) if is_child else (offline,)
+        await asyncio.gather(context.step("refund", *work), context.sleep("short", 1))
+
+    flow = order([], lambda context: context.deliveries == 1, undo)
+    handle = started(quorate_cluster, flow, double)
+    quorate_cluster.advance(21)
+
+    assert f"its last step, 'refund#1', has {how}." in handle.task()["error"]
+
+
 def test_an_alert_can_be_marked_as_no_compensation(quorate_cluster):
     async def alerts(context, calls):
         with context.compensating(False):

@@ -206,6 +206,66 @@ def test_a_function_that_asyncio_has_timed_out_does_not_run_again(quorate_cluste
     assert started(quorate_cluster, flow, double).result(timeout=30) == "late"
 
 
+@pytest.mark.parametrize("is_cancelled", [False, True])
+def test_the_clock_does_not_overtake_a_replay(quorate_cluster, is_cancelled):
+    answers = set()
+
+    async def nested(context, depth):
+        inner = nested(context, depth - 1) if depth else context.step("ask", str, "in time")
+        return await asyncio.create_task(inner)
+
+    @task("flow")
+    async def flow(context):
+        try:
+            async with asyncio.timeout(60 if context.deliveries == 1 else 1e-4):
+                answers.add(await nested(context, 50))
+        except TimeoutError:
+            answers.add("late")
+        await context.signal("go")
+
+    handle = started(quorate_cluster, flow)
+    handle.cancel() if is_cancelled else handle.signal("go")
+    handle.ended(timeout=30)
+
+    assert answers == {"in time"}
+
+
+def test_a_timeout_ends_a_compensation_for_which_a_cancel_waits(quorate_cluster):
+    @task("flow")
+    async def flow(context):
+        with context.compensating(), contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(context.step("refund", double.using(delay=9_000), 1), 300)
+        await context.signal("never")
+
+    handle = started(quorate_cluster, flow)
+    handle.cancel()
+    quorate_cluster.advance(200)
+    assert handle.status() == "blocked"
+    quorate_cluster.advance(200)
+
+    assert handle.status() == "cancelled"
+
+
+def test_a_cancel_reaches_a_branch_that_waits_for_a_semaphore(quorate_cluster):
+    paid = []
+
+    @task("flow")
+    async def flow(context):
+        gate = asyncio.Semaphore()
+
+        async def branch(name):
+            async with gate:
+                await context.step(f"pay {name}", paid.append, name)
+                await context.signal(name)
+
+        await asyncio.wait([asyncio.create_task(branch(name)) for name in "ab"])
+
+    handle = started(quorate_cluster, flow)
+    handle.cancel()
+
+    assert (handle.ended(timeout=30)["status"], paid) == ("cancelled", ["a"])
+
+
 def test_an_uncaught_timeout_of_asyncio_starts_anew_with_the_next_attempt(quorate_cluster):
     @task("flow")
     async def flow(context):
