@@ -44,6 +44,7 @@ WITH_WORKFLOWS = 0.4  # That share of the ordinary plans.
 WITH_BODIES = 0.3  # The share of their ordinary plans that have large bodies and small packs.
 WITH_STORE = 0.2  # The share of their ordinary plans that have users of the store.
 WITH_ARCHIVE = (0.2, 0.6)  # The shares with small blocks, without and with large bodies.
+FORMER_VERSIONS = (3, 4, 4)  # The released rules from which their clusters are upgraded.
 UPGRADE_SECONDS = (1.5, 4.0)  # The range of the times at which nodes are upgraded.
 
 
@@ -89,8 +90,9 @@ class Plan:
     store_users: int = 0  # Clients that read and write the keys of the store.
     workflow_users: int = 0  # Clients that submit, signal, cancel and retry workflows.
     step_workers: int = 0  # Further workers, which can run steps.
-    # Whether each node has the previous version of the rules until the fault `upgrade` hits it.
+    # Whether each node has the rules of `former_version` until the fault `upgrade` hits it.
     is_upgraded: bool = False
+    former_version: int = 3
     # The largest result, progress, step, signal or output. If it is not 0, tasks have short
     # retentions, a client takes backups, and the bodies on all disks are checked.
     body_bytes: int = 0
@@ -157,6 +159,8 @@ def draw(seed: int, *, nodes: int | None = None, profile: str | None = None) -> 
         faults=(),
         stewards=dice(seed, "stewards").choice((0, 0, 1)),
     )
+    if seed >= ALL_FEATURES_FROM:
+        plan = replace(plan, former_version=dice(seed, "former version").choice(FORMER_VERSIONS))
     # Choose the profile with a separate random generator, so that this choice does not change the
     # plans that have no profile.
     roll = dice(seed, "theme")

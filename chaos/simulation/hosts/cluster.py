@@ -19,7 +19,6 @@ from quorate.chaos.simulation.hosts.node import RAFT_PORT, NodeHost, SimulatedNo
 from quorate.chaos.simulation.invariants.bodies import BodyPromises
 from quorate.chaos.simulation.invariants.raft import Judge, engine_of
 from quorate.chaos.simulation.plan import Plan
-from quorate.cluster.state_machine.versions import NEWEST_VERSION
 
 SUPERVISOR_SECONDS = (0.2, 1.5)  # The delay before a node that exited is restarted.
 
@@ -42,7 +41,7 @@ class Cluster:
         names = [self._next_name() for _ in range(plan.nodes)]
         self.nodes = [self._node(name, names) for name in names]
         for node in self.nodes if plan.is_upgraded else ():
-            node.install(NEWEST_VERSION - 1)
+            node.install(plan.former_version)
         self.judge.nodes = self.nodes
         self.operator = Operator(world, self)
         self.retired: set[str] = set()  # Nodes whose hosts were removed permanently.

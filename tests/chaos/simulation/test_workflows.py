@@ -24,10 +24,12 @@ SHORT = replace(
 
 
 @pytest.mark.slow
-def test_workflows_survive_an_upgrade_and_the_leader():
+@pytest.mark.parametrize("version", [3, 4])
+def test_workflows_survive_an_upgrade_and_the_leader(version):
     upgrades = [Fault(1.0 + number / 2, "upgrade", (f"node{number}",)) for number in (1, 2, 3)]
     faults = (*upgrades, Fault(6.0, "kill", ("leader",)), Fault(7.0, "start_all"))
-    simulation = Simulation(replace(SHORT, nodes=3, seconds=9.0, is_upgraded=True, faults=faults))
+    plan = replace(SHORT, nodes=3, seconds=9.0, faults=faults)
+    simulation = Simulation(replace(plan, is_upgraded=True, former_version=version))
 
     report = simulation.run_quietly()
 
