@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 from django.conf import settings
 from django.core.management import call_command
-from django.db import transaction
+from django.db import connections, transaction
 from django.test import override_settings
 from shop import tasks
 
@@ -22,6 +22,7 @@ from quorate import BlockingClient
 from quorate.django.interface import InvalidTask, task_enqueued
 from quorate.django.models import OutboxRow
 from quorate.gateway.client.relays import flush_relays, stop_relays
+from tests.fixtures.outboxes import load_outbox
 from tests.ports import next_port
 from tests.tokens import with_least_rights
 from tests.waiting import until
@@ -166,3 +167,20 @@ def test_a_program_submits_its_tasks_before_it_ends(other_database, shop, client
     )
 
     assert items(client) == [1, 2, 4, 5]
+
+
+@pytest.mark.slow
+def test_the_rows_that_a_release_left_are_run_after_a_migration(database, client, work, finish):
+    connections.close_all()
+    Path(database).unlink()
+    ids = load_outbox("0.3.0", "django", database)
+    call_command("migrate", verbosity=0)
+    tea, milk = map(tasks.pack.get_result, ids)
+
+    with tasks.pack.get_backend().outbox.__quorate_resource__().manager():
+        until(lambda: not OutboxRow.objects.exists())
+    work()
+
+    assert [finish(each).status for each in (tea, milk)] == ["SUCCESSFUL"] * 2
+    assert (tea.args, milk.kwargs) == (["tea"], {"item": "milk"})
+    assert [client.task(each)["queue"] for each in ids] == ["default", "reports"]

@@ -23,6 +23,7 @@ from quorate.gateway.client.relays import stop_relays
 from quorate.gateway.wire.ids import new_id, uuid7, wall_ms
 from quorate.node.testing.cluster import MemoryCluster
 from quorate.sqlalchemy import Outbox
+from tests.fixtures.outboxes import load_outbox
 from tests.tokens import write_tokens
 from tests.waiting import until
 
@@ -466,3 +467,19 @@ def test_a_waiting_row_has_an_age(outbox, engine):
         connection.execute(outbox.table.insert(), row)
 
     assert outbox.waiting()[0].age.days == 1
+
+
+@pytest.mark.parametrize("database", ["sqlite"], indirect=True)
+def test_a_worker_submits_the_rows_that_a_release_left_in_its_table(engine, client):
+    ids = load_outbox("0.3.0", "sqlalchemy", engine.url.database)
+    outbox = Outbox(engine, sa.MetaData())
+
+    with outbox.__quorate_resource__().manager():
+        until(lambda: not rows_in(outbox, engine))
+
+    order, mail, reminder = map(client.task, ids)
+    given = {"data": 7, "tenant": "acme", "key": "order-7", "priority": 7, "meta": {"by": "shop"}}
+    assert {name: order[name] for name in given} == given
+    assert mail["data"] == {"month": "März", "day": "2026-03-01", "scan": b"\x00\xff"}
+    assert (mail["status"], reminder["status"]) == ("blocked", "scheduled")
+    assert client.submit("remind", 7, delay=3_600, idempotency_key="once").id == reminder["id"]

@@ -12,7 +12,13 @@ from tests.upgrade.released import RELEASES, NotInHistory, unpack
 __all__ = ["make_nodes", "release", "released_root", "report", "seed"]
 
 
-@pytest.fixture(scope="session", params=RELEASES)
+def releases(*, in_gate: int) -> list[object]:
+    """A case for each release. All but the newest *in_gate* belong to the suite `integration`."""
+    older, newer = [*RELEASES][:-in_gate], [*RELEASES][-in_gate:]
+    return [*(pytest.param(each, marks=pytest.mark.integration) for each in older), *newer]
+
+
+@pytest.fixture(scope="session", params=releases(in_gate=2))
 def release(request: pytest.FixtureRequest) -> str:
     """Each released version."""
     return request.param

@@ -28,6 +28,7 @@ class Release(NamedTuple):
 RELEASES = {
     "0.1.0": Release("9ba8fc0", 2, PARTS),
     "0.2.0": Release("d555181d", 3, ("quorate", *PARTS)),
+    "0.3.0": Release("6505338d", 4, ("quorate", *PARTS)),
 }
 
 

@@ -18,7 +18,7 @@ from quorate.gateway.client.errors import RequestRefused, TaskFailed
 from quorate.gateway.tracing import active
 from quorate.gateway.tracing.spans import Spans
 from quorate.node.applying import ApplyOptions, applied
-from quorate.node.local.child_process import Child
+from quorate.node.local.child_process import QUORATE, Child
 from quorate.node.worker.context import Context
 from quorate.node.worker.tasks import task
 from tests.conftest import StartCluster
@@ -204,3 +204,31 @@ async def test_a_released_node_gets_declared_limits_from_a_worker_and_from_apply
 
         assert [each.change async for each in changes] == ["updated"]
         assert (await client.limit("crm"))["concurrency"] == 2
+
+
+@pytest.mark.parametrize("release", ["0.3.0"], indirect=True)
+@pytest.mark.parametrize("released_part", ["program", "node", "none"])
+async def test_a_program_of_0_3_0_uses_its_features_whatever_is_upgraded(
+    start_cluster: StartCluster, released_root: Path, released_part: str
+) -> None:
+    node_program = program(released_root) if released_part == "node" else QUORATE
+    cluster = await start_cluster(nodes=1, workers=0, node_program=node_program)
+    root = released_root if released_part == "program" else REPOSITORY
+
+    process = await asyncio.create_subprocess_exec(
+        *(sys.executable, "-m", *program(root, "tests.upgrade.program_of_0_3_0"), cluster.urls[0]),
+        cwd=REPOSITORY,
+        stdout=asyncio.subprocess.PIPE,
+    )
+    output, _ = await process.communicate()
+
+    assert process.returncode == 0
+    assert json.loads(output) == {
+        "package": str(root / "quorate"),
+        "message": "prices",
+        "order": ["aa", "bb", "yes"],
+        "output": ["charge#1 failed"],
+        "joined": "xxyy",
+        "large": 2_200_000,
+        "locked": [True, False],
+    }

@@ -1,12 +1,15 @@
-"""Released clients cannot use values over 1 MiB, and are told so."""
+"""Clients before 0.3.0 cannot use values over 1 MiB, and are told so."""
 
 import asyncio
 import sys
+
+import pytest
 
 from quorate.gateway.client.client import Client
 from tests.upgrade.released import REPOSITORY, program
 
 
+@pytest.mark.parametrize("release", ["0.1.0", "0.2.0"], indirect=True)
 async def test_a_released_client_gets_clear_errors(small_cluster, released_root):
     async with Client(small_cluster) as client:
         handle = await client.submit("t", queue="large")

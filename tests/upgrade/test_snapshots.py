@@ -5,16 +5,22 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
+import pytest
+
 from tests.crash.conftest import SMALL_PACKS, SNAPSHOTS_OFTEN, MakeNodes, Report
 from tests.crash.ledger import Ledger
 from tests.crash.nodes import Nodes
+from tests.upgrade.conftest import releases
+from tests.upgrade.released import RELEASES
+
+pytestmark = pytest.mark.parametrize("release", releases(in_gate=1), indirect=True)
 
 ACKNOWLEDGED = 200  # This many submissions and completions precede the replacement of each node.
 INSTALLED = r" installed a snapshot at "
 
 
 async def test_each_program_installs_the_snapshots_of_the_other(
-    released_root: Path, make_nodes: MakeNodes, seed: int, report: Report
+    release: str, released_root: Path, make_nodes: MakeNodes, seed: int, report: Report
 ) -> None:
     nodes = make_nodes(**SNAPSHOTS_OFTEN, **SMALL_PACKS)
     nodes.roots = dict.fromkeys(nodes.names, released_root)
@@ -27,7 +33,7 @@ async def test_each_program_installs_the_snapshots_of_the_other(
             await replace(nodes, name, None)
             ledger.note_hashes(await nodes.whole())
         upgraded = nodes.count_lines(INSTALLED)
-        assert nodes.packs() == [], "the released program could not read them"
+        assert bool(nodes.packs()) == (RELEASES[release].rules >= 4), "only these can read packs"
         for name in nodes.names:
             await ledger.acknowledgements(ACKNOWLEDGED)
             await replace(nodes, name, released_root)

@@ -12,11 +12,11 @@ from quorate.node.local.cluster import LocalCluster, LocalSettings, wait_until
 from tests.node.worker.steps import exposed_flows
 from tests.node.worker.steps.trail import noted
 from tests.suites import others_in_search
-from tests.upgrade.released import RELEASES, REPOSITORY, program
+from tests.upgrade.released import REPOSITORY, program
 
 SAVED = {"name": "a#1", "result": 1}
-NEWEST_RELEASE_FIRST = pytest.mark.parametrize(
-    "release", others_in_search(*reversed(RELEASES)), indirect=True
+RELEASES_WITHOUT_STEPS = pytest.mark.parametrize(
+    "release", others_in_search("0.2.0", "0.1.0"), indirect=True
 )
 
 
@@ -49,7 +49,7 @@ async def test_a_released_client_submits_lists_cancels_and_waits_for_workflows(
     assert seen == {"blocked": [2, 1], "ends": ["shipped", "cancelled"]}
 
 
-@NEWEST_RELEASE_FIRST
+@RELEASES_WITHOUT_STEPS
 async def test_a_released_worker_runs_children_and_dependants_but_not_their_parent(
     start_cluster, released_root
 ):
@@ -89,7 +89,7 @@ async def check_refusals(client, handle, token):
         await client.submit("t", bytes(1 << 20))
 
 
-@NEWEST_RELEASE_FIRST
+@RELEASES_WITHOUT_STEPS
 async def test_workflows_wait_for_the_upgrade_and_then_reach_the_workers_from_before(
     start_cluster, released_root
 ):

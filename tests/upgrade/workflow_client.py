@@ -7,7 +7,7 @@ import asyncio
 import json
 import sys
 
-from gateway import Client  # Both releases know this name.
+from gateway import Client  # All releases know this name.
 
 
 async def main(url):

@@ -1,0 +1,51 @@
+"""Moves the workflows of `workflows_of_0_3_0.py` from pause to pause. It judges nothing."""
+
+import asyncio
+
+from quorate.node.local.cluster import wait_until
+from tests.upgrade.workflows_of_0_3_0 import LETTERS
+
+ENDS = ("completed", "failed", "cancelled", "expired")
+LOOPS = ("set_of_strings", "set_of_numbers", "set_in_data", "branches", "changing_arguments")
+
+
+async def submit(client, type_, name):
+    data = {"name": name, "items": list(LETTERS)} if type_ == "set_in_data" else name
+    return await client.submit(type_, data)
+
+
+async def reach(handle, *statuses):
+    """Wait until the task has one of the *statuses*, and return that one."""
+
+    async def reached():
+        status = await handle.status()
+        return status if status in statuses else None
+
+    return await wait_until(reached, what=f"{handle.id} to be {statuses}", timeout_seconds=60)
+
+
+async def advance(handles):
+    """Let each workflow run to its next pause or its end. Return whether all have ended.
+
+    A signal is sent only to a blocked workflow, so that each pause causes a replay.
+    """
+
+    async def advance_one(handle):
+        if await reach(handle, "blocked", *ENDS) == "blocked":
+            await handle.signal("go")
+        return await reach(handle, "blocked", *ENDS) in ENDS
+
+    return all(await asyncio.gather(*map(advance_one, handles)))
+
+
+async def finish(handles):
+    for _ in range(2 * len(LETTERS)):
+        if await advance(handles):
+            return
+    raise AssertionError("a workflow does not end")
+
+
+async def end_of(handle):
+    """The status of a task after its end, and its result or its error."""
+    task = await handle.ended(timeout=60)
+    return task["status"], task["error"] if task["status"] == "failed" else task.get("result")
