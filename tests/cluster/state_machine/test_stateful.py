@@ -121,7 +121,7 @@ class Clients(RuleBasedStateMachine):
 
     @initialize(
         commands=st.lists(REGISTRATIONS, min_size=1, max_size=4),
-        version=st.sampled_from((1, 2, 3, 3, 4, 4, 4)),
+        version=st.sampled_from((1, 2, 3, 3, 4, 5, 5)),
     )
     def begin(self, commands, version):
         self.do(BeginTerm("n1"), RaiseVersion(version), *commands)

@@ -111,7 +111,7 @@ def test_timelines_and_events_are_one_story(seed, monkeypatch):
     machine = StateMachine()
     told = {}
     places = {}
-    for index, raw in enumerate(entries(random.Random(seed), 300), start=1):
+    for index, raw in enumerate(entries(random.Random(seed), 320), start=1):
         entry = codec.unpack_entry(raw)
         applied = machine.apply_entry(
             [command for group in entry.groups for command in group.commands],
