@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-SNAPSHOT_VERSION = 3  # The newest version that this program supports.
+SNAPSHOT_VERSION = 4  # The newest version that this program supports.
 
 NumberedSection = tuple[Any, ...]  # The section's sequence number, its name, and its values.
 
@@ -44,4 +44,4 @@ def format_of(machine_version: int) -> Format:
         return Format(1, HEADER[: HEADER.index("machine_version") + 1])
     if machine_version == 3:
         return Format(2, HEADER[: HEADER.index("calendar_offset_ms") + 1])
-    return Format(SNAPSHOT_VERSION, HEADER)
+    return Format(3 if machine_version == 4 else SNAPSHOT_VERSION, HEADER)

@@ -63,7 +63,7 @@ class Timer:
             self._variables.run(*self._call)
 
     def on_due(self) -> None:
-        """The loop's own timer has fired. The code inside a timeout may be about to reach a step."""
+        """The loop's own timer has fired. The code in a timeout may be about to reach a step."""
         if self.is_sleep:
             self._report()
         else:
