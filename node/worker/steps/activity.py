@@ -45,6 +45,7 @@ class Timer:
         self.when = when
         self.is_sleep = callback.__name__ == _SLEEP
         self.task = asyncio.current_task()
+        self.scope = compensation.current()
         self._run = run
         self._call = (callback, *args)
         self._variables = contextvars.copy_context()

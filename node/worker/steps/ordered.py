@@ -32,7 +32,7 @@ class OrderedWorkflow(LeasedWorkflow):
     """The steps of one lease, for a handler on the worker's event loop."""
 
     _is_probing = False
-    _is_timing_out = False  # Whether a timeout has fired since the run was last at rest.
+    _timed_out: compensation.Scope | None = None  # That of a timeout that has just fired.
     _latest = ""  # The name of the step that has ended last.
     _missing: tuple[str, float] | None = None  # The step that the run waits for, and until when.
 
@@ -68,8 +68,7 @@ class OrderedWorkflow(LeasedWorkflow):
         return self._wait(step, self._new_waiter)
 
     def _new_waiter(self, step: Part, owner: Any) -> OrderedWaiter:
-        origin = compensation.current().task or owner if step.is_protected else None
-        return OrderedWaiter(step, owner, self._on_cancel, origin)
+        return OrderedWaiter(step, owner, self._on_cancel)
 
     def _may_end_at_once(self) -> bool:
         activity = self._activity
@@ -112,7 +111,7 @@ class OrderedWorkflow(LeasedWorkflow):
     def on_timer(self, timer: Timer) -> None:
         with self._lock:
             if self._ending is not None or not self._timeouts.defers(timer):
-                self._is_timing_out |= not timer.is_sleep
+                self._timed_out = timer.scope
                 self._timeouts.forget(timer)
                 timer.fire()
             if timer in self._activity.timers or self._saver.is_busy:
@@ -154,7 +153,7 @@ class OrderedWorkflow(LeasedWorkflow):
             return True
         if (self._to_cancel or self._owed_cancels or replay.has_shown_cancel) and self._cancel():
             return True
-        self._is_timing_out = False
+        self._timed_out = None
         if activity.timers and replay.waits:
             self._timeouts.name_new(self._latest)
         if self._end_next():
@@ -191,7 +190,7 @@ class OrderedWorkflow(LeasedWorkflow):
                 continue
             self._latest = wait.rank[0]
             if type(wait) is Timeout:
-                self._is_timing_out = True
+                self._timed_out = wait.timer.scope
                 self._timeouts.end(wait)
                 self._plan()
             else:
@@ -245,8 +244,10 @@ class OrderedWorkflow(LeasedWorkflow):
 
     def _spares(self, waiter: OrderedWaiter) -> bool:
         """Whether the wait is part of a compensation, which code outside it wants to cancel."""
-        origin = waiter.origin
-        if origin is None or self._is_timing_out or not origin.cancelling():
+        if waiter.scope is None or waiter.scope == self._timed_out:
+            return False
+        origin = waiter.scope.task or cast("Task", waiter.owner)
+        if not origin.cancelling():
             return False
         if origin is not waiter.owner:
             self.replay.backlog.warn(

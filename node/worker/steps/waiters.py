@@ -10,6 +10,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
+from quorate.node.worker.steps import compensation
 from quorate.node.worker.steps.branches import Owner
 from quorate.node.worker.steps.functions import FunctionRun, call_on
 from quorate.node.worker.steps.kinds import Part, Wait
@@ -72,10 +73,9 @@ class OrderedWaiter(TaskWaiter):
         step: Part,
         owner: Owner,
         on_cancel: Callable[[OrderedWaiter], None],
-        origin: asyncio.Task[Any] | None,
     ) -> None:
         super().__init__(step, owner, _Asking())
-        self.origin = origin  # The asyncio task whose compensation this wait is part of.
+        self.scope = compensation.current() if step.is_protected else None
         self.woken.ask = partial(on_cancel, self)
 
     def cancel(self) -> None:

@@ -183,8 +183,8 @@ def test_a_cancel_lets_a_compensation_finish(quorate_cluster, how):
     assert "compensation that waited for 'rest'" in handle.task()["warnings"][0]
 
 
-@pytest.mark.parametrize("joined_by", ["gather", "TaskGroup"])
-def test_the_failure_of_one_branch_does_not_cut_the_compensation_of_another(
+@pytest.mark.parametrize("joined_by", ["gather", "TaskGroup", "timeout"])
+def test_neither_another_branch_nor_an_outer_timeout_cuts_a_compensation(
     quorate_cluster, joined_by
 ):
     calls = []
@@ -201,8 +201,10 @@ def test_the_failure_of_one_branch_does_not_cut_the_compensation_of_another(
         await context.sleep("delay", 10)
         await context.step("check", refuse)
 
-    @task("flow")
+    @task("flow", max_attempts=1)
     async def flow(context):
+        if joined_by == "timeout":
+            await asyncio.wait_for(compensates(context), 10)
         if joined_by == "gather":
             await asyncio.gather(compensates(context), fails(context))
         async with asyncio.TaskGroup() as group:
