@@ -61,7 +61,11 @@ async def small(options: argparse.Namespace) -> Results:
 async def workflows(options: argparse.Namespace) -> Results:
     async def turn(each: System) -> Costs:
         count = CALLERS * -(-options.tasks // (4 * CALLERS))
-        return {"workflows": await each.cost(each.client.ask("workflows", count=count), count)}
+        run = partial(each.client.ask, "workflows", count=count)
+        return {
+            "workflows": await each.cost(run(compensates=False), count),
+            "sagas": await each.cost(run(compensates=True), count),
+        }
 
     async with system(options.released) as released, system(CURRENT) as current:
         found = await _in_turns(released, current, turn, options.rounds)

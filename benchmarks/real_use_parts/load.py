@@ -32,6 +32,15 @@ async def three_steps(context: Context) -> int:
     return sum([await context.step("echo", echo, number) for number in range(3)])
 
 
+@task("benchmark.saga", queue=QUEUE)
+async def saga(context: Context) -> int:
+    """Because it can compensate, the start of its first step is saved too."""
+    try:
+        return await three_steps(context)
+    except asyncio.CancelledError:
+        return await context.step("undo", echo, 0)
+
+
 class Load:
     """The queue is paused except during a drain, and while workflows run."""
 
@@ -65,10 +74,12 @@ class Load:
                 await asyncio.sleep(0.02)
         await self._client.pause_queue(QUEUE)
 
-    async def workflows(self, count: int) -> None:
+    async def workflows(self, count: int, *, compensates: bool) -> None:
+        handler = saga if compensates else three_steps
+
         async def run() -> None:
             for _ in range(count // CALLERS):
-                assert await (await self._client.submit(three_steps)).result() == 3
+                assert await (await self._client.submit(handler)).result() == 3
 
         await self._client.resume_queue(QUEUE)
         await asyncio.gather(*(run() for _ in range(CALLERS)))

@@ -20,6 +20,7 @@ from quorate.node.worker.context import Context, GiveUp
 from quorate.node.worker.exceptions import frames_of_handler
 from quorate.node.worker.outcomes import Completed, HandlerCancelledError
 from quorate.node.worker.retry import Retry
+from quorate.node.worker.steps import compensation
 from quorate.node.worker.steps.functions import Ended, FunctionRun, call_on, failure_fields
 from quorate.node.worker.steps.kinds import Single
 from quorate.node.worker.steps.replay import Replay
@@ -116,6 +117,10 @@ class Attempts:
         while self._raised:
             self._log_attempt(*self._raised.popitem()[1])
 
+    def release(self) -> None:
+        """Drop the reference to the run, which has ended."""
+        self._on_change = lambda: None
+
     def _may_repeat(self, step: Single) -> bool:
         """Whether this run may try a function again. Only running functions are a reason for that.
 
@@ -132,11 +137,11 @@ class Attempts:
         replay = self._replay
         if replay.is_first_version:
             return False
-        # Without a step, the task would be cancelled or expire as an ordinary one.
-        if step.compensates or self._has_lost_worker or not replay.journal.is_of_workflow:
+        if step.compensates or self._has_lost_worker or "timeout" in step.options:
             return True
-        if "timeout" in step.options:
-            return True
+        if not replay.journal.is_of_workflow:
+            # After a crash, the task would be cancelled or expire as an ordinary one.
+            return self._may_be_cut_off or compensation.is_possible()
         return self._may_be_cut_off and (
             self._has_failed
             or step.name in replay.saved
@@ -158,10 +163,10 @@ class Attempts:
     def _start(self, function: FunctionRun) -> None:
         step = function.step
         function.has_started = True
-        function.attempt = self._attempt_of(step)
-        function.max_attempts = step.options.get("max_attempts", self._attempts_max)
+        function.own.attempt = self._attempt_of(step)
+        function.own.max_attempts = step.options.get("max_attempts", self._attempts_max)
         if self._replay.is_first_version:
-            function.max_attempts = min(function.max_attempts, self._attempts_max)
+            function.own.max_attempts = min(function.own.max_attempts, self._attempts_max)
         if "timeout" in step.options:
             call_on(self._loop, self._set_timer, function)
             function.start()  # The handler's own thread must be free to go on without it.
@@ -202,7 +207,7 @@ class Attempts:
             if step not in replay.running:
                 return  # It has lost a race.
             # A function that knew of its stop may have returned a part of its result.
-            has_noticed = function.cancelled.was_noticed or (
+            has_noticed = function.own.cancelled.was_noticed or (
                 self._cancelled.was_noticed and not step.compensates
             )
             is_stopped = function.is_interrupted or (replay.is_cancelling and not step.compensates)
@@ -221,7 +226,7 @@ class Attempts:
         if isinstance(error, asyncio.CancelledError):
             error = HandlerCancelledError(f"step {step.name!r} raised CancelledError by itself")
         choice = error.choice if isinstance(error, Retry) else {}
-        is_last = function.attempt >= function.max_attempts and "counts" not in choice
+        is_last = function.own.attempt >= function.own.max_attempts and "counts" not in choice
         fields = failure_fields(error)
         if isinstance(error, GiveUp) or is_last:
             if function.has_timed_out:  # Without an exception, it keeps its `step_key`.
@@ -241,7 +246,7 @@ class Attempts:
 
     def _log_attempt(self, function: FunctionRun, error: BaseException) -> None:
         if not isinstance(error, Retry) or error.counts:
-            self._log(function, error, f"failed in attempt {function.attempt}")
+            self._log(function, error, f"failed in attempt {function.own.attempt}")
 
     def _log(self, function: FunctionRun, error: BaseException, how: str) -> None:
         function.variables.copy().run(

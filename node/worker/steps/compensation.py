@@ -5,9 +5,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import contextvars
+import opcode
 import sys
 from collections.abc import Iterator
 from contextvars import ContextVar
+from types import FrameType
 from typing import Any, NamedTuple
 
 
@@ -19,6 +21,9 @@ class Scope(NamedTuple):
     task: asyncio.Task[Any] | None  # The asyncio task that runs the block.
 
 
+_CATCHES = opcode.opmap["PUSH_EXC_INFO"]  # Each `try` and each `with` compiles to this.
+_CALLER = "quorate.node.worker.calling"  # The module that calls handlers.
+_OWN = "quorate.node.worker."
 _OUTSIDE = Scope(False, None, None)
 _scope: ContextVar[Scope] = ContextVar("quorate.compensation", default=_OUTSIDE)
 # A program may run its whole worker in an `except` block.
@@ -42,6 +47,19 @@ def declared(compensates: bool) -> Iterator[None]:
         yield
     finally:
         _scope.set(before)
+
+
+def is_possible() -> bool:
+    """Whether any code between the start of the handler and the caller can see an exception."""
+    frame: FrameType | None = sys._getframe(1)
+    while frame is not None:
+        if frame.f_globals.get("__name__") == _CALLER:
+            return False
+        is_own = str(frame.f_globals.get("__name__")).startswith(_OWN)
+        if not is_own and _CATCHES in frame.f_code.co_code[::2]:
+            return True
+        frame = frame.f_back
+    return True  # The caller is not the handler's own asyncio task or thread.
 
 
 def pass_on(variables: contextvars.Context, error: BaseException | None) -> None:

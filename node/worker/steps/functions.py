@@ -21,7 +21,7 @@ from quorate.node.worker.tasks import kept_with_size
 
 # The step whose function is calling, also on its thread and in a handler's process.
 running_step: ContextVar[Single | None] = ContextVar("quorate.running_step", default=None)
-running_function: ContextVar[FunctionRun | None] = ContextVar("quorate.function", default=None)
+running_function: ContextVar[Attempt | None] = ContextVar("quorate.function", default=None)
 # Wraps each function that gets a thread of its own. Django closes that thread's connections in it.
 around_thread: ContextVar[Callable[[], contextlib.AbstractContextManager[object]]] = ContextVar(
     "quorate.around_thread", default=contextlib.nullcontext
@@ -30,10 +30,20 @@ around_thread: ContextVar[Callable[[], contextlib.AbstractContextManager[object]
 Ended = Completed | BaseException
 
 
+class Attempt:
+    """What one call of a function sees in the `Context`."""
+
+    __slots__ = ("attempt", "cancelled", "context", "max_attempts")
+
+    def __init__(self, context: object) -> None:
+        self.context = context
+        self.attempt = self.max_attempts = 1
+        self.cancelled = Cancellation()
+
+
 class FunctionRun:
     """One call of a step's function. Its asynchronous part, if it has one, runs on *loop*."""
 
-    attempt = max_attempts = 1
     has_started = False  # Until then, it waits for the cluster to save that it begins.
     has_timed_out = False
     timer: asyncio.TimerHandle | None = None
@@ -46,12 +56,12 @@ class FunctionRun:
         on_end: Callable[[FunctionRun, Ended], None],
     ) -> None:
         self.step = step
-        self.cancelled = Cancellation()
+        self.own = Attempt(step.workflow.context)
         self.is_async = inspect.iscoroutinefunction(step.call[0])
         self.is_interrupted = False
         self.variables = variables.copy()
         self.variables.run(running_step.set, step)
-        self.variables.run(running_function.set, self)
+        self.variables.run(running_function.set, self.own)
         self._loop = loop
         self._on_end = on_end
         self._task: asyncio.Task[Ended] | None = None
@@ -82,7 +92,7 @@ class FunctionRun:
 
     def interrupt(self, reason: StopReason) -> None:
         """Cancel an async function, once. A thread cannot be stopped."""
-        self.cancelled.set(reason)
+        self.own.cancelled.set(reason)
         if self.is_interrupted:
             return
         self.is_interrupted = True

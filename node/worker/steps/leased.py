@@ -290,6 +290,9 @@ class LeasedWorkflow(Workflow):
             ending = self._ending or self.replay.failure or self._own_ending(error)
             self._was_hasty = False
             self._interrupt_all(asyncio.CancelledError())
+            # Reference cycles would keep the steps' values until the next garbage collection.
+            self._attempts.release()
+            self.replay.matching.release()
         if type(ending) is GiveUp and (children := self.replay.matching.compensating_children()):
             ending = Suspended("suspend", {"until": [children]})  # The end would cancel them.
         if isinstance(ending, StepsChanged) and self._shared.replays:

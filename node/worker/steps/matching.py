@@ -99,6 +99,11 @@ class Matching:
         names = (name for name in self._saved if name not in self.asked and is_asked_for(name))
         return next(names, None)
 
+    def release(self) -> None:
+        """Forget the steps of the run, which has ended."""
+        self.asked.clear()
+        self._odd.clear()
+
     def _match(self, step: Single) -> None:
         if self.mode == "inputs" and step.kind != "sleep":
             step.name = self._name_by_inputs(step)

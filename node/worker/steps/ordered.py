@@ -16,7 +16,7 @@ from quorate.node.worker.actions import Object
 from quorate.node.worker.context import Context
 from quorate.node.worker.steps import compensation
 from quorate.node.worker.steps.activity import Activity, Task, Timer
-from quorate.node.worker.steps.kinds import Part, Single, Until
+from quorate.node.worker.steps.kinds import Part, Single, Until, Wait
 from quorate.node.worker.steps.leased import LeasedWorkflow
 from quorate.node.worker.steps.matching import base_of
 from quorate.node.worker.steps.order import Order
@@ -33,7 +33,6 @@ class OrderedWorkflow(LeasedWorkflow):
 
     _is_probing = False
     _timed_out: compensation.Scope | None = None  # That of a timeout that has just fired.
-    _latest = ""  # The name of the step that has ended last.
     _missing: tuple[str, float] | None = None  # The step that the run waits for, and until when.
 
     def __init__(
@@ -154,8 +153,10 @@ class OrderedWorkflow(LeasedWorkflow):
         if (self._to_cancel or self._owed_cancels or replay.has_shown_cancel) and self._cancel():
             return True
         self._timed_out = None
+        if len(replay.waits) == 1 and not (activity.tasks or activity.timers):
+            return self._end_only_wait()
         if activity.timers and replay.waits:
-            self._timeouts.name_new(self._latest)
+            self._timeouts.name_new()
         if self._end_next():
             return True
         replay.start_all()
@@ -177,6 +178,22 @@ class OrderedWorkflow(LeasedWorkflow):
         self._is_probing, self._calm = False, self._activity.callbacks
         self._advance()
 
+    def _end_only_wait(self) -> bool:
+        """End or start the wait of a lone branch, which needs no order."""
+        (wait,) = self.replay.waits
+        self._order.fresh = [wait]
+        if not wait.is_cancelled and self.replay.failure is None and self.replay.settle(wait.step):
+            self._order.fresh.clear()
+            self._end_wait(wait)
+            return True
+        self.replay.start_all()
+        return False
+
+    def _end_wait(self, wait: Wait) -> None:
+        del self.replay.waits[wait]
+        self._wake([wait])
+        self._calm = self._activity.callbacks  # Nothing but this branch is about to run.
+
     def _end_next(self) -> bool:
         """End one wait. Returns False if none can end before further steps do."""
         replay, order = self.replay, self._order
@@ -188,15 +205,12 @@ class OrderedWorkflow(LeasedWorkflow):
                 break
             if (wait := order.take()) is None:
                 continue
-            self._latest = wait.rank[0]
             if type(wait) is Timeout:
                 self._timed_out = wait.timer.scope
                 self._timeouts.end(wait)
                 self._plan()
             else:
-                del replay.waits[wait]
-                self._wake([wait])
-                self._calm = self._activity.callbacks  # Nothing but this branch is about to run.
+                self._end_wait(wait)
             return True
         return False
 

@@ -36,6 +36,7 @@ class Replay:
     is_closing = False  # Whether the handler has ended, so that only what it owes goes on.
     _is_live = False  # Whether the run has come to a step that has not ended.
     shown = 0  # The highest position whose outcome the handler has got.
+    latest = ""  # The name of the step whose outcome it got last.
     # These three describe the latest `look`.
     _limit: float = math.inf
     _is_protected = False
@@ -124,7 +125,7 @@ class Replay:
             step.settle(self)
         except StepsChanged as error:
             self.fail(self.matching.mix_up() or error)
-        self.shown = max(self.shown, position)
+        self.shown, self.latest = max(self.shown, position), step.name
         return step.is_settled
 
     def review(self) -> list[Wait]:

@@ -16,7 +16,7 @@ def _of_function(name: str) -> Any:
 
     def read(context: Context) -> Any:
         function = running_function.get()
-        if function is None or function.step.workflow.context is not context:
+        if function is None or function.context is not context:
             return slot.__get__(context)
         return getattr(function, name)
 

@@ -55,11 +55,11 @@ class Timeouts:
         """Whether a timer waits only for the cluster to end its sleep."""
         return any(timer.is_due for timer in self._by_timer)
 
-    def name_new(self, latest: str) -> None:
+    def name_new(self) -> None:
         """Give each new timeout a sleep. Its name must not depend on the order of the branches.
 
         So it is that of the first new wait of the timer's asyncio task and its descendants, or else
-        that of the *latest* step to end.
+        that of the step that the handler got last.
         """
         timers = self._activity.timers
         new = [each for each in timers if not each.is_sleep and each not in self._by_timer]
@@ -71,7 +71,9 @@ class Timeouts:
             while task is not None and task not in anchors:
                 anchors[task], task = wait.rank[0], self._activity.tasks.get(task)
         for timer in new:
-            anchor = anchors.get(timer.task, latest).replace("#", " ")[:_ANCHOR_CHARACTERS_MAX]
+            anchor = anchors.get(timer.task, self._replay.latest).replace("#", " ")[
+                :_ANCHOR_CHARACTERS_MAX
+            ]
             self._uses[anchor] += 1
             step = Single(self._workflow, f"{TIMER_PREFIX}{anchor}#{self._uses[anchor]}", "sleep")
             self._replay.matching.add(step)
