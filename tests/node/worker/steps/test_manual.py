@@ -33,8 +33,9 @@ def page(monkeypatch):
         for token in ("re: ", messages[-1]):
             yield token
 
-    names = ("reserve", "release", "ship", "ask_manager")
+    names = ("reserve", "release", "ship", "ask_manager", "remind", "alert", "print_label")
     service = SimpleNamespace(charge=charge, stream=stream, **{n: recording(n) for n in names})
+    service.overdue = lambda: ["bob", "ann"]
     shop = SimpleNamespace(bank=service, stock=service, mail=service, model=service)
     monkeypatch.setitem(sys.modules, "shop", shop)
     monkeypatch.setitem(sys.modules, module.__name__, module)
@@ -95,3 +96,21 @@ def test_the_agent_keeps_its_last_messages_when_it_restarts(quorate_cluster, pag
     quorate_cluster.advance(timedelta(days=1.5))
 
     assert handle.result(timeout=30)[::2] == [str(number) for number in range(40, 51)]
+
+
+def test_each_overdue_customer_is_reminded(quorate_cluster, page):
+    quorate_cluster.serve(page, replay=True)
+
+    ended = page.remind.submit().ended(timeout=30)
+
+    assert (ended["status"], ended["warnings"], page.calls) == ("completed", [], ["remind"] * 2)
+
+
+def test_a_charge_has_ten_attempts_and_an_alert_is_no_compensation(quorate_cluster, page):
+    quorate_cluster.serve(page)
+    collecting, labelling = page.collect.submit(DECLINED), page.label.submit(7, {})
+
+    settle(quorate_cluster)
+
+    assert (collecting.status(), collecting.steps()[0]["failed_attempts"]) == ("failed", 9)
+    assert (page.calls, labelling.steps()[0].get("compensates")) == (["alert"], None)
