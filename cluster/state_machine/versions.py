@@ -87,6 +87,7 @@ Version 5:
 - A step can be a compensation, which a request to cancel leaves alone, and which a retry does not
   forget (`tasks/cancellation.py`, `tasks/step_retries.py`).
 - Steps keep a digest of their inputs, and tasks keep warnings (`workflows/warning_texts.py`).
+- A unique task has no duplicates once its cancellation is requested (`duplicates.py`).
 """
 
 from __future__ import annotations

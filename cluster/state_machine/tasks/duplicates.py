@@ -8,6 +8,8 @@ Since state machine version 4:
 
 Records from before that version name no tenant or queue. Their task tells these as long as it is
 stored. After that, they match as they did when they were made.
+
+Since version 5, a task that is being cancelled counts as cancelled.
 """
 
 from __future__ import annotations
@@ -41,6 +43,7 @@ from quorate.cluster.state_machine.records.unique_tasks import (
 from quorate.cluster.state_machine.state import State
 
 SCOPES_FROM: Final = 4  # The first state machine version with the rules above.
+CANCELLING_FROM: Final = 5
 
 _by_age: Final = attrgetter("created_ms", "task_id")
 
@@ -126,6 +129,7 @@ def find_equal(state: State, spec: TaskSpec, unique: Unique, visible: Patterns) 
         for task in tasks.values()
         if not (unique.among is UniqueAmong.RECENT and task.created.wall_ms <= since_ms)
         and not (unique.among is UniqueAmong.WAITING and _has_started(task))
+        and not _is_cancelled(state, task)
         and matches(visible, task.spec.queue)
     ]
     return max(equal, key=by_number).id if equal else None
@@ -153,7 +157,7 @@ def _counts(
     task = state.task(submission.key[0], submission.task_id)
     if task is not None and submission.is_of(task):
         # The record is kept, because it counts again if the task is retried.
-        if _is_cancelled(task):
+        if _is_cancelled(state, task):
             return False
         scope = task.spec.queue if tenant is None else task.spec.tenant or ""
     if scope is None:
@@ -161,8 +165,10 @@ def _counts(
     return matches(visible, scope) if tenant is None else scope == tenant
 
 
-def _is_cancelled(task: Task) -> bool:
-    return task.status is TaskStatus.CANCELLED
+def _is_cancelled(state: State, task: Task) -> bool:
+    if task.status.is_final or state.machine_version < CANCELLING_FROM:
+        return task.status is TaskStatus.CANCELLED
+    return task.run is not None and task.run.cancel_requested
 
 
 def remember_unique(state: State, spec: TaskSpec, task_id: str, unique: Unique) -> None:
@@ -185,7 +191,7 @@ def task_removed(state: State, task: Task, *, is_deleted: bool) -> None:
         if submission is None or not submission.is_of(task):
             continue
         index.forget(submission)
-        if is_deleted or _is_cancelled(task) or index.find(key, scope) is not None:
+        if is_deleted or _is_cancelled(state, task) or index.find(key, scope) is not None:
             state.bytes_used -= sizes.KEY_BYTES
         else:
             index.remember(submission._replace(scope=scope))
