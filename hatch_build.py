@@ -45,7 +45,7 @@ STATE_MACHINE = (
     "records.bundles", "records.worker_pools", "records.steps", "records.workflows",
     "scheduling.former_isolation", "scheduling.isolation", "scheduling.paused_queues",
     "scheduling.agenda", "scheduling.scheduler", "scheduling.workers",
-    "tasks.backoff", "tasks.cancellation", "tasks.deadlines", "tasks.dependencies",
+    "tasks.backoff", "tasks.cancellation", "tasks.deadlines", "tasks.dependencies", "tasks.holds",
     "tasks.duplicates", "tasks.retries", "tasks.step_attempts", "tasks.step_pages", "tasks.steps",
     "tasks.durations", "tasks.leases", "tasks.outcomes", "tasks.overruns", "tasks.submissions",
     "tasks.suspects", "tasks.transitions", "tasks.uploads",

@@ -26,6 +26,7 @@ from quorate.cluster.state_machine.tasks.submission_parts import (
     UNIQUE_TASKS,
 )
 from quorate.cluster.state_machine.uploads.part import UPLOADS
+from quorate.cluster.state_machine.workflows.holds_part import HOLDS
 from quorate.cluster.state_machine.workflows.part import WORKFLOWS
 
 PARTS = Parts(
@@ -33,6 +34,7 @@ PARTS = Parts(
     LIMITS,
     TYPE_OPTIONS,
     SCHEDULES,
+    HOLDS,  # It must be loaded before the tasks that it holds back.
     TASKS,
     EVENTS,
     WORKERS,

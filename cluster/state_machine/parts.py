@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
+from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
 
@@ -68,7 +69,8 @@ class Part:
     # A task that has steps is being removed. `task_ended` was called before.
     steps_removed: Callable[[State, Task], None] | None = None
     # A run has timed out but may go on (1), or has stopped after that (-1): see `overruns.py`.
-    overrun_changed: Callable[[State, SharedSpec, int], None] | None = None
+    # The descendants of an ended task count as one such run: see `holds.py`.
+    overrun_changed: Callable[[State, TaskSpec, int], None] | None = None
     # Whether the retry of a task must wait until its run that has timed out has stopped.
     forbids_overlap: Callable[[State, SharedSpec], bool] | None = None
     # The calendar offset has changed. The list has an item for each jump back that this undoes,

@@ -88,6 +88,7 @@ Version 5:
   forget (`tasks/cancellation.py`, `tasks/step_retries.py`).
 - Steps keep a digest of their inputs, and tasks keep warnings (`workflows/warning_texts.py`).
 - A unique task has no duplicates once its cancellation is requested (`duplicates.py`).
+- A task's key and schedule stay busy until its descendants have stopped (`holds.py`).
 """
 
 from __future__ import annotations

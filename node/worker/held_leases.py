@@ -89,11 +89,14 @@ class HeldLease:
 
     @property
     def is_overrun(self) -> bool:
-        """Whether the handler may be running past its timeout.
+        """Whether the handler may be running past its timeout, or with a key after `force`.
 
         The cluster keeps the task's key and limits for as long as the worker lists such a lease.
+        A child may keep the key of an ancestor.
         """
-        return self.hold is LOST and self.lease.get("timeout") is not None
+        return self.hold is LOST and any(
+            self.lease.get(name) is not None for name in ("timeout", "key", "parent")
+        )
 
 
 class Tokens(Protocol):

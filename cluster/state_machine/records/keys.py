@@ -5,7 +5,8 @@ it and *holds* it until the task has ended, even while the task waits for a retr
 sees only the task that holds the key. The other tasks with that key wait in a `KeyLine`.
 
 If a run with the key has timed out but goes on (see `overruns.py`), the lock is passed on as usual,
-but the scheduler does not see its holder.
+but the scheduler does not see its holder. The same applies while descendants of an ended task with
+the key go on (see `holds.py`).
 """
 
 from __future__ import annotations
@@ -59,8 +60,10 @@ def is_awaited(task: Task) -> bool:
 
 
 def is_held_back(task: Task) -> bool:
-    """Whether a due task must wait for a run that has timed out but goes on."""
+    """Whether a due task must wait for an overrun, or for the descendants of an ended task."""
     queue = task.spec.queue_record
+    if queue.held_keys and key_of(task) in queue.held_keys:
+        return True
     return queue.overruns > 0 and (
         key_of(task) in queue.overrun_keys or task.id in queue.overrun_tasks
     )

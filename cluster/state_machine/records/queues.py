@@ -29,6 +29,7 @@ class Queue:
 
     __slots__ = (
         "by_status",
+        "held_keys",
         "is_paused",
         "keys",
         "limiter",
@@ -59,6 +60,8 @@ class Queue:
         self.tenant_weights: dict[str, int] = {}
         self.tenants: Tenants | None = None  # The fair scheduling state of the tenants, if any.
         self.keys: dict[str, KeyLine] = {}
+        # The keys of ended tasks whose descendants go on, with the task ids: see `tasks/holds.py`.
+        self.held_keys: dict[str, str] = {}
         # How many runs have timed out but may go on: see `tasks/overruns.py`.
         self.overruns = 0
         self.overrun_keys: dict[
@@ -153,8 +156,10 @@ class Queues:
             queue.tenants.weights = queue.tenant_weights
 
     def close_if_idle(self, queue: Queue) -> None:
-        """Remove a queue that has no tasks and no overruns, unless it is paused or has settings."""
-        if queue.is_paused or queue.size or queue.overruns or queue.settings is not NO_SETTINGS:
+        """Remove a queue without tasks, overruns or holds, unless it is paused or has settings."""
+        if queue.size or queue.overruns or queue.held_keys:
+            return
+        if queue.is_paused or queue.settings is not NO_SETTINGS:
             return
         del self.by_name[queue.name]
         self._listing.remove(queue)

@@ -63,6 +63,8 @@ LIMITED_BYTES: Final = 2_000  # Additional size of a `TaskSpec` that has a tenan
 # Size of one entry in `Worker.leases`. The other data of a lease is included in `RUN_BYTES`.
 LEASE_BYTES: Final = 65
 OVERRUN_BYTES: Final = 600  # The record of a run that has timed out, with its index entries.
+HOLD_BYTES: Final = 300  # The record of a hold, with its index entries.
+MEMBER_BYTES: Final = 100  # One member of holds.
 UPLOAD_BYTES: Final = 700  # An upload, with its names and index entries but without its chunks.
 PAUSE_BYTES: Final = 300  # The pause of a limit, with its index entries.
 STREAM_BYTES: Final = 530  # The record of a task's output or logs, without the values.

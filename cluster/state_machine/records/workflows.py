@@ -6,6 +6,7 @@ from collections import deque
 from operator import attrgetter
 from typing import Final, NamedTuple
 
+from quorate.cluster.state_machine.records.hold_records import Holds
 from quorate.cluster.state_machine.records.steps import Step, StepOutcome
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.sorted_records import Ordered
@@ -48,7 +49,16 @@ class SharedOutcome:
 class Workflows:
     """What the steps of all tasks have in common."""
 
-    __slots__ = ("cancellations", "dated", "dependants", "endings", "newest", "shared", "sleeps")
+    __slots__ = (
+        "cancellations",
+        "dated",
+        "dependants",
+        "endings",
+        "holds",
+        "newest",
+        "shared",
+        "sleeps",
+    )
 
     def __init__(self) -> None:
         self.newest = 0  # The counter for `Step.order`.
@@ -57,6 +67,7 @@ class Workflows:
         # The open steps that stand for a dependency, by its namespace and id.
         self.dependants: dict[tuple[str, str], Ordered[Step]] = {}
         self.shared: dict[int, SharedOutcome] = {}  # By `Ending.key`.
+        self.holds = Holds()
         # These can affect more tasks than one log entry may change.
         self.endings: deque[Ending] = deque()
         self.cancellations: deque[Cancellation] = deque()

@@ -35,7 +35,8 @@ def _open_tasks(state: State) -> Iterator[str]:
 
 def _overruns(state: State) -> Iterator[str]:
     """`overruns` counts the runs of each schedule that have timed out but may go on."""
-    specs = [each.spec for each in state.flow.overruns.by_deadline]
+    specs = [each.spec.plain for each in state.flow.overruns.by_deadline]
+    specs += [each.spec for each in state.workflows.holds.by_number.values() if each.has_ended]
     expected = Counter((spec.namespace, spec.schedule) for spec in specs if spec.schedule)
     if expected != state.of(Schedules).overruns:
         yield "the schedules do not match their overruns"

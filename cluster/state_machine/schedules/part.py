@@ -6,6 +6,7 @@ from operator import attrgetter
 
 from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.layouts import Layout
+from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.parts import (
     Clock,
     Contents,
@@ -60,7 +61,7 @@ def _task_ended(state: State, task: Task) -> None:
         state.of(Schedules).task_ended(task)
 
 
-def _overrun_changed(state: State, spec: SharedSpec, change: int) -> None:
+def _overrun_changed(state: State, spec: TaskSpec, change: int) -> None:
     if spec.schedule is not None:
         state.of(Schedules).count_overrun((spec.namespace, spec.schedule), change)
 

@@ -32,7 +32,7 @@ def _queues(
         tasks.setdefault(task.spec.queue, []).append(task)
     paused = [queue.name for queue in queues.by_name.values() if queue.is_paused]
     settled = [queue.name for queue in queues.by_name.values() if queue.settings != NO_SETTINGS]
-    overrun = [queue.name for queue in queues.by_name.values() if queue.overruns]
+    overrun = [queue.name for queue in queues.by_name.values() if queue.overruns or queue.held_keys]
     if sorted(queues.by_name) != sorted(dict.fromkeys([*tasks, *paused, *settled, *overrun])):
         yield f"{namespace}: the queues differ from those that have tasks or settings or are paused"
     if queues.with_settings != len(settled):

@@ -8,6 +8,7 @@ from typing import NamedTuple
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.flow_control import savings
 from quorate.cluster.state_machine.model import BLOCKED, PENDING, RETRYING, TaskStatus
+from quorate.cluster.state_machine.records import keys
 from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.steps import Steps
 from quorate.cluster.state_machine.records.tasks import Run, SharedSpec, Task, key_of, steps_of
@@ -67,7 +68,7 @@ def waiting(state: State, task: Task) -> Waiting:
 def waits_like_others(state: State, task: Task) -> bool:
     """Whether *task* is pending, has never run, and only its spec decides what it waits for."""
     spec = task.spec
-    if task.status is not PENDING or task.run is not None or spec.queue_record.overruns:
+    if task.status is not PENDING or task.run is not None or keys.is_held_back(task):
         return False
     return (task.has_key or key_of(task) is None) and not state.flow.limiters_of(spec)
 
@@ -131,6 +132,9 @@ def _for_overrun(task: Task) -> Waiting | None:
     if key is not None and key in queue.overrun_keys:
         run = f"a run of task {queue.overrun_keys[key]} has timed out"
         return Waiting("key", f"{run}, and keeps the key {key!r} until its handler has stopped")
+    if key is not None and key in queue.held_keys:
+        holder = f"task {queue.held_keys[key]} keeps the key {key!r}"
+        return Waiting("key", f"{holder} until its cancelled descendants have stopped")
     if task.id in queue.overrun_tasks:
         run = "the task's last run has timed out, but its handler has not stopped"
         return Waiting("earlier_run", f"{run}; the schedule allows no overlap")

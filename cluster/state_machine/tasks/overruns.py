@@ -22,7 +22,7 @@ from quorate.cluster.state_machine.records.overrun_records import Overrun
 from quorate.cluster.state_machine.records.tasks import Run, SharedSpec, Task, key_of
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import transitions
+from quorate.cluster.state_machine.tasks import holds, transitions
 
 OVERRUNS_FROM: Final = 4  # The first state machine version with overruns.
 
@@ -45,6 +45,7 @@ def begin(state: State, task: Task, run: Run) -> None:
     )
     state.bytes_used += sizes.OVERRUN_BYTES
     enter(state, overrun)
+    holds.overrun_begun(state, task, overrun.token)
 
 
 def enter(state: State, overrun: Overrun) -> None:
@@ -56,7 +57,7 @@ def enter(state: State, overrun: Overrun) -> None:
         spec.queue_record.overrun_keys[overrun.key] = overrun.task_id
     if overrun.holds_retry:
         spec.queue_record.overrun_tasks[overrun.task_id] = None
-    _tell_parts(state, spec, 1)
+    holds.tell_parts(state, spec.plain, 1)
     usage.count(state, spec)
 
 
@@ -107,7 +108,7 @@ def _end(state: State, overrun: Overrun) -> None:
     state.bytes_used -= sizes.OVERRUN_BYTES
     state.flow.overruns.remove(overrun)
     usage.give(state, spec)
-    _tell_parts(state, spec, -1)
+    holds.tell_parts(state, spec.plain, -1)
     if overrun.key is not None:
         del queue.overrun_keys[overrun.key]
         line = queue.keys.get(overrun.key)
@@ -118,18 +119,13 @@ def _end(state: State, overrun: Overrun) -> None:
         _let_start(state, task if task is not None and task.spec.queue_record is queue else None)
     queue.overruns -= 1
     spec.namespace_record.queues.close_if_idle(queue)
+    holds.overrun_ended(state, overrun.token)
 
 
 def _let_start(state: State, task: Task | None) -> None:
     """Pass a task that an overrun has held back to the scheduler, if it is due."""
     if task is not None and task.status is PENDING and (task.has_key or key_of(task) is None):
         transitions.show(state, task)
-
-
-def _tell_parts(state: State, spec: SharedSpec, change: int) -> None:
-    for part in state.parts:
-        if part.overrun_changed is not None:
-            part.overrun_changed(state, spec, change)
 
 
 def _forbids_overlap(state: State, spec: SharedSpec) -> bool:

@@ -394,7 +394,7 @@ def _wait(state: State, spec: SharedSpec, tasks: list[Task]) -> None:
         key = None if task.extras is None else task.extras.key
         if key is None or keys.claim(spec.queue_record, task, key):
             ready.append(task)
-    if spec.queue_record.overruns:
+    if spec.queue_record.overruns or spec.queue_record.held_keys:
         ready = [task for task in ready if not keys.is_held_back(task)]
     if ready:
         state.groups.wait(spec, ready, state.ready)

@@ -19,6 +19,7 @@ from quorate.cluster.state_machine.step_values import StepStatus
 from quorate.cluster.state_machine.tasks import (
     dependencies,
     duplicates,
+    holds,
     steps,
     submissions,
     uploads,
@@ -59,7 +60,7 @@ def add(state: State, ancestors: list[Task], wanted: list[tuple[Step, NewTask]])
     news = state.type_options.apply(_inheriting(parent, wanted))
     accepted = []
     for (step, _), new in zip(wanted, news, strict=True):
-        error = _deadlock(ancestors, new)
+        error = _deadlock(state, ancestors, new)
         if error is None:
             step.task_id = new.id
             steps.add_open(state, parent, step)
@@ -67,7 +68,7 @@ def add(state: State, ancestors: list[Task], wanted: list[tuple[Step, NewTask]])
         else:
             steps.add_ended(state, parent, step, StepStatus.FAILED, StepOutcome(None, None, error))
         steps.announce(state, parent, step)
-    submissions.add_unchecked(state, accepted)
+    holds.add_children(state, parent, submissions.add_unchecked(state, accepted))
 
 
 def _inheriting(parent: Task, wanted: list[tuple[Step, NewTask]]) -> tuple[NewTask, ...]:
@@ -93,7 +94,7 @@ def _child_spec(parent: SharedSpec, spec: TaskSpec) -> TaskSpec:
     )
 
 
-def _deadlock(ancestors: list[Task], new: NewTask) -> str | None:
+def _deadlock(state: State, ancestors: list[Task], new: NewTask) -> str | None:
     """The error of a child that would wait for a task that waits for the child."""
     extras = new.extras or NO_EXTRAS
     for each in ancestors:
@@ -101,7 +102,15 @@ def _deadlock(ancestors: list[Task], new: NewTask) -> str | None:
             extras.key,
             new.spec.queue,
         ):
-            return f"the child could never start: its ancestor {each.id} has the key {extras.key!r}"
+            return _key_error(each.id, extras.key)
         if each.id in extras.depends_on:
             return f"the child could never start: it depends on its ancestor {each.id}"
+    if extras.key is not None:
+        for hold in holds.above(state, ancestors[0]):  # Its task may have been removed.
+            if (hold.key, hold.spec.queue) == (extras.key, new.spec.queue):
+                return _key_error(hold.task_id, extras.key)
     return None
+
+
+def _key_error(ancestor: str, key: str) -> str:
+    return f"the child could never start: its ancestor {ancestor} has the key {key!r}"

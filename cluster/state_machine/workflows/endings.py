@@ -12,7 +12,13 @@ from quorate.cluster.state_machine.records.steps import Step
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import OPEN, StepStatus
-from quorate.cluster.state_machine.tasks import cancellation, dependencies, step_attempts, steps
+from quorate.cluster.state_machine.tasks import (
+    cancellation,
+    dependencies,
+    holds,
+    step_attempts,
+    steps,
+)
 from quorate.cluster.state_machine.workflows import children, notifications
 
 
@@ -23,6 +29,8 @@ def task_ended(state: State, task: Task) -> None:
         steps.stop_waiting(state, task)
         steps.count_shared(state, task, users=0, unfinished=-1)
         cancellation.cancel_open_steps(state, task, is_end=True)
+    if spec.is_child or spec.has_steps:
+        holds.task_ended(state, task)
     if workflows.dependants and (spec.namespace, task.id) in workflows.dependants:
         workflows.endings.append(dependencies.ending_of(state, task))
     if spec.is_child:

@@ -1,0 +1,84 @@
+"""Holds as a part of the state. `tasks/holds.py` has the rules."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+
+from quorate.cluster.state_machine.layouts import Layout
+from quorate.cluster.state_machine.new_task import TaskSpec, values_of_spec
+from quorate.cluster.state_machine.parts import (
+    Contents,
+    Loading,
+    NamespaceSection,
+    Part,
+    Row,
+    Section,
+    batches,
+)
+from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.hold_records import Hold
+from quorate.cluster.state_machine.records.namespaces import Namespace
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.tasks import holds
+
+_HOLDS = Layout(Hold, last={})
+
+
+def _dump(state: State, namespace: Namespace) -> Contents:
+    every = state.workflows.holds.by_number.values()
+    for own in batches(each for each in every if state.namespace(each.spec.namespace) is namespace):
+        yield _HOLDS.rows(state, own, spec=values_of_spec)
+
+
+def _load(loading: Loading, *rows: Row) -> None:
+    for number, spec, *rest in rows:
+        hold = Hold(number, loading.intern(TaskSpec.of_plain(spec)), *rest)
+        loading.state.workflows.holds.by_number[number] = hold
+        if hold.has_ended:
+            holds.exclude_others(loading.state, hold)
+
+
+def _dump_members(state: State) -> Contents:
+    return batches(state.workflows.holds.by_member.items())
+
+
+def _load_members(loading: Loading, *rows: Row) -> None:
+    for member, numbers in rows:
+        loading.state.workflows.holds.by_member[member] = loading.intern(numbers)
+
+
+def _check(state: State) -> Iterator[str]:
+    """Only active work is a member, and exactly the holds of ended tasks keep their keys."""
+    by_member, by_number = state.workflows.holds.by_member, state.workflows.holds.by_number
+    active = [task.number for task in state.all_tasks() if not task.status.is_final]
+    active += [-token for token in state.flow.overruns.by_token]
+    counts = Counter(number for member in active for number in by_member.get(member, ()))
+    if counts != {number: hold.members for number, hold in by_number.items()}:
+        yield "the holds do not match their active members"
+    kept = {
+        (name, queue.name, key): task_id
+        for name, namespace in state.namespaces.items()
+        for queue in namespace.queues
+        for key, task_id in queue.held_keys.items()
+    }
+    ended = [hold for hold in by_number.values() if hold.has_ended and hold.key is not None]
+    if kept != {(hold.spec.namespace, hold.spec.queue, hold.key): hold.task_id for hold in ended}:
+        yield "the held keys do not match the holds"
+
+
+def _bytes_used(state: State) -> int:
+    every = state.workflows.holds
+    return sizes.HOLD_BYTES * len(every.by_number) + sizes.MEMBER_BYTES * len(every.by_member)
+
+
+HOLDS = Part(
+    records=None,
+    sections=(
+        NamespaceSection("holds", _dump, _load),
+        Section("hold_members", _dump_members, _load_members),
+    ),
+    free=None,
+    check=_check,
+    bytes_used=_bytes_used,
+)
