@@ -48,7 +48,7 @@ STATE_MACHINE = (
     "tasks.backoff", "tasks.cancellation", "tasks.deadlines", "tasks.dependencies", "tasks.holds",
     "tasks.duplicates", "tasks.retries", "tasks.step_attempts", "tasks.step_pages", "tasks.steps",
     "tasks.durations", "tasks.leases", "tasks.outcomes", "tasks.overruns", "tasks.submissions",
-    "tasks.suspects", "tasks.transitions", "tasks.uploads",
+    "tasks.step_space", "tasks.suspects", "tasks.transitions", "tasks.uploads",
     "workflows.adding", "workflows.children", "workflows.endings", "workflows.runs",
 )  # fmt: skip
 # Do not add modules with `async def`. This mypyc compiles async iterators to code that crashes, and

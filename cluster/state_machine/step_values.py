@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 STEPS_FROM: Final = 4  # The first state machine version with steps, dependencies and notifications.
 STEPS_MAX: Final = 20_000  # For each task.
 STEPS_BYTES_MAX: Final = 16 << 20  # The names and outcomes of a task's steps.
-# A large result counts with this part of its size, so a worker loads at most 1 GiB for a task.
+# A stored body counts with this part of its size, so a worker loads at most 1 GiB for a task.
 LARGE_DIVISOR: Final = 64
 ANCESTORS_MAX: Final = 32
 BATCH_STEPS_MAX: Final = 1_000  # In one command, and on one page.

@@ -89,6 +89,8 @@ Version 5:
 - Steps keep a digest of their inputs, and tasks keep warnings (`workflows/warning_texts.py`).
 - A unique task has no duplicates once its cancellation is requested (`duplicates.py`).
 - A task's key and schedule stay busy until its descendants have stopped (`holds.py`).
+- All stored bodies of steps count with a part of their size. A result without room in the cluster
+  fails only its step, and leaves room for the compensation (`step_space.py`).
 """
 
 from __future__ import annotations

@@ -144,14 +144,16 @@ def refuse_progress(state: State, need: int, stored: int) -> Refused | None:
     return disk_quota.refuse(state, need, stored, _PARTS, "the progress needs")
 
 
-def refuse_steps(state: State, need: int, stored: int, what: str) -> Refused | None:
+def refuse_steps(
+    state: State, need: int, stored: int, what: str, disk_parts: int = _PARTS_KEPT
+) -> Refused | None:
     """A refusal unless *need* bytes are left for steps and children. Nothing is reserved.
 
     They may use more than submissions, so that started work can end when the cluster is full.
     """
     left = max(0, _left(state, _PARTS_KEPT))
     if need <= left:
-        return disk_quota.refuse(state, need, stored, _PARTS_KEPT, what)
+        return disk_quota.refuse(state, need, stored, disk_parts, what)
     return Refused(
         Refusal.CLUSTER_FULL,
         f"{what} {need:,} bytes, and {left:,} are left of the {state.memory_bytes_max:,} that "

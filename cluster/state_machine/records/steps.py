@@ -57,13 +57,26 @@ NO_ATTEMPTS: Final = Attempts()
 
 
 def outcome_size(outcome: StepOutcome | None) -> int:
-    """How much of `STEPS_BYTES_MAX` an outcome takes."""
+    """How much of `STEPS_BYTES_MAX` an outcome takes before version 5, and of a page."""
     if outcome is None:
         return 0
     if payloads.is_large(outcome.result):
         return payloads.size_of(outcome.result) // LARGE_DIVISOR
     size = payloads.size_of(outcome.result) + payloads.size_of(outcome.exception)
     return size if outcome.error is None else size + len(outcome.error)
+
+
+def outcome_weight(outcome: StepOutcome | None) -> int:
+    """How much of `STEPS_BYTES_MAX` an outcome takes since version 5."""
+    if outcome is None:
+        return 0
+    result, exception = payloads.size_of(outcome.result), payloads.size_of(outcome.exception)
+    return body_weight(result) + body_weight(exception) + len(outcome.error or "")
+
+
+def body_weight(size: int) -> int:
+    """A body outside the memory counts with a part of its size, but no less than a smaller one."""
+    return min(size, max(payloads.INLINE_BYTES_MAX, size // LARGE_DIVISOR))
 
 
 @mypyc_attr(acyclic=True)
@@ -205,6 +218,7 @@ class Steps:
         "wait",
         "warnings",
         "was_cut_off",
+        "weight",
     )
 
     def __init__(self, epoch: int) -> None:
@@ -217,7 +231,8 @@ class Steps:
         self.failed = 0
         self.cancelled = 0
         self.shared = 0  # How many steps have a shared outcome.
-        self.size = 0  # What `STEPS_BYTES_MAX` limits.
+        self.size = 0  # What `STEPS_BYTES_MAX` limits before version 5.
+        self.weight = 0  # What it limits since then.
         self.memory = 0  # As `sizes.steps_bytes` estimates it.
         self.stored = 0  # The size of the stored bodies, without those of shared outcomes.
         self.wait: Wait | None = None
@@ -247,7 +262,12 @@ class Steps:
 
     def count(self, step: Step, sign: int) -> None:
         """Add *step* to the counts (1), or subtract it (-1)."""
-        self.size += sign * (len(step.name) + outcome_size(step.outcome))
+        size = weight = outcome_size(step.outcome)
+        # Signals count in full, so that their senders are slowed down early.
+        if size > payloads.INLINE_BYTES_MAX and step.kind is not StepKind.SIGNAL:
+            weight = outcome_weight(step.outcome)
+        self.size += sign * (len(step.name) + size)
+        self.weight += sign * (len(step.name) + weight)
         if step.shared:
             self.shared += sign
         if step.status is OPEN:

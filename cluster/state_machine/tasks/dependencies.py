@@ -27,7 +27,7 @@ from quorate.cluster.state_machine.step_values import (
     StepKind,
     StepStatus,
 )
-from quorate.cluster.state_machine.tasks import cancellation, steps, transitions
+from quorate.cluster.state_machine.tasks import cancellation, step_space, steps, transitions
 
 DELETED: Final = "deleted"
 ERROR_CHARACTERS_MAX: Final = 4_096  # Of the copy. The task itself keeps its whole error.
@@ -124,10 +124,12 @@ def ending_of(state: State, task: Task) -> Ending:
 def copy_ending(state: State, task: Task, step: Step, ending: Ending) -> None:
     """End the open *step* of *task* as its child or dependency has ended. This may end *task*."""
     outcome, status = ending.outcome, _step_status(ending.status)
-    error = _lack_of_room(state, task, step, ending)
+    excess = _excess(state, task, outcome)
+    error = excess or _lack_of_room(state, step, ending)
     if error is not None and status is StepStatus.COMPLETED:
         steps.end(state, task, step, StepStatus.FAILED, StepOutcome(None, None, error))
-        if not task.status.is_final:
+        goes_on = excess is None and step_space.survives_full_cluster(state, task)
+        if not (goes_on or task.status.is_final):
             cancellation.abort(state, task, FAILED, error)
         return
     if error is not None:
@@ -141,19 +143,24 @@ def copy_ending(state: State, task: Task, step: Step, ending: Ending) -> None:
         transitions.finish(state, task, TaskStatus.CANCELLED, error=error)
 
 
-def _lack_of_room(state: State, task: Task, step: Step, ending: Ending) -> str | None:
-    """Why *step* cannot keep the outcome; None if it can."""
-    size = outcome_size(ending.outcome)
-    total = steps.of(state, task).size + size
+def _excess(state: State, task: Task, outcome: StepOutcome) -> str | None:
+    """The error of *task*, if its steps would be too large with *outcome*."""
+    total = step_space.used(state, steps.of(state, task)) + step_space.of_outcome(state, outcome)
     if total > STEPS_BYTES_MAX:
         return steps.full_error("bytes of steps", total, STEPS_BYTES_MAX)
+    return None
+
+
+def _lack_of_room(state: State, step: Step, ending: Ending) -> str | None:
+    """Why the cluster has no room for a copy of the outcome; None if it has."""
+    size = outcome_size(ending.outcome)
     if size <= SMALL_BYTES_MAX or (step.is_dependency and ending.key in state.workflows.shared):
         return None
     memory = sizes.outcome_bytes(ending.outcome)
     need = disk_quota.need_of(memory, disk_use.outcome_bytes(ending.outcome))
     if memory > SMALL_BYTES_MAX and not quota.is_left_for_copy(state, memory):
         limit = f"all tasks may take {state.memory_bytes_max:,} (memory_bytes_max)"
-    elif disk_quota.unended(state) + need > state.disk.room:
+    elif disk_quota.unended(state) + need > step_space.disk_for_copies(state):
         limit = disk_quota.limit_text(state)
     else:
         return None

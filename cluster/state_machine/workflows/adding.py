@@ -40,6 +40,7 @@ from quorate.cluster.state_machine.tasks import (
     leases,
     outcomes,
     step_attempts,
+    step_space,
     steps,
     transitions,
 )
@@ -89,10 +90,10 @@ def add_steps(state: State, command: AddSteps) -> Accepted | Refused:
     news = _news(run.steps, command)
     if news:
         given = [command.tasks[new.task] for new in news if new.task is not None]
-        if refused := _refusal(state, command, news, given):
+        if refused := _refusal(state, task, command, news, given):
             return refused
         ancestors = children.lineage(state, task) if given else []
-        if error := _excess(run.steps, news, len(ancestors)):
+        if error := _excess(state, run.steps, news, len(ancestors)):
             cancellation.abort(state, task, FAILED, error)
             return Accepted(task.id, task.status)
         _add(state, task, command, news, ancestors)
@@ -123,13 +124,13 @@ def _changes(step: Step, new: NewStep, token: int) -> bool:
     return is_due and (new.error is not None or step.attempts.token != token)
 
 
-def _size(new: NewStep) -> int:
-    size = payloads.size_of(new.result) + payloads.size_of(new.exception)
+def _size(state: State, new: NewStep) -> int:
+    size = step_space.of_body(state, new.result) + step_space.of_body(state, new.exception)
     return size + len(new.name) + len(new.error or "")
 
 
 def _refusal(
-    state: State, command: AddSteps, news: list[NewStep], given: list[NewTask]
+    state: State, task: Task, command: AddSteps, news: list[NewStep], given: list[NewTask]
 ) -> Refused | None:
     need, stored, version = 0, 0, state.machine_version
     for new in news:
@@ -146,16 +147,18 @@ def _refusal(
         need += sum([sizes.new_task_bytes(child, version) for child in given])
         need += dependencies.bytes_needed(given)
         stored += sum([payloads.new_stored_size(child.payload) for child in given])
-    return quota.refuse_steps(state, need, stored, "the steps need")
+    return quota.refuse_steps(
+        state, need, stored, "the steps need", step_space.disk_parts(state, task)
+    )
 
 
-def _excess(own: Steps | None, news: list[NewStep], ancestors: int) -> str | None:
+def _excess(state: State, own: Steps | None, news: list[NewStep], ancestors: int) -> str | None:
     """The task's error, if *news* exceed a limit."""
     known = {} if own is None else own.by_name
     count = len(known) + len([new for new in news if new.name not in known])
     if count > STEPS_MAX:
         return steps.full_error("steps", count, STEPS_MAX)
-    size = sum([_size(new) for new in news]) + (0 if own is None else own.size)
+    size = sum([_size(state, new) for new in news]) + step_space.used(state, own)
     if size > STEPS_BYTES_MAX:
         return steps.full_error("bytes of steps", size, STEPS_BYTES_MAX)
     if ancestors > ANCESTORS_MAX:

@@ -23,7 +23,7 @@ from quorate.cluster.state_machine.step_values import (
     StepKind,
     StepStatus,
 )
-from quorate.cluster.state_machine.tasks import outcomes, steps
+from quorate.cluster.state_machine.tasks import outcomes, step_space, steps
 from quorate.cluster.state_machine.workflows import runs
 from quorate.cluster.state_machine.workflows.commands import Signal, Signalled
 
@@ -60,9 +60,10 @@ def _refusal(state: State, task: Task, own: Steps, content: bytes) -> Refused | 
         return Refused(Refusal.TASK_ENDED, f"task {task.id} is {task.status}: it reads no signals")
     if size > PAYLOAD_BYTES_MAX:
         return outcomes.too_large("signal", task.id, size)
+    total = step_space.used(state, own) + size
     for what, amount, limit in (
         ("steps", len(own.by_name) + 1, STEPS_MAX * SHARE_PERCENT // 100),
-        ("bytes of steps", own.size + size, STEPS_BYTES_MAX * SHARE_PERCENT // 100),
+        ("bytes of steps", total, STEPS_BYTES_MAX * SHARE_PERCENT // 100),
     ):
         if amount > limit:
             return Refused(

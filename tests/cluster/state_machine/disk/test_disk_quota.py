@@ -180,8 +180,27 @@ def test_the_results_of_children_do_not_exceed_the_quota(driver):
 
     driver.succeed("c", bytes(500 * KB))
 
-    assert driver.task("a").error.startswith("cluster_full: no room for the 500,000 bytes")
-    assert driver.task("a").error.endswith("that n1 allows (disk_bytes_max)")
+    assert driver.steps("a")["c"].error.startswith("cluster_full: no room for the 500,000 bytes")
+    assert driver.steps("a")["c"].error.endswith("that n1 allows (disk_bytes_max)")
+
+
+def test_a_parent_whose_results_fill_the_disk_can_compensate(driver):
+    driver.block("a", *map(new, "bc"))
+    driver.succeed("b", bytes(740 * KB))
+    driver.succeed("c", bytes(100 * KB))
+
+    driver.start("a")
+
+    assert driver.add("a", saved("undo")).status == "processing"
+
+
+def test_a_dependant_fails_if_there_is_no_room_for_a_result(driver):
+    driver.put("x")
+    driver.put("a", depends_on=("x",))
+
+    driver.succeed("x", bytes(900 * KB))
+
+    assert driver.task("a").error.startswith("cluster_full: ")
 
 
 def test_a_small_result_reaches_its_parent_on_a_full_disk(driver):

@@ -6,16 +6,23 @@ import pytest
 
 from quorate.cluster import codec
 from quorate.cluster.state_machine import timers
-from quorate.cluster.state_machine.commands import Refusal
+from quorate.cluster.state_machine.commands import RaiseVersion, Refusal
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
+from quorate.cluster.state_machine.records.steps import body_weight
 from quorate.cluster.state_machine.records.tasks import steps_of
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
 from quorate.cluster.state_machine.tasks.commands import Cancel, CompleteBatch, Fail, Retry, Submit
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep, Suspend
 from tests.cluster.state_machine.forms import sources_only
-from tests.cluster.state_machine.workflows.conftest import LargeDriver, new, saved, sleep
+from tests.cluster.state_machine.workflows.conftest import (
+    LargeDriver,
+    WorkflowDriver,
+    new,
+    saved,
+    sleep,
+)
 
 MIB = bytes(1 << 20)
 COUNTS = pytest.mark.parametrize("count", [2_000, pytest.param(10_000, marks=pytest.mark.slow)])
@@ -23,7 +30,12 @@ COUNTS = pytest.mark.parametrize("count", [2_000, pytest.param(10_000, marks=pyt
 
 def fill(driver, count, result):
     driver.start("a")
-    driver.add("a", *(saved(f"f{n}", result) for n in range(count)))
+    driver.add("a", *(heavy(f"f{n}", len(result)) for n in range(count)))
+
+
+def heavy(name, size):
+    """A step that counts with its whole size."""
+    return NewStep(name, error="x" * size)
 
 
 def test_a_result_a_signal_and_a_checkpoint_have_one_mebibyte(driver):
@@ -44,7 +56,7 @@ def test_a_result_a_signal_and_a_checkpoint_have_one_mebibyte(driver):
 def test_a_task_beyond_a_limit_is_a_dead_letter_that_recommends_restart(large, count, size):
     fill(large, count, bytes(size))
 
-    assert large.add("a", saved("more", bytes(size))).status == "failed"
+    assert large.add("a", heavy("more", size)).status == "failed"
 
     assert large.task("a").error.startswith("steps_full: ")
     assert "use restart" in large.task("a").error
@@ -70,7 +82,7 @@ def test_a_task_has_at_most_32_ancestors(large):
 
 
 def test_the_outcomes_of_children_count_towards_the_limit(large):
-    fill(large, 15, MIB)
+    fill(large, 16, bytes(1_048_000))
     large.add("a", *map(new, "bcd"))
     large.start("d")
 
@@ -80,7 +92,26 @@ def test_the_outcomes_of_children_count_towards_the_limit(large):
     large.complete("d", result=MIB)
 
     assert large.task("a").error.startswith("steps_full: ")
-    assert dict(large.task("a").step_counts)["failed"] == 3
+    assert dict(large.task("a").step_counts)["failed"] == 16 + 3
+
+
+def test_a_smaller_body_never_counts_for_more_than_a_larger_one():
+    sizes = [0, 1, 512, 513, 32_768, 40_000, 1 << 20, (1 << 20) + 1]
+
+    assert [*map(body_weight, sizes)] == [0, 1, 512, 512, 512, 625, 16_384, 16_384]
+
+
+@pytest.mark.parametrize(("version", "status"), [(4, "failed"), (5, "processing")])
+def test_saved_results_count_with_a_part_of_their_size_after_the_upgrade(version, status):
+    driver = WorkflowDriver(4)
+    driver.start("a")
+    driver.add("a", new("c"), *(saved(f"f{n}", MIB) for n in range(15)))
+    driver.do(RaiseVersion(version))
+    driver.reload()
+
+    driver.succeed("c", MIB)
+
+    assert driver.status("a") == status
 
 
 def test_steps_and_children_may_use_more_memory_than_submissions(driver):

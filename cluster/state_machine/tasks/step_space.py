@@ -1,0 +1,62 @@
+"""How much room the steps of a task take, and how much they get. It changes nothing."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from quorate.cluster.state_machine import payloads
+from quorate.cluster.state_machine.memory import disk_quota
+from quorate.cluster.state_machine.records.steps import (
+    StepOutcome,
+    Steps,
+    body_weight,
+    outcome_size,
+    outcome_weight,
+)
+from quorate.cluster.state_machine.records.tasks import Task, steps_of
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.step_values import CANCEL
+
+SPACE_FROM: Final = 5  # The first state machine version with weights and room for compensations.
+RESERVE_PARTS: Final = 64  # Copied results leave one in this many bytes of the disk quota free.
+
+
+def used(state: State, own: Steps | None) -> int:
+    """How much of `STEPS_BYTES_MAX` a task's steps take."""
+    if own is None:
+        return 0
+    return own.weight if state.machine_version >= SPACE_FROM else own.size
+
+
+def of_body(state: State, content: bytes | None) -> int:
+    """How much of it a command's body will take."""
+    size = payloads.size_of(content)
+    return body_weight(size) if state.machine_version >= SPACE_FROM else size
+
+
+def of_outcome(state: State, outcome: StepOutcome) -> int:
+    """How much of it another task's outcome will take."""
+    return outcome_weight(outcome) if state.machine_version >= SPACE_FROM else outcome_size(outcome)
+
+
+def disk_for_copies(state: State) -> int:
+    """How far the results of children and dependencies may fill the disk quota."""
+    room = state.disk.room
+    return room - room // RESERVE_PARTS if state.machine_version >= SPACE_FROM else room
+
+
+def disk_parts(state: State, task: Task) -> int:
+    """How many parts of the disk quota new steps of *task* may fill.
+
+    A task that may have to compensate gets all. If its own results fill the disk, it would
+    otherwise wait for room that only its end can free.
+    """
+    own = steps_of(task)
+    may_undo = own is not None and (own.failed > 0 or CANCEL in own.by_name)
+    is_allowed = may_undo and state.machine_version >= SPACE_FROM
+    return disk_quota.PARTS if is_allowed else disk_quota.PARTS_KEPT
+
+
+def survives_full_cluster(state: State, task: Task) -> bool:
+    """Whether only the step fails if the cluster has no room for a result."""
+    return task.spec.has_steps and state.machine_version >= SPACE_FROM
