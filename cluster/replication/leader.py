@@ -59,6 +59,7 @@ class Duty(IntEnum):
     ARCHIVE_ACTIONS = 6
     ARCHIVE_REMOVALS = 7
     ARCHIVE_DEPENDENCIES = 8
+    ARCHIVE_CHILDREN = 9
 
 
 class Planner(Protocol):

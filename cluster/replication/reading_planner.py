@@ -18,6 +18,7 @@ from quorate.cluster.state_machine.operations import archived_tasks, text_matche
 from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.workflows import kept_children
 
 PAUSE_SECONDS = 1.0  # After a step that could not read what it needed.
 
@@ -37,6 +38,7 @@ def all_work(lost: Callable[[], Container[Stored]]) -> tuple[ReadingWork, ...]:
         ReadingWork(Duty.ARCHIVE_ACTIONS, archived_tasks.waiting, archived_tasks.PlanAction),
         ReadingWork(Duty.ARCHIVE_REMOVALS, removals.is_due, lambda: removals.PlanRemovals(lost())),
         ReadingWork(Duty.ARCHIVE_DEPENDENCIES, lambda state: state.archive.awaited, PlanAwaited),
+        ReadingWork(Duty.ARCHIVE_CHILDREN, kept_children.needs_rows, kept_children.PlanReleases),
     )
 
 

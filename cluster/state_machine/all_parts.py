@@ -27,6 +27,7 @@ from quorate.cluster.state_machine.tasks.submission_parts import (
 )
 from quorate.cluster.state_machine.uploads.part import UPLOADS
 from quorate.cluster.state_machine.workflows.holds_part import HOLDS
+from quorate.cluster.state_machine.workflows.kept_children import KEPT_CHILDREN
 from quorate.cluster.state_machine.workflows.part import WORKFLOWS
 
 PARTS = Parts(
@@ -53,4 +54,5 @@ PARTS = Parts(
     WORKFLOWS,
     DISK,
     STATISTICS,
+    KEPT_CHILDREN,
 )

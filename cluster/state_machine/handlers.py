@@ -39,6 +39,7 @@ import quorate.cluster.state_machine.uploads.changes
 import quorate.cluster.state_machine.uploads.queries
 import quorate.cluster.state_machine.versions
 import quorate.cluster.state_machine.workflows.adding
+import quorate.cluster.state_machine.workflows.kept_children
 import quorate.cluster.state_machine.workflows.queries
 import quorate.cluster.state_machine.workflows.runs
 import quorate.cluster.state_machine.workflows.signals

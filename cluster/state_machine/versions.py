@@ -91,6 +91,7 @@ Version 5:
 - A task's key and schedule stay busy until its descendants have stopped (`holds.py`).
 - All stored bodies of steps count with a part of their size. A result without room in the cluster
   fails only its step, and leaves room for the compensation (`step_space.py`).
+- A failed child is kept while its parent is unfinished or a dead letter (`kept_children.py`).
 """
 
 from __future__ import annotations

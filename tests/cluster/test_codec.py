@@ -96,6 +96,7 @@ from quorate.cluster.state_machine.workflows.commands import (
     Signal,
     Suspend,
 )
+from quorate.cluster.state_machine.workflows.kept_children import ReleaseChildren
 
 SPEC = TaskSpec(
     "resize",
@@ -138,6 +139,7 @@ WRITTEN = {
         (BlockChange(1, 2, (), 3, Written(b"c", b"m", (("q", 4),))),), None
     ): "933791950102900393c40163c4016d9192a17104c0",
     EndAwaited(): "9138",
+    ReleaseChildren(): "913d",
     SetArchive(ArchiveSettings(1, 2, 3, 4, 5)): "9239950102030405",
     SetCalendar(-100): "9217d09c",
     Submit((TASK,)): "92019197a430313930c40200ffc43b97a6726573697a65b06170706c69636174696f6e"

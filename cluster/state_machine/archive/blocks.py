@@ -78,7 +78,9 @@ def write_keys(keys: Sequence[Remembered]) -> bytes:
 
 def expiry_of(task: Task) -> int:
     """When the retention of an ended task is over."""
-    return NEVER if is_dead_letter(task) else finished_ms(task) + task.spec.policy.retention_ms
+    if is_dead_letter(task) or (task.run is not None and task.run.is_kept):
+        return NEVER
+    return finished_ms(task) + task.spec.policy.retention_ms
 
 
 def finished_ms(task: Task) -> int:

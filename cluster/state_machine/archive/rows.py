@@ -62,6 +62,8 @@ def pack(packer: Packer, task: Task, packed_spec: bytes) -> bytes:
     run = task.run
     assert run is not None, "an ended task must have a Run record"
     rare: Any = (_rare_of_task(task), _rare_of_run(run))
+    if run.is_kept:  # Other rows stay as version 4 writes them.
+        rare = (*rare, run.is_kept)
     return packer.pack(
         (
             task.id, packed_spec, task.status, task.payload, task.created.plain, task.number,
@@ -91,6 +93,7 @@ def unpack(row: bytes) -> Task:
             setattr(task, name, value)
         for name, value in zip(RARE_OF_RUN, rare[1], strict=True):
             setattr(run, name, value)
+        run.is_kept = rare[2] if rare[2:] else False
     run.output, run.logs = stream_of_values(output), stream_of_values(logs)
     run.steps = None if steps is None else _steps_of_values(steps)
     return task

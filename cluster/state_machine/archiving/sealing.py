@@ -18,6 +18,7 @@ from quorate.cluster.state_machine.records.archive import (
     ARCHIVE_FROM,
     DEAD,
     KEYS,
+    NEVER,
     Block,
     Staged,
     TaskClass,
@@ -164,7 +165,10 @@ def _stage(state: State, task: Task) -> bool:
     archive = state.archive
     section = DEAD
     if not is_dead_letter(task):  # Each section's retentions are four times those of the last.
-        section += 1 + (task.spec.policy.retention_ms >> 20).bit_length() // 2
+        is_kept = task.run is not None and task.run.is_kept
+        section += (
+            1 + ((NEVER if is_kept else task.spec.policy.retention_ms) >> 20).bit_length() // 2
+        )
     staged = archive.staged.get(section)
     if staged is None:
         staged = archive.staged[section] = Staged()

@@ -246,6 +246,7 @@ class Run:
     output: Stream | None = None
     logs: Stream | None = None
     stepped_at_ms: int = 0  # The cluster time of the newest step, if the task has a timeout.
+    is_kept: bool = False  # Whether a failed child outlasts its retention: see `kept_children.py`.
     steps: Steps | None = None
     timeout: int | None = None  # The cluster time at which the run times out, encoded by `due_key`.
 
@@ -301,7 +302,7 @@ def blank_run() -> Run:
     run.error = run.code_version = run.witness_of = None
     run.attempts = run.deliveries = run.killed = run.stepped_at_ms = 0
     run.losses = run.suspects_max = run.killed_in_company = 0
-    run.cancel_requested = run.is_suspect = False
+    run.cancel_requested = run.is_suspect = run.is_kept = False
     run.output = run.logs = run.steps = None
     run.timeline = (0,)
     run.unstarted_by = run.exceptions = ()

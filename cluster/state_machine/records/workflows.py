@@ -11,6 +11,8 @@ from quorate.cluster.state_machine.records.steps import Step, StepOutcome
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.sorted_records import Ordered
 
+CHILDREN_KEPT_FROM: Final = 5  # The first state machine version that keeps failed children.
+
 _by_order: Final = attrgetter("order")
 
 
@@ -56,6 +58,7 @@ class Workflows:
         "endings",
         "holds",
         "newest",
+        "released",
         "shared",
         "sleeps",
     )
@@ -71,6 +74,8 @@ class Workflows:
         # These can affect more tasks than one log entry may change.
         self.endings: deque[Ending] = deque()
         self.cancellations: deque[Cancellation] = deque()
+        # The namespace, id and parent of each failed child that need not be kept any longer.
+        self.released: deque[tuple[str, str, str]] = deque()
 
     def next_order(self) -> int:
         """A number that no other step has."""

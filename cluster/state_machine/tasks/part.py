@@ -53,7 +53,7 @@ _TASKS = Layout(
 )
 _RUNS = Layout(
     Run,
-    last={2: "timeline", 3: "code_version"},
+    last={2: "timeline", 3: "code_version", 4: "stepped_at_ms"},
     derived=("steps", "timeout"),  # Steps have their own sections.
     shared=("worker_id", "progress_content_type", "result_content_type", "code_version"),
 )

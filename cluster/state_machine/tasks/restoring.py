@@ -28,7 +28,7 @@ def refuse_retry(state: State, task: Task) -> Refused | None:
 def restore(state: State, task: Task) -> None:
     """If *task* was read from a row that the command carries, move it out of the archive.
 
-    The caller must then retry or delete it: a task is archived only once for each of its ends.
+    Unless the caller retries it, it stays in memory: a task is archived once for each of its ends.
     """
     if not _is_archived(state, task):
         return

@@ -6,6 +6,8 @@ task, the dead letters, and the task's timer.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import (
@@ -23,8 +25,18 @@ from quorate.cluster.state_machine.model import (
     sort_key_of,
 )
 from quorate.cluster.state_machine.records import keys, sizes
-from quorate.cluster.state_machine.records.tasks import Run, Task, blank_run, is_dead_letter, key_of
+from quorate.cluster.state_machine.records.steps import Step, children_of
+from quorate.cluster.state_machine.records.tasks import (
+    Run,
+    Task,
+    blank_run,
+    is_dead_letter,
+    key_of,
+    steps_of,
+)
+from quorate.cluster.state_machine.records.workflows import CHILDREN_KEPT_FROM
 from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.step_values import StepStatus
 from quorate.cluster.state_machine.tasks import counting, duplicates
 
 
@@ -155,7 +167,7 @@ def timer_of(task: Task) -> int | None:
         run = task.run
         assert run is not None, "an ended task must have a Run record"
         assert run.finished_at_ms is not None, "an ended task must have an end time"
-        due_ms = run.finished_at_ms + task.spec.policy.retention_ms
+        due_ms = None if run.is_kept else run.finished_at_ms + task.spec.policy.retention_ms
     return None if due_ms is None else due_key(due_ms, task.number)
 
 
@@ -254,7 +266,29 @@ def leave_memory(state: State, task: Task) -> None:
     _take_out(state, task)
 
 
+def release_children(state: State, task: Task, steps: Iterable[Step]) -> None:
+    """Let the failed children of these steps of *task* expire: see `kept_children.py`."""
+    if state.machine_version >= CHILDREN_KEPT_FROM:
+        for child in children_of([step for step in steps if step.status is StepStatus.FAILED]):
+            state.workflows.released.append((task.spec.namespace, child, task.id))
+
+
+def release_all_children(state: State, task: Task) -> None:
+    """Like `release_children`, for all steps."""
+    own = steps_of(task)
+    if own is not None and own.failed:
+        release_children(state, task, own.by_name.values())
+
+
+def keeps_children(task: Task) -> bool:
+    """Whether *task* is unfinished or a dead letter, or is kept for an ancestor that is."""
+    is_kept = task.run is not None and task.run.is_kept
+    return is_kept or task.status not in FINAL or is_dead_letter(task)
+
+
 def _remove(state: State, task: Task, why: str | None) -> None:
+    if task.spec.has_steps and keeps_children(task):
+        release_all_children(state, task)
     _take_out(state, task)
     namespace = task.spec.namespace_record
     namespace.tally.removed_ever += 1

@@ -18,8 +18,9 @@ from quorate.cluster.state_machine.tasks import (
     holds,
     step_attempts,
     steps,
+    transitions,
 )
-from quorate.cluster.state_machine.workflows import children, notifications
+from quorate.cluster.state_machine.workflows import children, kept_children, notifications
 
 
 def task_ended(state: State, task: Task) -> None:
@@ -35,6 +36,8 @@ def task_ended(state: State, task: Task) -> None:
         workflows.endings.append(dependencies.ending_of(state, task))
     if spec.is_child:
         _tell_parent(state, task)
+    if spec.has_steps and not transitions.keeps_children(task):
+        transitions.release_all_children(state, task)
     if spec.notify is not None and task.status in spec.notify.on:
         notifications.submit(state, task, spec.notify)
 
@@ -53,6 +56,7 @@ def _tell_parent(state: State, child: Task) -> None:
     if step is not None and step.task_id == child.id and step.status is OPEN:
         dependencies.copy_ending(state, parent, step, dependencies.ending_of(state, child))
         steps.announce(state, parent, step)
+        kept_children.keep(state, parent, step, child)
 
 
 def next_follow_up_ms(state: State) -> int | None:

@@ -96,6 +96,7 @@ from quorate.cluster.state_machine.tasks.commands import (
     SubmitEach,
 )
 from quorate.cluster.state_machine.uploads.changes import AddChunk, DropUpload
+from quorate.cluster.state_machine.workflows.kept_children import ReleaseChildren
 from tests.cluster.state_machine import workload_steps
 
 QUEUES = ("default", "images")
@@ -266,6 +267,8 @@ def archive_commands(machine: StateMachine) -> Iterator[Command[Any]]:
     yield SetArchive(ArchiveSettings(2, 0, 0, 2, 2))
     yield machine.answer(PlanRemovals()) or RemoveArchived((), None)
     yield from (WithRows(Tick(), ()), EndAwaited(), ActOnFound("act0", -1, None, ()))
+    if machine.version >= 5:
+        yield ReleaseChildren()
 
 
 def match_draws(machine: StateMachine) -> tuple[tuple[int, Command[Any]], ...]:

@@ -102,6 +102,7 @@ def test_a_failed_child_is_no_dead_letter(driver):
     driver.do(RetryDead("all", None, None))
     driver.act("retry")
     assert (driver.status("c"), driver.machine.answer(GetCounts()).dead_letters) == ("failed", 0)
+    driver.succeed("a")
     driver.after(5)
     assert driver.find("c") is None
 
