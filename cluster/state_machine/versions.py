@@ -92,6 +92,7 @@ Version 5:
 - All stored bodies of steps count with a part of their size. A result without room in the cluster
   fails only its step, and leaves room for the compensation (`step_space.py`).
 - A failed child is kept while its parent is unfinished or a dead letter (`kept_children.py`).
+- A retry from a step can discard the signals that arrived after it (`later_signals.py`).
 """
 
 from __future__ import annotations

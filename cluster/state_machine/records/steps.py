@@ -119,7 +119,7 @@ class Step:
         self.task_id: str | None = None  # The child or the dependency.
         self.code_version: str | None = None
         # A unique number that sorts dependencies by age. For a sleep, or a function in its backoff,
-        # a `due_key` with the end.
+        # a `due_key` with the end. For a signal, see `later_signals.py`.
         self.order = 0
         self.is_dated = False  # Whether the end of a sleep is calendar time.
         self.owner: Task | None = None  # Set while an index of `Workflows` has the step.

@@ -186,6 +186,8 @@ class Retry(Command[Accepted | Refused]):
     namespace: str = DEFAULT_NAMESPACE
     # This step and those added after it are discarded too.
     from_step: str | None = field(default=None, metadata={"since": 4})
+    # So are the signals that arrived after that step.
+    discards_signals: bool = field(default=False, metadata={"since": 5})
 
 
 class Removed(NamedTuple):

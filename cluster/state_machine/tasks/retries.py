@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.archive import lookups
-from quorate.cluster.state_machine.commands import Refusal, Refused
+from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.model import BLOCKED, TaskStatus
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
@@ -20,6 +20,7 @@ from quorate.cluster.state_machine.step_values import CANCEL
 from quorate.cluster.state_machine.tasks import (
     dependencies,
     exceptions,
+    later_signals,
     leases,
     outcomes,
     restoring,
@@ -42,6 +43,8 @@ RETRYABLE: tuple[TaskStatus, ...] = (TaskStatus.FAILED, TaskStatus.CANCELLED, Ta
 @handles(Retry, code=11, since=1, traffic=UPKEEP, scope=of_task, describe=all_fields)
 def retry(state: State, command: Retry) -> Accepted | Refused:
     """Restart a failed, cancelled or expired task, as if it had just been submitted."""
+    if command.discards_signals and state.machine_version < later_signals.DISCARDING_FROM:
+        return too_early(state.machine_version, "discarding signals", later_signals.DISCARDING_FROM)
     task = lookups.named_task(state, command.namespace, command.task_id)
     if task is None:
         return leases.unknown(command.task_id)
@@ -59,14 +62,19 @@ def retry(state: State, command: Retry) -> Accepted | Refused:
     own, name = steps_of(task), command.from_step
     start = None if own is None or name is None else own.named(name)
     if name is not None and start is None:
-        detail = f"from: task {task.id} has no step {name!r}{_suggestion(task, name)}"
-        return Refused(Refusal.STEP_UNKNOWN, detail)
+        return unknown_step(task, name)
 
     if refused := restoring.refuse_retry(state, task):
         return refused
     restoring.restore(state, task)
-    begin_anew(state, task, start)
+    begin_anew(state, task, start, discards_signals=command.discards_signals)
     return Accepted(task.id, task.status)
+
+
+def unknown_step(task: Task, name: str) -> Refused:
+    """The refusal of a `from` that names no step."""
+    detail = f"from: task {task.id} has no step {name!r}{_suggestion(task, name)}"
+    return Refused(Refusal.STEP_UNKNOWN, detail)
 
 
 def _suggestion(task: Task, name: str) -> str:
@@ -117,7 +125,9 @@ def delete_task(state: State, command: DeleteTask) -> Removed | Refused:
     return Removed(task.id)
 
 
-def begin_anew(state: State, task: Task, start: Step | None = None) -> None:
+def begin_anew(
+    state: State, task: Task, start: Step | None = None, *, discards_signals: bool = False
+) -> None:
     """Return an ended task to its queue, as if it had just been submitted.
 
     A task with steps keeps its checkpoint, its output, and the steps that `step_retries` leaves.
@@ -125,7 +135,11 @@ def begin_anew(state: State, task: Task, start: Step | None = None) -> None:
     run = transitions.run_of(state, task)
     awaited: dict[str, str] = {}
     if run.steps is not None:
+        later_signals.remember_places(state, run.steps)
+        signals = later_signals.since(run.steps, start) if start and discards_signals else []
         awaited = step_retries.discard(state, task, run.steps, start)
+        if signals:
+            later_signals.discard(state, task, run.steps, signals)
         steps.count_shared(state, task, users=0, unfinished=1)
     state.bytes_ended -= sizes.task_bytes(task)
     state.disk.count_ended(task, -1)

@@ -1,17 +1,20 @@
-"""The query for the steps of a task."""
+"""The queries for the steps of a task."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from quorate.cluster.state_machine.archive import lookups
+from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.records.tasks import steps_of
 from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.scope import Hides, no_queue
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import BATCH_STEPS_MAX, StepCursor, StepPage
-from quorate.cluster.state_machine.tasks import step_pages
+from quorate.cluster.state_machine.tasks import later_signals, retries, step_pages
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,3 +32,35 @@ def get_steps(state: State, query: GetSteps) -> StepPage | None:
     """The next page of the steps, if the task exists."""
     task = lookups.read_task(state, query.namespace, query.task_id)
     return None if task is None else step_pages.page_after(state, task, query.after, query.limit)
+
+
+class LaterSignals(NamedTuple):
+    """The names of the signals' steps, oldest first."""
+
+    queue: str
+    names: tuple[str, ...] = ()
+    refused: Refused | None = None  # Set if the task has no such step.
+
+
+@dataclass(frozen=True, slots=True)
+class GetLaterSignals(Query[LaterSignals | None]):
+    """The signals that a retry from a step would reuse; None if the task does not exist."""
+
+    task_id: str
+    from_step: str
+    namespace: str = DEFAULT_NAMESPACE
+
+
+@answers(GetLaterSignals, scope=no_queue, hides=Hides.ANSWER)
+def get_later_signals(state: State, query: GetLaterSignals) -> LaterSignals | None:
+    """The signals that arrived after the step."""
+    task = lookups.read_task(state, query.namespace, query.task_id)
+    if task is None:
+        return None
+    own = steps_of(task)
+    start = None if own is None else own.named(query.from_step)
+    if own is None or start is None:
+        return LaterSignals(task.spec.queue, refused=retries.unknown_step(task, query.from_step))
+    return LaterSignals(
+        task.spec.queue, tuple(each.name for each in later_signals.since(own, start))
+    )

@@ -210,7 +210,7 @@ def _start_over(state: State, task: Task, own: Steps, read: dict[str, int]) -> N
     for name, step in unread:
         counts[name] = counts.get(name, 0) + 1
         own.count(step, -1)
-        step.name = signal_step(name, counts[name])
+        step.name, step.order = signal_step(name, counts[name]), 0
         own.count(step, 1)
     own.by_name = {step.name: step for step in own.by_name.values()}
     own.signal_counts, own.discarded = counts or None, None

@@ -41,7 +41,8 @@ def draw(rng, machine, new_task):
     page = machine.answer(GetSteps(task_id))
     if page and page.status in {"failed", "cancelled", "expired"}:
         names = [step.name for step in page.steps if rng.random() < 0.3]
-        return Retry(task_id, from_step=rng.choice([None, *names]))
+        discards = machine.version >= 5 and rng.random() < 0.5
+        return Retry(task_id, from_step=rng.choice([None, *names]), discards_signals=discards)
     if rng.random() < 0.4:
         return Cancel(task_id, force=rng.random() < 0.3)
     signal_id = rng.choice((None, str(rng.randrange(5))))

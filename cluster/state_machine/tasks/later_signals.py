@@ -1,0 +1,72 @@
+"""The signals that arrived after a step. A retry from that step reuses or discards them.
+
+The cluster does not know which signals a handler has read, so only the order of arrival counts.
+
+A signal that a retry keeps comes before the steps that then run again, but it still answers their
+first run. So its `Step.order` remembers its *place*: how many other steps came before it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.steps import Step, Steps
+from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.step_values import SIGNAL_PREFIX, StepKind
+from quorate.cluster.state_machine.tasks import step_output, steps, transitions
+
+DISCARDING_FROM: Final = 5  # The first state machine version in which a retry can discard signals.
+_REJECTION_PREFIX: Final = "invalid:"  # Of the step in which a worker saves that data do not fit.
+
+
+def since(own: Steps, start: Step) -> list[Step]:
+    """The signals from *start* on. With each, this has all newer ones of its name."""
+    if start.kind is StepKind.SIGNAL:
+        return [signal for signal, _ in _places(own) if signal.added >= start.added]
+    earlier = [step for step in own.by_name.values() if step.kind is not StepKind.SIGNAL].index(
+        start
+    )
+    return [signal for signal, place in _places(own) if place > earlier]
+
+
+def remember_places(state: State, own: Steps) -> None:
+    """Call this before a retry discards steps."""
+    if state.machine_version >= DISCARDING_FROM:
+        for signal, place in _places(own):
+            signal.order = place
+
+
+def discard(state: State, task: Task, own: Steps, signals: list[Step]) -> None:
+    """Remove what `since` has returned. New signals get their numbers.
+
+    Their ids stay known, so that a repeated delivery does not bring an old signal back.
+    """
+    rejections = [_REJECTION_PREFIX + each.name.removeprefix(SIGNAL_PREFIX) for each in signals]
+    saved = [own.by_name[name] for name in rejections if name in own.by_name]
+    steps.discard(state, task, signals + saved)
+    step_output.retried(transitions.run_of(state, task), signals)
+    counts, discarded = own.signal_counts or {}, own.discarded or {}
+    for signal in signals:
+        counts[_name_of(signal)] -= 1
+    for name in rejections:  # A worker would take these for rejections of the new signals.
+        if discarded.pop(name, None):
+            steps.grow(state, task, own, -sizes.name_bytes(name))
+
+
+def _places(own: Steps) -> Iterator[tuple[Step, int]]:
+    count = 0
+    by_name: dict[str, int] = {}
+    for step in own.by_name.values():
+        if step.kind is StepKind.SIGNAL:
+            name = _name_of(step)
+            by_name[name] = max(count, step.order, by_name.get(name, 0))
+            yield step, by_name[name]
+        else:
+            count += 1
+
+
+def _name_of(signal: Step) -> str:
+    return signal.name.removeprefix(SIGNAL_PREFIX).rpartition("#")[0]
