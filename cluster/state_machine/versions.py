@@ -89,7 +89,7 @@ Version 5:
 - Steps keep a digest of their inputs, and tasks keep warnings (`workflows/warning_texts.py`).
 - A unique task has no duplicates once its cancellation is requested (`duplicates.py`).
 - A task's key and schedule stay busy until its descendants have stopped (`holds.py`).
-- All stored bodies of steps count with a part of their size. A result without room in the cluster
+- All stored results of steps count with a part of their size. One without room in the cluster
   fails only its step, and leaves room for the compensation (`step_space.py`).
 - A failed child is kept while its parent is unfinished or a dead letter (`kept_children.py`).
 - A retry from a step can discard the signals that arrived after it (`later_signals.py`).

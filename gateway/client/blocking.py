@@ -105,6 +105,7 @@ class BlockingHandle(Generic[R]):
     signal = blocking(Handle.signal)
     cancel = blocking(Handle.cancel)
     retry = blocking(Handle.retry)
+    later_signals = blocking(Handle.later_signals)
 
 
 class BlockingClient(BlockingSchedules):
@@ -227,6 +228,7 @@ class BlockingClient(BlockingSchedules):
     task_events = blocking(Client.task_events)
     cancel = blocking(Client.cancel)
     retry = blocking(Client.retry)
+    later_signals = blocking(Client.later_signals)
     signal = blocking(Client.signal)
     steps = blocking(Client.steps)
     steps_page = blocking(Client.steps_page)

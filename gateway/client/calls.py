@@ -5,6 +5,7 @@ They return plain dicts, with the fields that the API reference lists. `client.p
 
 from __future__ import annotations
 
+import logging
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing
 from os import PathLike
@@ -20,6 +21,10 @@ from quorate.gateway.wire.ids import new_id
 
 if TYPE_CHECKING:
     from quorate.gateway.client.sendable import Sendable
+
+log = logging.getLogger(__name__)
+
+SignalChoice = Literal["keep", "discard"]
 
 _NOTHING: Mapping[str, object] = {}
 PAGE_LIMIT = 1_000  # The largest page that a node returns.
@@ -205,13 +210,34 @@ class Pages(Calls):
         """
         return await self.call("cancel", {"id": task_id, **({"force": True} if force else {})})
 
-    async def retry(self, task_id: str, *, from_step: str | None = None) -> Object:
+    async def retry(
+        self, task_id: str, *, from_step: str | None = None, signals: SignalChoice | None = None
+    ) -> Object:
         """Queue a failed, cancelled or expired task again. Returns the task.
 
         *from_step*, such as "reserve#1", discards that step and all later ones, except signals.
+        *signals* says whether to keep or discard those that arrived after that step. Without it,
+        they are kept, and a warning is logged. The task names them in `reused_signals` or
+        `discarded_signals`.
         """
-        start = {} if from_step is None else {"from": from_step}
-        return await self.call("retry", {"id": task_id, **start})
+        body = {"id": task_id} if from_step is None else {"id": task_id, "from": from_step}
+        if signals is not None and signals != "keep":  # Nodes of 0.3 do not know the field.
+            body["signals"] = signals
+        task = await self.call("retry", body)
+        if signals is None and task.get("reused_signals"):
+            log.warning(
+                "task %s reuses %s, which arrived after the step %r; "
+                'choose with signals="keep" or signals="discard"',
+                task_id,
+                ", ".join(task["reused_signals"]),
+                from_step,
+            )
+        return task
+
+    async def later_signals(self, task_id: str, from_step: str) -> list[str]:
+        """Return the step names of the signals that a retry from this step would reuse."""
+        found = await self.call("later_signals", {"id": task_id, "from": from_step})
+        return list(found["signals"])
 
     async def delete_task(self, task_id: str) -> None:
         """Delete a task permanently, unless it is running."""

@@ -11,6 +11,7 @@ from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
 from quorate.cluster.errors import NotCommitted, OutcomeUnknown
+from quorate.gateway.client.calls import SignalChoice
 from quorate.gateway.client.errors import NO_RESULTS
 from quorate.gateway.client.following import (
     FINAL,
@@ -241,10 +242,16 @@ class Handle(Generic[R]):
         """Cancel the task, as `Client.cancel` does. Returns the task."""
         return await self._client.cancel(self.id, force=force)
 
-    async def retry(self, *, from_step: str | None = None) -> Object:
+    async def retry(
+        self, *, from_step: str | None = None, signals: SignalChoice | None = None
+    ) -> Object:
         """Queue the task again, as `Client.retry` does. Returns the task."""
         self._known_index = None
-        return await self._client.retry(self.id, from_step=from_step)
+        return await self._client.retry(self.id, from_step=from_step, signals=signals)
+
+    async def later_signals(self, from_step: str) -> list[str]:
+        """Return the step names of the signals that a retry from this step would reuse."""
+        return await self._client.later_signals(self.id, from_step)
 
 
 def _why_waiting(task: Object) -> str:

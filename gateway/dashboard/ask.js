@@ -41,9 +41,10 @@ function show() {
  * Ask for confirmation. Resolves to the values of the `fields` if the user agrees, and otherwise to
  * null. Each field is `[name, label, example, required, value, mistakeIn, rows]`; `mistakeIn`
  * returns a message or "".
+ * A `choice` is `{ name, legend, options }`, with a label for each value. None is preselected.
  * The button's label is `verb`, by default the first word of the question.
  */
-export function agreed({ question, detail, fields = [], verb, isDangerous = false }) {
+export function agreed({ question, detail, fields = [], choice, verb, isDangerous = false }) {
 	return new Promise((resolve) => {
 		const box = open("ask", [
 			h("h2", question),
@@ -68,6 +69,7 @@ export function agreed({ question, detail, fields = [], verb, isDangerous = fals
 						}),
 					),
 				),
+				choice && radios(choice),
 				button("Cancel", () => box.close("no"), { autofocus: isDangerous }),
 				h(
 					"button",
@@ -87,6 +89,15 @@ export function agreed({ question, detail, fields = [], verb, isDangerous = fals
 		};
 	});
 }
+
+const radios = ({ name, legend, options }) =>
+	h(
+		"fieldset",
+		h("legend", legend),
+		Object.entries(options).map(([value, label]) =>
+			h("label", h("input", { type: "radio", name, value, required: true }), label),
+		),
+	);
 
 /** Open a dialog. Escape closes it. */
 export function open(name, content) {

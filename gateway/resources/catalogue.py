@@ -12,6 +12,7 @@ from quorate.gateway.resources import (
     operations,
     output,
     queues,
+    retries,
     schedules,
     searches,
     statistics,
@@ -27,6 +28,7 @@ from quorate.gateway.schema.resource import CALL, Route
 
 RESOURCES = (
     tasks.resource,
+    retries.resource,
     searches.resource,
     attempts.resource,
     steps.resource,

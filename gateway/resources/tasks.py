@@ -28,7 +28,6 @@ from quorate.cluster.state_machine.tasks.commands import (
     Accepted,
     Cancel,
     DeleteTask,
-    Retry,
     Submit,
     Submitted,
     SubmittedTask,
@@ -37,7 +36,6 @@ from quorate.cluster.state_machine.tasks.queries import GetCounts, GetTimeline, 
 from quorate.gateway.access.roles import OPERATE, READ, SUBMIT
 from quorate.gateway.access.scopes import unknown_task
 from quorate.gateway.resources import submissions
-from quorate.gateway.resources.step_pages import check_step_name
 from quorate.gateway.resources.task_options import SUBMISSION, rules_needed
 from quorate.gateway.resources.task_responses import (
     GONE,
@@ -49,7 +47,7 @@ from quorate.gateway.resources.task_responses import (
 )
 from quorate.gateway.schema import field_types, metrics, openapi, positions, queries, trace_context
 from quorate.gateway.schema.field_types import Schema
-from quorate.gateway.schema.fields import Field, Members, Shape
+from quorate.gateway.schema.fields import Field, Members
 from quorate.gateway.schema.headers import listed
 from quorate.gateway.schema.outcomes import INDEX, known, read_headers, succeeded, write_headers
 from quorate.gateway.schema.preferences import MINIMAL
@@ -59,7 +57,6 @@ from quorate.gateway.schema.resource import (
     LOCATION,
     OWN_QUEUES,
     Resource,
-    members_of,
     path_id,
 )
 from quorate.gateway.schema.responses import (
@@ -424,9 +421,6 @@ FORCE = Field(
     ),
     "`true` ends the task and its descendants at once, even if they are running or have steps.",
 )
-FROM_STEP = Field(
-    "from", check_step_name, "Discard this step and all that were added later, except signals."
-)
 
 
 @resource.route(
@@ -444,23 +438,6 @@ async def cancel(call: Call, task_id: str, query: Members) -> Reply[MovedTaskRes
     if query[FORCE]:
         await call.service.check_rules(STEPS_FROM, "force")
     return await moved(call, Cancel(task_id, force=bool(query[FORCE])))
-
-
-@resource.route(
-    "POST",
-    "/{id}/retry",
-    roles=OPERATE,
-    scope=OWN_QUEUES,
-    retry=RetrySafety.NEVER,
-    body=members_of(Shape("Retry", FROM_STEP)),
-    statuses=[202],
-    problems=["task_unknown", "not_retryable", "upgrade_pending"],
-)
-async def retry(call: Call, task_id: str, body: Members) -> Reply[MovedTaskResponse]:
-    """Retry a failed, cancelled or expired task. It keeps its completed steps."""
-    if body.has(FROM_STEP):
-        await call.service.check_rules(STEPS_FROM, "a retry from a step")
-    return await moved(call, Retry(task_id, from_step=body.get(FROM_STEP, None)))
 
 
 @resource.route(

@@ -8,6 +8,7 @@ from typing import Any, Literal, NamedTuple
 
 import click
 
+from quorate.gateway.client.calls import SignalChoice
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import RequestRefused
 from quorate.gateway.client.failover import Object
@@ -77,12 +78,18 @@ def cancel(*, force: bool, **given: Any) -> int:
     metavar="STEP",
     help="With IDs: also run this step and all later ones again, for example 'reserve#1'.",
 )
+@click.option(
+    "--signals",
+    type=click.Choice(["keep", "discard"]),
+    help="With --from: reuse the signals that arrived after that step (the default), or wait for "
+    "new ones.",
+)
 @filter_options()
 @_all
 @_dry_run
 @wait_option
 @client_options
-def retry(*, from_step: str | None, **given: Any) -> int:
+def retry(*, from_step: str | None, signals: SignalChoice | None, **given: Any) -> int:
     """Run the tasks with the given IDs again, or all failed tasks that match the filters.
 
     With IDs or --status, cancelled and expired tasks can be retried too. A task keeps its completed
@@ -90,7 +97,19 @@ def retry(*, from_step: str | None, **given: Any) -> int:
     """
     if from_step is not None and not given["task_ids"]:
         raise click.UsageError("--from requires IDs")
-    return _run(_RETRY._replace(one=partial(Client.retry, from_step=from_step)), yes=True, **given)
+    if signals is not None and from_step is None:
+        raise click.UsageError("--signals requires --from")
+
+    async def one(client: Client, task_id: str) -> Object:
+        task = await client.retry(task_id, from_step=from_step, signals=signals or "keep")
+        if reused := ", ".join(task.get("reused_signals", ())):
+            advice = "" if signals else "; choose with --signals keep or --signals discard"
+            echo(f"quorate: {task_id} reuses {reused}{advice}", err=True)
+        if discarded := ", ".join(task.get("discarded_signals", ())):
+            echo(f"quorate: {task_id} has discarded {discarded}", err=True)
+        return task
+
+    return _run(_RETRY._replace(one=one), yes=True, **given)
 
 
 @click.command(short_help="Delete tasks permanently.")

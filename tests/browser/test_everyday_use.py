@@ -123,6 +123,32 @@ def test_a_workflow_is_retried_from_the_step_that_failed(opened, quorate_cluster
     assert calls == ["reserve", "charge", "charge"]
 
 
+def test_a_retry_from_a_step_asks_about_an_approval(opened, quorate_cluster, client):
+    @task("article")
+    async def article(context: Context) -> None:
+        await context.step("draft", str)
+        await context.signal("approved")
+        raise GiveUp("too long")
+
+    quorate_cluster.serve(article)
+    handle = client.submit(article)
+    quorate_cluster.run_until_idle()
+    handle.signal("approved")
+    handle.ended(timeout=30)
+    tab = opened.open(f"tasks/{handle.id}")
+    tab.locator(".steps .toggle", has_text="draft").click()
+    tab.get_by_role("button", name="Retry from this step").click()
+    dialog = tab.get_by_role("dialog")
+
+    dialog.get_by_role("button", name="Retry").click()  # It stays open without a choice.
+    expect(dialog).to_contain_text("Signals that arrived after this step: approved#1")
+    dialog.get_by_role("radio", name="Discard them").check()
+    take_picture(tab, "retry-with-signals")
+    dialog.get_by_role("button", name="Retry").click()
+
+    expect(tab.get_by_role("heading", level=1)).to_contain_text("blocked")
+
+
 def test_a_failed_step_is_named_despite_quotes_and_leads_its_group(opened, quorate_cluster, client):
     name = """the "shop's" page"""
 

@@ -90,7 +90,8 @@ def test_the_keyboard_signals_cancels_and_retries(visit, quorate_cluster, client
 
     press("j", "j", "Enter")
     tab.get_by_role("button", name="Retry from this step reserve#1").press("Enter")
-    press("Tab", "Enter")
+    tab.get_by_role("radio", name="Reuse them").press("Space")
+    press("Tab", "Tab", "Enter")
     expect(tab.locator(".steps .toggle")).to_have_count(3)  # The dependency and the signals.
     assert opened.errors == []
 

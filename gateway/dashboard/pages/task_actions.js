@@ -1,6 +1,6 @@
 // The buttons of a task's page: retry, run again, signal and cancel.
 
-import { change, part, readWhole } from "../api.js";
+import { change, part, read, readWhole } from "../api.js";
 import { act, agreed, ask, tell } from "../ask.js";
 import { actionButton, DANGER, OPEN } from "../parts.js";
 import { given, go } from "../route.js";
@@ -34,15 +34,37 @@ function changes(one) {
 	);
 }
 
-export const retryFrom = (one, from) =>
-	ask({
+export async function retryFrom(one, from) {
+	let later;
+	try {
+		later = (await read(`${path(one)}/later-signals`, { from })).signals;
+	} catch (problem) {
+		return tell(`Nothing was changed: ${problem.message}.`, { isError: true });
+	}
+	await ask({
 		question: `Retry from ${from}?`,
-		detail:
-			"This step and all later ones run again, even those that have completed. Signals are kept.",
+		detail: "This step and all later ones run again, even those that have completed.",
+		choice: later.length > 0 && choiceOfSignals(later),
 		isDangerous: true,
-		run: () => change("POST", `${path(one)}/retry`, { from }),
+		run: ({ signals }) => change("POST", `${path(one)}/retry`, { from, signals }),
 		done: RETRIED,
 	});
+}
+
+const NAMED_MAX = 5;
+
+function choiceOfSignals(names) {
+	const named = names.slice(0, NAMED_MAX).map((name) => name.replace("signal:", ""));
+	const more = names.length > NAMED_MAX ? ` and ${names.length - NAMED_MAX} more` : "";
+	return {
+		name: "signals",
+		legend: `Signals that arrived after this step: ${named.join(", ")}${more}`,
+		options: {
+			discard: "Discard them, and wait for new ones",
+			keep: "Reuse them, even if the steps now have other results",
+		},
+	};
+}
 
 const RETRIED = "The task was put back into its queue.";
 

@@ -89,6 +89,23 @@ def test_a_task_is_cancelled_by_force_and_retried_from_a_step(run, client, ids):
     assert [step["task_id"] for step in client.steps(ids.order)] == [ids.quote]
 
 
+@pytest.mark.parametrize(
+    ("flags", "told"),
+    [
+        ((), "reuses signal:ok#1; choose with --signals keep or --signals discard"),
+        (("--signals", "keep"), "reuses signal:ok#1"),
+        (("--signals", "discard"), "has discarded signal:ok#1"),
+    ],
+)
+def test_a_retry_from_a_step_names_the_later_signals(run, client, ids, flags, told):
+    client.signal(ids.order, "ok")
+    client.cancel(ids.order, force=True)
+
+    retried = run("retry", ids.order, "--from", "reserve#1", *flags)
+
+    assert retried.stderr == f"quorate: {ids.order} {told}\n"
+
+
 def test_a_failed_child_is_no_dead_letter(run, ids):
     refused = run("dlq", "retry", ids.pay)
 

@@ -1,0 +1,101 @@
+"""`/tasks/{id}/retry`, and the signals that a retry from a step would reuse."""
+
+from __future__ import annotations
+
+from typing import Annotated, NotRequired, TypedDict, cast
+
+from quorate.cluster.state_machine.step_values import STEPS_FROM
+from quorate.cluster.state_machine.tasks.commands import Retry
+from quorate.cluster.state_machine.tasks.later_signals import DISCARDING_FROM
+from quorate.cluster.state_machine.workflows.queries import GetLaterSignals
+from quorate.gateway.access.roles import OPERATE, READ
+from quorate.gateway.resources.step_pages import check_step_name
+from quorate.gateway.resources.task_responses import BriefTask, TaskResponse
+from quorate.gateway.resources.tasks import TASK_ID, moved
+from quorate.gateway.schema import field_types, queries
+from quorate.gateway.schema.fields import Field, Members, Shape
+from quorate.gateway.schema.outcomes import known, read_headers
+from quorate.gateway.schema.problems import of_refusal
+from quorate.gateway.schema.resource import OWN_QUEUES, Resource, members_of
+from quorate.gateway.schema.responses import Named, Reply
+from quorate.gateway.schema.retry_safety import RetrySafety
+from quorate.gateway.server.calls import Call
+
+resource = Resource("/tasks", key=TASK_ID)
+
+FROM_STEP = Field(
+    "from", check_step_name, "Discard this step and all that were added later, except signals."
+)
+SIGNALS = Field(
+    "signals",
+    field_types.one_of({"keep": "keep", "discard": "discard"}),
+    "With `from`: what to do with the signals that arrived after that step. The default is `keep`.",
+)
+AFTER_STEP = Field("from", check_step_name, "The step, as in a retry.", is_required=True)
+
+
+class _Signals(TypedDict):
+    reused_signals: NotRequired[Annotated[list[str], "With `from`: the later signals, if kept."]]
+    discarded_signals: NotRequired[Annotated[list[str], "The later signals, if discarded."]]
+
+
+class RetriedWholeTask(TaskResponse, _Signals):
+    pass
+
+
+class RetriedBriefTask(BriefTask, _Signals):
+    pass
+
+
+RetriedTaskResponse = Annotated[RetriedWholeTask | RetriedBriefTask, Named("RetriedTask")]
+
+
+class LaterSignalsResponse(TypedDict):
+    signals: Annotated[list[str], "The names of their steps, oldest first."]
+
+
+@resource.route(
+    "POST",
+    "/{id}/retry",
+    roles=OPERATE,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.NEVER,
+    body=members_of(Shape("Retry", FROM_STEP, SIGNALS, only_with={"signals": "from"})),
+    statuses=[202],
+    problems=["task_unknown", "not_retryable", "upgrade_pending"],
+)
+async def retry(call: Call, task_id: str, body: Members) -> Reply[RetriedTaskResponse]:
+    """Retry a failed, cancelled or expired task. It keeps its completed steps."""
+    start, discards = body.get(FROM_STEP, None), body.get(SIGNALS, None) == "discard"
+    if start is None:
+        return cast("Reply[RetriedTaskResponse]", await moved(call, Retry(task_id)))
+    await call.service.check_rules(STEPS_FROM, "a retry from a step")
+    if discards:
+        await call.service.check_rules(DISCARDING_FROM, "discarding signals")
+    # An ended task takes no signals, so the retry finds the same ones.
+    later = (await call.service.read(GetLaterSignals(task_id, start), queries.FRESH)).value
+    names = [] if later is None else list(later.names)
+    command = Retry(task_id, from_step=start, discards_signals=discards)
+    reply = cast("Reply[RetriedTaskResponse]", await moved(call, command))
+    reply.value["discarded_signals" if discards else "reused_signals"] = names
+    return reply
+
+
+@resource.get(
+    "/{id}/later-signals",
+    roles=READ + OPERATE,
+    scope=OWN_QUEUES,
+    query=queries.query_of(lambda members: members, AFTER_STEP, *queries.FRESHNESS),
+    problems=["task_unknown"],
+)
+async def get_later_signals(
+    call: Call, task_id: str, query: Members
+) -> Reply[LaterSignalsResponse]:
+    """List the signals that arrived after a step. A retry from that step would reuse them."""
+    reading = queries.reading_of(query)
+    answered = await call.service.read(GetLaterSignals(task_id, query[AFTER_STEP]), reading)
+    headers = read_headers(answered, reading)
+    later = known(answered.value, "task", task_id, headers)
+    if later.refused is not None:
+        raise of_refusal(later.refused, headers)
+    return Reply({"signals": list(later.names)}, headers=headers)
