@@ -26,10 +26,13 @@ from quorate.cluster.state_machine.step_values import OPEN, StepKind, StepStatus
 from quorate.cluster.state_machine.tasks import (
     cancellation,
     dependencies,
+    duplicates,
+    holds,
     leases,
     retries,
     step_output,
     step_retries,
+    step_space,
     steps,
     suspects,
     transitions,
@@ -39,6 +42,7 @@ from quorate.cluster.state_machine.workflows import (
     adding,
     children,
     endings,
+    kept_children,
     notifications,
     runs,
     signals,
@@ -275,6 +279,25 @@ def _children_retried(original: Any, state: Any, command: Retry) -> Any:
 
 
 # Other options.
+
+_skipped(holds, "add_children", "descendants-free-keys", "a key is held until all descendants end")
+_skipped(kept_children, "keep", "failed-children-expire", "a workflow keeps its failed children")
+_overridden(Retry, "signals-always-reused", "a retry can discard signals", discards_signals=False)
+
+
+@_around(duplicates, "_is_cancelled", "dying-tasks-match", "a cancelled task has no duplicates")
+def _dying_tasks_match(original: Any, state: Any, task: Any) -> Any:
+    return task.status.is_final and original(state, task)
+
+
+@planted("results-count-in-full", "stored results count with a part", profile="small-quotas")
+def _results_count_in_full(stack: ExitStack) -> None:
+    replace(stack, step_space, "used", lambda _: lambda _state, own: own.size if own else 0)
+
+
+@planted("full-disks-end-parents", "a full disk skips no compensation", profile="small-quotas")
+def _full_disks_end_parents(stack: ExitStack) -> None:
+    replace(stack, step_space, "survives_full_cluster", constant(False))
 
 
 @_around(worker_groups, "started_first", "new-work-first", "started work goes before new tasks")

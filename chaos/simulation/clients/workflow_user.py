@@ -25,11 +25,13 @@ from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.searches.queries import ListTasks
 from quorate.cluster.state_machine.step_values import STEPS_FROM
 from quorate.cluster.state_machine.tasks.commands import Cancel, Retry, Submit
+from quorate.cluster.state_machine.tasks.later_signals import DISCARDING_FROM
 from quorate.cluster.state_machine.workflows.commands import Restart, Signal
 from quorate.cluster.state_machine.workflows.queries import GetSteps
 
 REPEATED = 0.3  # The share of signals that repeat an earlier one.
 _UNFINISHED = (TaskStatus.BLOCKED, TaskStatus.BLOCKED, TaskStatus.PROCESSING, None)
+_UNIQUE = Unique(b"running", UniqueAmong.UNFINISHED), Unique(b"workflow", UniqueAmong.WAITING)
 _RETRYABLE = (TaskStatus.FAILED, TaskStatus.FAILED, TaskStatus.CANCELLED)
 
 
@@ -67,7 +69,7 @@ class WorkflowUser(Client):
                 depth=0,
                 limits=some_limits(roll),
                 holds_key=roll.random() < 0.1,
-                unique=roll.choice((*[None] * 5, Unique(b"workflow", UniqueAmong.WAITING))),
+                unique=roll.choice((*[None] * 4, *_UNIQUE)),
                 depends_on=tuple(each for each in known if roll.random() < 0.35),
                 runs_anyway=roll.random() < 0.5,
             )
@@ -102,7 +104,8 @@ class WorkflowUser(Client):
             page = (await self.read(GetSteps(task_id))).value
             has_start = page is not None and page.steps and self.dice.random() < 0.4
             start = self.dice.choice(page.steps).name if has_start else None
-            await self._send(Retry(task_id, from_step=start))
+            discards = bool(start) and self.knows(DISCARDING_FROM) and self._count % 3 > 0
+            await self._send(Retry(task_id, from_step=start, discards_signals=discards))
 
     async def _some_task(self, statuses: tuple[TaskStatus | None, ...]) -> list[str]:
         """The id of one workflow with one of the *statuses*, or none."""

@@ -70,6 +70,11 @@ class _Scan:
         history = self.other_history + sum(each.size for each in self.ended.values())
         self.unended = self.used - history + state.archive.key_bytes
         self.used += state.archive.task_bytes + state.archive.key_bytes
+        self.undoing = {
+            task.id
+            for task in state.all_tasks()
+            if task.run and task.run.steps and (task.run.steps.failed or task.run.cancel_requested)
+        }
         self.has_only_dead = all(each.is_dead for each in self.ended.values()) and all(
             each.is_dead for each in state.archive.classes
         )
@@ -134,7 +139,8 @@ def _admission(
 ) -> Iterator[Finding]:
     if type(command) not in _EIGHTHS:
         return
-    left = max(0, room // 8 * _EIGHTHS[type(command)] - before.unended)
+    may_undo = isinstance(command, AddSteps) and command.task_id in before.undoing
+    left = max(0, room // 8 * (8 if may_undo else _EIGHTHS[type(command)]) - before.unended)
     if isinstance(command, Submit) and _is_full(reply) and before.used <= room:
         need = sum(len(new.payload) + _RECORD_BYTES_MAX for new in command.tasks)
         if need <= left:

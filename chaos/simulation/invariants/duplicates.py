@@ -18,7 +18,7 @@ from quorate.cluster.state_machine.tasks.commands import (
     Submitted,
     SubmittedTask,
 )
-from quorate.cluster.state_machine.tasks.duplicates import SCOPES_FROM
+from quorate.cluster.state_machine.tasks.duplicates import CANCELLING_FROM, SCOPES_FROM
 
 Finding = tuple[str, str]  # The violated rule, and a description of the violation.
 # An idempotency key, and the queues that its submitter sees. In the simulation, submitters that
@@ -50,6 +50,7 @@ class DuplicatePromises:
         self._tenants: dict[str, str | None] = {}
         self._queues: dict[str, str | None] = {}
         self._withdrawn: set[str] = set()  # Those of them that are cancelled or deleted.
+        self._cancelling: set[str] = set()
 
     def after(
         self, answered: Sequence[tuple[Command[Any], Any]], events: Sequence[Event]
@@ -133,7 +134,11 @@ class DuplicatePromises:
         self._queues[task_id] = event.queue
         # Completed and expired tasks may also be removed by their retention.
         is_deleted = event.kind == "removed" and event.status not in ("completed", "expired")
-        if event.kind == "cancelled" or is_deleted:
+        if event.kind == "cancel_requested" and self._version >= CANCELLING_FROM:
+            self._cancelling.add(task_id)
+        elif event.kind in ("completed", "failed", "cancelled", "expired", "removed"):
+            self._cancelling.discard(task_id)
+        if event.kind == "cancelled" or is_deleted or task_id in self._cancelling:
             self._withdrawn.add(task_id)
         else:
             self._withdrawn.discard(task_id)

@@ -36,6 +36,7 @@ from quorate.cluster.state_machine.records.settings import (
     QueueSettings,
     Rate,
 )
+from quorate.cluster.state_machine.tasks.duplicates import CANCELLING_FROM
 
 Finding = tuple[str, str]  # The violated rule, and a description of the violation.
 Answered = Sequence[tuple[Command[Any], Any]]  # An entry's commands with their replies.
@@ -87,6 +88,7 @@ class FlowPromises:
         # Which task was last submitted and when, by identity. Only for tasks that must be unique
         # within a time period.
         self._recent: dict[object, tuple[str, int]] = {}
+        self._cancelling: set[str] = set()  # A retry may keep the request of a task with steps.
         # For each rate limit, the times at which its tasks started.
         self._starts: defaultdict[tuple[str | None, ...], list[int]] = defaultdict(list)
         # The pending tasks in the order of their arrival, and whether each is still in that place.
@@ -144,6 +146,8 @@ class FlowPromises:
         if submitted is not None and shows_steps(event):
             submitted = submitted._replace(spec=submitted.spec._replace(has_steps=True))
             self._tasks[submitted.id] = submitted
+        if submitted is not None and event.kind == "cancel_requested":
+            self._cancelling.add(submitted.id)
         if submitted is None or event.kind in KEEPS_STATUS:
             return
         if event.kind == "leased":
@@ -158,6 +162,8 @@ class FlowPromises:
     def _move(self, task: _Submitted, event: Event) -> None:
         """Update the lists after a task changed its status."""
         has_ended = event.kind in _ENDS
+        if has_ended and not task.spec.has_steps:
+            self._cancelling.discard(task.id)
         self._pending.pop(task.id, None)
         if event.status == "pending" and not has_ended:
             self._pending[task.id] = event.kind != "released"
@@ -187,7 +193,8 @@ class FlowPromises:
         if unique is None:
             return
         key = new.identity
-        others = self._unfinished[key]
+        dying = self._cancelling if self._machine.version >= CANCELLING_FROM else set()
+        others = [task_id for task_id in self._unfinished[key] if task_id not in dying]
         if unique.among is UniqueAmong.WAITING:
             others = [task_id for task_id in others if task_id not in self._running]
             others = [task_id for task_id in others if not self._tasks[task_id].spec.has_steps]
@@ -196,7 +203,7 @@ class FlowPromises:
         if unique.among is UniqueAmong.RECENT:
             now_ms = self._machine.wall_time_ms
             since_ms = now_ms - self._recent.get(key, ("", -unique.period_ms))[1]
-            if since_ms < unique.period_ms:
+            if since_ms < unique.period_ms and self._recent[key][0] not in dying:
                 yield (
                     "a unique task is submitted once",
                     f"{new.id} duplicates a task from {since_ms} ms ago",

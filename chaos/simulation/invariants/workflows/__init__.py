@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator
 
 from quorate.chaos.simulation.invariants.lost_workers import Finding
 from quorate.chaos.simulation.invariants.workflows.changes import Change, changes_of
+from quorate.chaos.simulation.invariants.workflows.families import FamilyPromises
 from quorate.chaos.simulation.invariants.workflows.output import OutputPromises
 from quorate.chaos.simulation.invariants.workflows.runs import RunPromises
 from quorate.chaos.simulation.invariants.workflows.steps import StepPromises
@@ -16,7 +17,7 @@ __all__ = ["Change", "changes_of", "judge_workflows"]
 
 def judge_workflows(changes: Iterable[Change]) -> Iterator[Finding]:
     """Yield the first violation. Later changes may make no sense after it."""
-    checkers = StepPromises(), WaitPromises(), RunPromises(), OutputPromises()
+    checkers = StepPromises(), WaitPromises(), RunPromises(), OutputPromises(), FamilyPromises()
     for change in changes:
         for checker in checkers:
             for rule, what in checker.check(change):

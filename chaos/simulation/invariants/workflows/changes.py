@@ -18,6 +18,7 @@ from quorate.cluster.state_machine.output.queries import GetOutput, OutputPage
 from quorate.cluster.state_machine.records.tasks import Run
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.step_values import OPEN, StepView
+from quorate.cluster.state_machine.tasks import step_space
 from quorate.cluster.state_machine.workflows.queries import GetSteps
 
 _NO_RUN = Run()
@@ -43,6 +44,7 @@ class TaskCopy(NamedTuple):
     output: OutputPage  # From the beginning.
     # For readers that have stopped at earlier moments: all that each had read, and its next page.
     readers: Sequence[tuple[OutputPage, OutputPage]]
+    steps_bytes: int  # How much of their limit the steps take.
 
     def has_ended(self, step: str) -> bool:
         """Whether the task has this step, and the step has ended."""
@@ -67,6 +69,7 @@ class Change(NamedTuple):
     after: Mapping[str, TaskCopy]
     is_settled: bool  # Whether the timers have run, and the work budget was enough for them.
     unread: frozenset[tuple[str, str]]  # The steps whose dependencies the leader must look up.
+    version: int  # Of the rules.
     reply: Any = None
 
     @property
@@ -134,7 +137,15 @@ class _Replay:
         unread = frozenset(each[:2] for each in machine.state.archive.awaited)
         self._changes.append(
             Change(
-                machine.applied_index, *times, command, events, before, after, is_settled, unread
+                machine.applied_index,
+                *times,
+                command,
+                events,
+                before,
+                after,
+                is_settled,
+                unread,
+                machine.version,
             )
         )
 
@@ -164,6 +175,7 @@ class _Replay:
             None if page is None else page.emitted,
             self._read(GetOutput(task_id)),
             [] if old is None else self._readers(old),
+            step_space.used(self._machine.state, run.steps),
         )
 
     def _readers(self, old: TaskCopy) -> list[tuple[OutputPage, OutputPage]]:

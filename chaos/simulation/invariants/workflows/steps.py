@@ -32,6 +32,8 @@ class StepPromises:
         self._signal_ids: defaultdict[str, set[str | None]] = defaultdict(set)
         # For each task, the position of the last step to which its handler may have reacted.
         self._handled: dict[str, int] = {}
+        # The tasks and names of signals that a retry has kept. They may still count as later.
+        self._reused: set[tuple[str, str]] = set()
         # The leases during which their task was asked to cancel.
         self._surprised: set[int | None] = set()
 
@@ -47,6 +49,7 @@ class StepPromises:
                 yield from _restarted(command, old, new)
             elif change.is_retried(task_id):
                 start = command.from_step if isinstance(command, Retry) else None
+                yield from self._retried_signals(change, old, new)
                 yield from self._retried(old, new, old.steps.get(start or ""))
             else:
                 yield from _kept(old, new, list(old.steps))
@@ -103,6 +106,18 @@ class StepPromises:
             if added != {signal_step(command.name, count + 1): command.payload}:
                 yield "a signal is stored after the earlier ones of its name", what
 
+    def _retried_signals(self, change: Change, old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
+        command, start = change.command, None
+        if isinstance(command, Retry) and command.discards_signals:
+            start = old.steps.get(command.from_step or "")
+        for name, step in _signals(old):
+            if start is not None and step.added >= start.added:
+                if step.name in new.steps:
+                    yield "a retry can discard the later signals", f"{step.name} of {old.id}"
+            elif start is None or (old.id, name) not in self._reused:
+                yield from _kept(old, new, [step.name])
+        self._reused.update((old.id, name) for name, _ in _signals(new))
+
     def _retried(self, old: TaskCopy, new: TaskCopy, start: StepView | None) -> Iterator[Finding]:
         handled = self._handled.get(old.id, 0)
         later = {name for name, step in old.steps.items() if start and step.added >= start.added}
@@ -114,7 +129,9 @@ class StepPromises:
             is_success = step.status is StepStatus.COMPLETED and name != CANCEL
             now = new.steps.get(name)
             is_kept = now is not None and now.position == step.position
-            if is_success and (name not in later or is_dependency or step.kind is StepKind.SIGNAL):
+            if step.kind is StepKind.SIGNAL:
+                continue
+            if is_success and (name not in later or is_dependency):
                 yield from _kept(old, new, [name])
             elif name not in later and step.position is not None and step.position <= handled:
                 if not is_kept:
