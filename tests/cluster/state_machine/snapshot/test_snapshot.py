@@ -8,7 +8,7 @@ from quorate.cluster.state_machine import event_history, timers
 from quorate.cluster.state_machine.commands import RaiseVersion, Tick
 from quorate.cluster.state_machine.event_history import Ring
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.model import TaskStatus, WorkerStatus, due_key
+from quorate.cluster.state_machine.model import TaskStatus, WorkerStatus
 from quorate.cluster.state_machine.new_task import Backoff, Extras, Idempotency, Policy, TaskSpec
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue, RetryDead
 from quorate.cluster.state_machine.operations.records import OperationKind, Operations
@@ -128,10 +128,11 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
     assert set(Queue.__slots__) == {
         "by_status", "limiter", "is_paused", "keys", "name", "pending", "served", "settings",
         "size", "tenant_limiters", "tenant_weights", "tenants", "shares",
-        "overruns", "overrun_keys", "overrun_tasks", "owners", "workflows_waiting",
+        "overruns", "overrun_keys", "overrun_tasks", "owners", "workflows_waiting", "held_keys",
     }  # fmt: skip
     assert set(Workflows.__slots__) == {
         "cancellations", "dated", "dependants", "endings", "newest", "shared", "sleeps",
+        "holds", "released",
     }  # fmt: skip
     assert set(DeadLetters.__slots__) == {"_counts", "_tasks"}
     assert set(Operations.__slots__) == {"finished", "open"}
@@ -154,7 +155,7 @@ def test_every_field_of_a_task_is_kept():
     task.number = 5
     task.payload, run.progress, run.result = b"payload", b"progress", b"result"
     task.run = run
-    task.timer = due_key(8 + 4, 5)
+    task.timer = None  # The task is kept.
     machine = StateMachine()
     machine.state.machine_version = NEWEST_VERSION
     task.spec = machine.state.open_spec(SPEC)

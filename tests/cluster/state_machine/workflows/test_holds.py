@@ -40,6 +40,17 @@ def test_the_next_task_of_a_key_waits_for_the_child(driver, end, is_early):
     assert driver.held() == ["next"]
 
 
+def test_a_child_that_ends_first_leaves_the_key_with_its_parent(driver):
+    family(driver)
+    driver.put("next", key="k")
+
+    driver.complete("c")
+    assert driver.held() == []
+    driver.complete("a")
+
+    assert driver.held() == ["next"]
+
+
 def test_released_rules_pass_the_key_on_at_once():
     driver = WorkflowDriver(4)
     family(driver)
