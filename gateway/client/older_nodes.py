@@ -48,6 +48,8 @@ UPGRADE_PENDING: Body = {
 
 def for_older_node(name: str, body: Body, protocol: str | None) -> Body | None:
     """Return *body* for a node with an earlier *protocol*, or None if the node cannot serve it."""
+    if name == "later_signals" or (name == "retry" and "signals" in body):
+        return None
     body = without_members(name, body, _OPTIONAL_FROM_1_3)
     if protocol in PROTOCOLS_WITH_STEPS:
         return body
