@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Literal, NamedTuple
@@ -81,8 +82,8 @@ def cancel(*, force: bool, **given: Any) -> int:
 @click.option(
     "--signals",
     type=click.Choice(["keep", "discard"]),
-    help="With --from: reuse the signals that arrived after that step (the default), or wait for "
-    "new ones.",
+    help="With --from: reuse the signals that arrived after that step, or wait for new ones. By "
+    "default, a terminal asks, and a script reuses them.",
 )
 @filter_options()
 @_all
@@ -101,15 +102,31 @@ def retry(*, from_step: str | None, signals: SignalChoice | None, **given: Any) 
         raise click.UsageError("--signals requires --from")
 
     async def one(client: Client, task_id: str) -> Object:
-        task = await client.retry(task_id, from_step=from_step, signals=signals or "keep")
+        choice = signals or (await _ask_about_signals(client, task_id, from_step))
+        task = await client.retry(task_id, from_step=from_step, signals=choice or "keep")
         if reused := ", ".join(task.get("reused_signals", ())):
-            advice = "" if signals else "; choose with --signals keep or --signals discard"
+            advice = "" if choice else "; choose with --signals keep or --signals discard"
             echo(f"quorate: {task_id} reuses {reused}{advice}", err=True)
         if discarded := ", ".join(task.get("discarded_signals", ())):
             echo(f"quorate: {task_id} has discarded {discarded}", err=True)
         return task
 
     return _run(_RETRY._replace(one=one), yes=True, **given)
+
+
+async def _ask_about_signals(client: Client, task_id: str, step: str | None) -> SignalChoice | None:
+    if step is None or not (sys.stdin.isatty() and sys.stderr.isatty()):
+        return None
+    try:
+        later = await client.later_signals(task_id, step)
+    except RequestRefused:  # The retry reports the reason, unless the node is only too old.
+        return None
+    if not later:
+        return None
+    echo(f"These signals arrived after {step}: {', '.join(later)}", err=True)
+    choices: Any = click.Choice(["keep", "discard"])
+    answer: SignalChoice = click.prompt("Keep or discard them?", type=choices, err=True)
+    return answer
 
 
 @click.command(short_help="Delete tasks permanently.")
@@ -179,5 +196,6 @@ async def each(
         told = {"id": task_id, "status": "removed"} if task is None else task
         echo(as_json(told) if wants_json else f"{task_id}  {told['status']}")
         if told.get("step_counts") and told["cancel_requested"] and not told["finished_at"]:
-            echo(f"quorate: {task_id} ends after its compensation; --force ends it now", err=True)
+            advice = "`quorate cancel --force` ends it now"
+            echo(f"quorate: {task_id} ends after its compensation; {advice}", err=True)
     return status

@@ -7,6 +7,7 @@ import pytest
 from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import expect
 
+from quorate import task
 from tests.browser.visits import HOSTILE, take_picture
 from tests.runs_by_hand import child, run_next
 
@@ -124,3 +125,29 @@ def test_a_thousand_children_are_folded_and_failures_are_shown(visit, quorate_cl
     take_picture(tab, "steps-of-a-thousand")
     tab.get_by_role("button", name="Show more").click()
     expect(tab.locator(".steps .toggle")).to_have_count(101)
+
+
+def test_a_task_that_has_compensated_offers_no_retry_past_that(visit, client, quorate_cluster):
+    @task("saga", max_attempts=1)
+    async def saga(context):
+        await context.step(HOSTILE.replace(":", "").replace("#", ""), int, context.deliveries)
+        await context.sleep("rest", 1)
+        try:
+            await context.step("charge", divmod, 1, 0)
+        finally:
+            await context.step("release", int)
+
+    quorate_cluster.serve(saga)
+    task_id = client.submit(saga).id
+    quorate_cluster.advance(2)
+    opened = visit(quorate_cluster.url)
+    tab = opened.go(f"tasks/{task_id}")
+
+    expect(tab.locator(".callout.warn")).to_contain_text("other inputs")
+    expect(tab.get_by_role("row").filter(has_text="release#1")).to_contain_text("compensation")
+    expect(tab.get_by_role("button", name="Retry from charge#1")).to_have_count(0)
+    take_picture(tab, "compensated")
+    step(tab, "charge#1").click()
+    tab.get_by_role("button", name="Retry from this step charge#1").click()
+    expect(tab.get_by_role("dialog")).to_contain_text("if the compensation release#1 has undone")
+    assert opened.errors == []

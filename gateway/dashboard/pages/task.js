@@ -23,7 +23,14 @@ import { hasLostWorkers } from "../verdicts.js";
 import { graphPart } from "./graph.js";
 import { loadLogs, loadOutput, logsPart, outputPart } from "./output.js";
 import { phasesOf, timeOf } from "./phases.js";
-import { failedStep, isOnlyStepLeft, loadRelatives, loadSteps, stepsPart } from "./steps.js";
+import {
+	failedStep,
+	isOnlyStepLeft,
+	loadRelatives,
+	loadSteps,
+	stepsPart,
+	undoingFrom,
+} from "./steps.js";
 import { actions, canRetry, retryFrom } from "./task_actions.js";
 import { dataOf, progressBar, reasonOf, took } from "./task_table.js";
 import { valueBlock } from "./values.js";
@@ -78,9 +85,11 @@ export const task = {
 	},
 
 	view({ one, events, output, logs, queue, tree, relatives, path, workers }, _route, draw) {
-		const retry = canRetry(one) && ((name) => retryFrom(one, name));
+		const retry = canRetry(one) && ((name) => retryFrom(one, name, undoingFrom(tree, name)));
 		const step = one.status === "failed" && failedStep(tree);
+		const undoing = step && undoingFrom(tree, step.name);
 		const hasRetry = canRetry(one) && !(step && isOnlyStepLeft(step, tree));
+		const failing = [...tree.steps.values()].find((each) => each.until && each.failed_attempts);
 		const isLive = one.status === "processing";
 		return [
 			crumbs(link(["tasks"], "Tasks"), link(["types", one.type], brief(one.type, 40))),
@@ -90,12 +99,24 @@ export const task = {
 						"bad",
 						["It failed at the step ", h("b", step.name), `: ${brief(step.error, 200)}`],
 						retry &&
+							!undoing &&
 							actionButton(`Retry from ${brief(step.name, 24)}`, () => retry(step.name), {
 								class: !hasRetry && "main",
 							}),
 					)
 				: h("p.why", isUndoing(one) && "It is being cancelled. ", why(one, queue, workers)),
+			undoing &&
+				retry &&
+				h(
+					"p.hint",
+					"It has begun to compensate with ",
+					h("b", undoing.name),
+					". ",
+					h("b", "Retry"),
+					" only finishes that. To start over, open the first step that was undone, and retry from it.",
+				),
 			step &&
+				!undoing &&
 				hasRetry &&
 				h(
 					"p.hint",
@@ -120,7 +141,7 @@ export const task = {
 					values(one),
 					card("What happened", null, timeline(one, events, { path, workers })),
 				),
-				card("Details", null, facts(one, workers)),
+				card("Details", null, facts(one, workers, failing)),
 			),
 		];
 	},
@@ -169,7 +190,7 @@ function values(one) {
 const hasGoneOn = ({ data, result }) =>
 	data?.celery?.envelope && typeof result === "string" && /^(Retry|Ignore)\b/.test(result);
 
-const facts = (one, workers) =>
+const facts = (one, workers, failing) =>
 	h(
 		"dl.facts.rows",
 		fact("Id", h("code", one.id)),
@@ -195,12 +216,14 @@ const facts = (one, workers) =>
 		fact("Priority", one.priority),
 		fact("Submitted", time(one.created_at)),
 		fact("Last run took", took(one)),
-		fact(
-			"Failed attempts",
-			one.status === "failed" && one.attempts < one.max_attempts
-				? `${one.attempts}; this error is not retried`
-				: `${one.attempts} of ${one.max_attempts}`,
-		),
+		failing
+			? fact("Failed attempts", `${failing.failed_attempts}, of the step ${failing.name}`)
+			: fact(
+					"Failed attempts",
+					one.status === "failed" && one.attempts < one.max_attempts
+						? `${one.attempts}; this error is not retried`
+						: `${one.attempts} of ${one.max_attempts}`,
+				),
 		one.worker_id && fact("Worker", workerLink(one.worker_id, workers)),
 		one.code_version && fact("Version", one.code_version),
 		one.timeout !== null && fact("Timeout", duration(one.timeout)),

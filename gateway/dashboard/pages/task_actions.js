@@ -34,16 +34,19 @@ function changes(one) {
 	);
 }
 
-export async function retryFrom(one, from) {
+export async function retryFrom(one, from, undoing) {
 	let later;
 	try {
 		later = (await read(`${path(one)}/later-signals`, { from })).signals;
 	} catch (problem) {
 		return tell(`Nothing was changed: ${problem.message}.`, { isError: true });
 	}
+	const caution = undoing
+		? ` Earlier steps do not: if the compensation ${undoing.name} has undone one, retry from that.`
+		: "";
 	await ask({
 		question: `Retry from ${from}?`,
-		detail: "This step and all later ones run again, even those that have completed.",
+		detail: `This step and all later ones run again, even those that have completed.${caution}`,
 		choice: later.length > 0 && choiceOfSignals(later),
 		isDangerous: true,
 		run: ({ signals }) => change("POST", `${path(one)}/retry`, { from, signals }),

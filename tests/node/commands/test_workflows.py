@@ -83,7 +83,7 @@ def test_a_task_is_cancelled_by_force_and_retried_from_a_step(run, client, ids):
     forced = run("cancel", ids.order, "--force")
     retried = run("retry", ids.order, "--from", "reserve#1")
 
-    assert "--force ends it now" in asked.stderr
+    assert "--force` ends it now" in asked.stderr
     assert (forced.stdout, forced.stderr) == (f"{ids.order}  cancelled\n", "")
     assert retried.stdout == f"{ids.order}  pending\n"
     assert [step["task_id"] for step in client.steps(ids.order)] == [ids.quote]
