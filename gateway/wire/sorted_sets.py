@@ -23,7 +23,7 @@ class SortedSet(set[Any]):
     _to_pop: list[Any]
 
     def __iter__(self) -> Iterator[Any]:
-        return iter(_sorted(set.__iter__(self)))
+        return _sorted(list(set.__iter__(self)))
 
     def __repr__(self) -> str:
         return f"{{{', '.join(map(repr, self))}}}" if self else "set()"
@@ -45,7 +45,7 @@ class SortedFrozenSet(frozenset[Any]):
     __slots__ = ()
 
     def __iter__(self) -> Iterator[Any]:
-        return iter(_sorted(frozenset.__iter__(self)))
+        return _sorted(list(frozenset.__iter__(self)))
 
     def __repr__(self) -> str:
         return f"frozenset({{{', '.join(map(repr, self))}}})" if self else "frozenset()"
@@ -81,10 +81,12 @@ def _fields(value: Any) -> list[tuple[str, Any]]:
     return [(name, getattr(value, name, None)) for name in names]
 
 
-def _sorted(unsorted: Iterable[Any]) -> list[Any]:
-    items = list(unsorted)
-    needs_key = set(map(type, items)) not in ({str}, {int})  # Without one, it is much quicker.
-    return sorted(items, key=_key) if needs_key else sorted(items)
+def _sorted(items: list[Any]) -> Iterator[Any]:
+    key: Any = None if set(map(type, items)) in ({str}, {int}) else _key  # None is much quicker.
+    if items:
+        first = min(items, key=key)  # `next(iter(…))` needs no more.
+        yield first
+        yield from (each for each in sorted(items, key=key) if each is not first)
 
 
 def _key(item: Any) -> tuple[str, Any]:

@@ -156,9 +156,12 @@ class HandlerRun:
         """Watch an async handler from its start, unless its type is known to use no steps."""
         if self._steps is None:
             return
-        may_use = self._steps.shared.uses_steps.get(self._handler.name, True)
-        if (may_use or self._lease.get("steps")) and not self._is_first_replay:
+        uses = bool(self._lease.get("steps")) or self._steps.shared.uses_steps.get(
+            self._handler.name
+        )
+        if uses is not False and not self._is_first_replay:
             self._activity = Activity(self._loop, self.context, is_late=False)
+            self._activity.expects_steps = bool(uses)
 
     @property
     def _is_first_replay(self) -> bool:

@@ -137,6 +137,8 @@ def failure(error: BaseException, *, advises: bool = False) -> Failed:
     is_bare = isinstance(error, GiveUp | ProcessFailedError)
     message = message_of(error)
     text = message if is_bare else f"{type(error).__name__}: {message}"
+    if isinstance(error, BaseExceptionGroup) and is_saved(error):
+        text += f": {failure(error.exceptions[0]).error}"
     if isinstance(error, NotStarted):
         return Failed(_bounded(text), started=False, is_returned=isinstance(error, ProcessNotReady))
     if isinstance(error, UnreportableError):

@@ -19,6 +19,7 @@ from quorate.node.worker.steps.functions import running_step
 Task = asyncio.Task[Any]
 
 TURNS_MAX = 1_000  # How many turns of the loop a run gets to come to rest.
+_PLAIN_TURNS_MAX = 3  # The same if it may use no steps, so that its timeouts stay on time.
 _ASYNCIO_TIMEOUTS = ("asyncio.tasks", "asyncio.timeouts")
 _SLEEP = "_set_result_unless_cancelled"  # The callback of `asyncio.sleep`.
 
@@ -79,6 +80,7 @@ class Timer:
 
     def _remove(self) -> bool:
         self.handle.cancel()
+        self._run.new_timeouts.pop(self, None)
         return self._run.timers.pop(self, False)
 
 
@@ -86,6 +88,7 @@ class Activity:
     """What one run has scheduled, apart from the functions of its steps."""
 
     listener: TimerListener | None = None
+    expects_steps = False
 
     def __init__(self, loop: asyncio.AbstractEventLoop, run: object, *, is_late: bool) -> None:
         """Watch the code whose `current_run` is *run*, until `close`."""
@@ -93,13 +96,15 @@ class Activity:
         self.callbacks = 0  # If this stays equal for a turn of the loop, the run is at rest.
         self.tasks: dict[Task, Task | None] = {}  # The unfinished ones, with their creators.
         self.timers: dict[Timer, bool] = {}
+        self.new_timeouts: dict[Timer, None] = {}  # The listener takes them from here.
         self._key = id(run)
         self._wrapper = _wrappers.get(loop) or _Wrapper(loop)
         self._wrapper.runs[self._key] = self
 
     def when_at_rest(self, then: Callable[[bool], None], before: int = -1, turns: int = 0) -> None:
         """Call *then* after a turn in which the run has scheduled nothing, or else with False."""
-        if self.callbacks == before or turns == TURNS_MAX:
+        turns_max = TURNS_MAX if self.expects_steps or self.listener else _PLAIN_TURNS_MAX
+        if self.callbacks == before or turns >= turns_max:
             then(self.callbacks == before)
         else:
             self._wrapper.call_unwatched(self.when_at_rest, then, self.callbacks, turns + 1)
@@ -177,6 +182,8 @@ class _Wrapper:
         timer = Timer(run, time if self._is_absolute else self._loop.time() + time, callback, args)
         timer.handle = self._timer(time, timer.on_due, context=self._unwatched)
         run.timers[timer] = True
+        if not timer.is_sleep:
+            run.new_timeouts[timer] = None
         return timer
 
 

@@ -6,6 +6,9 @@ It searches all objects of the process, so a worker in production must not use i
 from __future__ import annotations
 
 import gc
+import re
+import sys
+import traceback
 from typing import Any
 from uuid import UUID
 
@@ -18,8 +21,12 @@ _ITERATOR: type = type(iter({0}))
 
 
 def mistake_in(step: Single) -> GiveUp | None:
-    """The error if an input of *step* is an item of a set that is being iterated."""
-    given = {id(each) for each in values_of(step.call) if _has_salted_hash(each)}
+    """The error if the caller makes *step* for an item of a set that is being iterated."""
+    frames = (frame for frame, _line in traceback.walk_stack(sys._getframe()))
+    values = [*values_of(step.call), *(e for frame in frames for e in frame.f_locals.values())]
+    # A step that is named after its item may come in any order.
+    unnamed = (each for each in values if type(each) is not str or not _names(step, each))
+    given = {id(each) for each in unnamed if _has_salted_hash(each)}
     iterators = [each for each in gc.get_objects() if type(each) is _ITERATOR] if given else []
     for items in gc.get_referents(*iterators):
         if type(items) in (set, frozenset) and not given.isdisjoint(map(id, items)):
@@ -28,6 +35,12 @@ def mistake_in(step: Single) -> GiveUp | None:
                 f" order in each process. {REMEDIES}"
             )
     return None
+
+
+def _names(step: Single, item: str) -> bool:
+    return (
+        re.search(rf"(?<![^\W_]){re.escape(item[:200])}(?![^\W_])", base_of(step.name)) is not None
+    )
 
 
 def _has_salted_hash(value: Any) -> bool:

@@ -11,7 +11,7 @@ import contextlib
 import dataclasses
 import math
 import zlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Hashable, Iterable, Iterator
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
@@ -19,7 +19,7 @@ from functools import partial
 from hashlib import blake2b
 from itertools import islice
 from pathlib import PurePath
-from types import FunctionType, NoneType
+from types import FunctionType, MethodType, NoneType
 from typing import Any
 from uuid import UUID
 
@@ -51,14 +51,17 @@ def digest(salt: str, call: Call) -> str:
 def exact_digest(salt: str, call: Call) -> tuple[str, bool]:
     """The exact digest, and whether it has had to leave out an object."""
     reader = _Reader(is_exact=True)
-    texts = ",".join(map(reader.text, values_of(call)))
+    texts = ",".join(map(reader.text, values_of(call, is_exact=True)))
     hidden = (each for each in _captured(call[0]) if not _is_unchangeable(each))
     has_hidden = any(each is not None and not issubclass(type(each), Context) for each in hidden)
     return _hashed(f"{salt} {texts}", 10), reader.has_left_out or has_hidden
 
 
-def values_of(call: Call) -> list[Any]:
-    """The arguments of a call, and the unchangeable values that its function has captured."""
+def values_of(call: Call, *, is_exact: bool = False) -> list[Any]:
+    """The arguments of a call, and the values that its function has captured.
+
+    Those for the exact digest must be unchangeable: any change would make the step run again.
+    """
     work, args, kwargs = call
     values = [*args]
     for name in sorted(kwargs):
@@ -68,16 +71,27 @@ def values_of(call: Call) -> list[Any]:
     elif type(work) is Submission:
         values += (work.data, work.type, work.options.get("tenant"), work.options.get("key"))
     elif type(work) is partial:
-        values += values_of((work.func, work.args, work.keywords))
+        values += values_of((work.func, work.args, work.keywords), is_exact=is_exact)
     elif type(work) is not FunctionType or "<" in work.__qualname__:
-        values += filter(_is_unchangeable, _captured(work))
+        values += filter(_is_unchangeable, _captured(work)) if is_exact else _captured(work)
     return values
+
+
+def share_argument(one: Call, other: Call) -> bool:
+    """Whether two calls get the same list, dict or other changeable value."""
+    changeable = {
+        id(each) for each in (*one[1], *one[2].values()) if not issubclass(type(each), Hashable)
+    }
+    given = (*other[1], *other[2].values())
+    return any(id(each) in changeable and not issubclass(type(each), Context) for each in given)
 
 
 def _captured(function: Any) -> Iterator[Any]:
     """The object of a method, or the variables of a lambda or an inner function."""
     if type(function) is not FunctionType or "<" not in function.__qualname__:
-        yield getattr(function, "__self__", None)
+        owner = getattr(function, "__self__", None)
+        if type(function) is MethodType or _is_unchangeable(owner):  # Not the list of `append`.
+            yield owner
         return
     yield from function.__defaults__ or ()
     for cell in function.__closure__ or ():

@@ -108,6 +108,13 @@ class Part(Step[Any]):
         for each in self.singles():
             each.lose(replay)
 
+    def mark(self, compensates: str) -> None:
+        """Make a step that was prepared earlier a part of the compensation that waits for it."""
+
+    def final_name(self) -> str:
+        """The name, now that `Matching` has renamed the steps that match by their inputs."""
+        return self.name
+
     def drop(self) -> None:
         """End the step as cancelled without saving that, which each replay does again."""
         if not self.is_settled:
@@ -129,6 +136,7 @@ class Single(Part):
     is_started = False  # Whether this run has started it.
     is_racing = False
     is_needless = False  # Whether this run has cancelled it.
+    is_awaited = False  # Set only where `Matching` needs to know.
     has_emitted = False
     inputs: str | None = None
     options: Object = MappingProxyType({})  # Those of a function, from `using`.
@@ -148,6 +156,12 @@ class Single(Part):
                 raise StepsChanged(self.name, f"is a {self.kind}, but was saved as a {saved.kind}")
             self.position = saved.position
         return self.position
+
+    def mark(self, compensates: str) -> None:
+        saved = self.workflow.replay.saved.get(self.name)
+        is_new = not self.is_started if saved is None else saved.compensates
+        if is_new and not self.compensates:
+            self.compensates, self.is_protected = compensates, self.kind != "sleep"
 
     def _was_rejected(self, saved: Saved) -> bool:
         error = saved.failure(self.name).error if saved.status == "failed" else None
@@ -269,11 +283,25 @@ class Group(Part):
     """A step that consists of others."""
 
     def __init__(self, workflow: Workflow, members: Sequence[Part]) -> None:
-        names = [each.name for each in members[:3]] + ["…"] * (len(members) > 3)
         self.workflow = workflow
-        self.name = f"{type(self).__name__.lower()}({', '.join(names)})"
         self._members = members
+        self.final_name()
         self._open = list(dict.fromkeys(members))  # Those that `look` must still look at.
+        self.is_protected = self._is_protected()
+
+    def final_name(self) -> str:
+        names = [each.final_name() for each in self._members[:3]] + ["…"] * (len(self._members) > 3)
+        self.name = f"{type(self).__name__.lower()}({', '.join(names)})"
+        return self.name
+
+    @abstractmethod
+    def _is_protected(self) -> bool:
+        """Whether the members make this the work of a compensation."""
+
+    def mark(self, compensates: str) -> None:
+        for each in self._members:
+            each.mark(compensates)
+        self.is_protected = self._is_protected()
 
     def unended(self) -> Iterator[Single | Signal]:
         for each in self._open:
@@ -290,9 +318,8 @@ class All(Group):
 
     _latest = 0  # The last position of the members that have left `_open`.
 
-    def __init__(self, workflow: Workflow, members: Sequence[Part]) -> None:
-        super().__init__(workflow, members)
-        self.is_protected = bool(members) and all(each.is_protected for each in members)
+    def _is_protected(self) -> bool:
+        return bool(self._members) and all(each.is_protected for each in self._members)
 
     def look(self, replay: Replay, claims: Claims) -> int | None:
         if self.is_settled:
@@ -330,10 +357,9 @@ class All(Group):
 class First(Group):
     """Ends with the member that ends first, and cancels the others."""
 
-    def __init__(self, workflow: Workflow, members: Sequence[Part]) -> None:
-        super().__init__(workflow, members)
-        if any(each.is_protected for each in members):
-            self.is_protected = all(each.compensates for each in self.singles())
+    def _is_protected(self) -> bool:
+        has_work = any(each.is_protected for each in self._members)
+        return has_work and all(each.compensates for each in self.singles())
 
     def look(self, replay: Replay, claims: Claims) -> int | None:
         if self.is_settled:

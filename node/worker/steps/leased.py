@@ -188,14 +188,23 @@ class LeasedWorkflow(Workflow):
     def _settle(self, step: Part) -> bool:
         if running_step.get() is not None and not step.is_settled:
             self._check_caller(step.name)
-        if not self._is_closed:
-            self._unwaited.pop(step, None)
+        if step in self._unwaited:
+            self._on_first_wait(step)
         if self._ending is not None or not (step.is_settled or self._may_end_at_once()):
             return False
         is_settled = self.replay.settle(step)
         if self.replay.backlog.steps or self.replay.waits:  # Losers of a race, or other branches.
             self._plan()
         return is_settled
+
+    def _on_first_wait(self, step: Part) -> None:
+        if not self._is_closed:
+            del self._unwaited[step]
+        if compensates := self._compensation():
+            step.mark(compensates)
+        if self.replay.journal.has_compensations or not self.replay.is_loaded:
+            for each in step.singles():
+                self.replay.matching.reach(each)
 
     def _may_end_at_once(self) -> bool:
         """Whether the caller may have an outcome without regard to other branches."""
@@ -264,6 +273,8 @@ class LeasedWorkflow(Workflow):
             self.replay.is_leaving |= not has_branches
             if error is None and self._ending is None:
                 self._warn_of_changed_inputs()
+            elif self._ending is None and not has_branches:
+                self._warn_of_forgotten_compensations()
             is_busy = self._ending is None and (self._saver.is_busy or has_branches)
             if is_busy or self.replay.running:
                 self._finishing = Future()
@@ -275,6 +286,14 @@ class LeasedWorkflow(Workflow):
         """Return whether other branches may still start steps."""
         # `gather` raises as soon as one branch has, while others may still be compensating.
         return self.replay.has_shown_cancel and self._branches.has_others
+
+    def _warn_of_forgotten_compensations(self) -> None:
+        for step in self._forgotten:
+            if isinstance(step, Part) and step.is_protected:
+                self.replay.backlog.warn(
+                    f"the compensation {step.name!r} never started, because the handler did not"
+                    " wait for it: await it, or call its result() in a plain handler"
+                )
 
     def _warn_of_changed_inputs(self) -> None:
         matching = self.replay.matching
@@ -387,7 +406,7 @@ class LeasedWorkflow(Workflow):
         if replay.failure is not None:
             self._end(replay.failure)
         elif self._is_closed and not (replay.has_shown_cancel or self._owes_steps):
-            replay.warn_of_cut_compensations("the end of the handler")
+            replay.warn_of_cut_compensations("the end of the handler", replay.waits)
             if replay.backlog.warnings:
                 self._plan()
             else:

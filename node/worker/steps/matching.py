@@ -6,6 +6,7 @@ still go away. So it only keeps new steps from starting, and ends the run if not
 
 from __future__ import annotations
 
+import re
 from collections import Counter, defaultdict
 from collections.abc import Callable
 from functools import cached_property
@@ -17,9 +18,14 @@ from quorate.node.worker.steps.journal import Journal, is_asked_for
 from quorate.node.worker.steps.kinds import Single, StepsChanged
 
 REMEDIES = (
-    "Loop over sorted(…), give each item a step name of its own, or write"
-    ' @task(match_steps="inputs"). If the inputs do not matter, write @task(match_steps="number")'
+    "Loop over sorted(…), give each item a step name of its own, or pass the item as an argument"
+    ' with @task(match_steps="inputs")'
 )
+_IN_FLIGHT = (
+    "Only the last of these helps a workflow that has begun: new names would repeat its steps. If"
+    ' the inputs do not say which item it is, write @task(match_steps="number")'
+)
+_DIGITS = re.compile(r"\d+")
 
 
 class Matching:
@@ -61,6 +67,15 @@ class Matching:
         else:
             self._early.append(step)
 
+    def reach(self, step: Single) -> None:
+        """Note that the run has come to *step*. An ordinary step may have a compensation's name."""
+        step.is_awaited = True
+        if step.name in self._unreached:
+            saved = self._saved.get(step.name)
+            is_same = saved is None or step.inputs in (None, saved.inputs or step.inputs)
+            if step.compensates or is_same:
+                del self._unreached[step.name]
+
     def objection(self) -> GiveUp | None:
         """Why the run must have no new effect, unless it asks for further saved steps first."""
         if self._has_differences and (mixed := self.mix_up()):
@@ -73,8 +88,8 @@ class Matching:
         return GiveUp(
             f"an earlier run began to compensate with the step {first!r}, and this run would go on"
             f" as if it had not. Check that the compensation is whole: its last step, {last!r}, has"
-            f" {how}. Then retry with from_step set to the first step that was undone. If nothing"
-            f" was undone, retry with from_step={first!r}, and make that step inside"
+            f" {how}. Then retry from the first step that was undone (from_step in Python). If"
+            f" nothing was undone, retry from {first!r}, and make that step inside"
             " `with context.compensating(False):`"
         )
 
@@ -87,10 +102,10 @@ class Matching:
         """The proof that steps of one name have come in another order, if there is one."""
         while self._has_differences and self._odd:
             step, is_saved = self._odd[-1]
-            for name in self._by_inputs.get((base_of(step.name), step.inputs), ()):
+            for name in self._by_family.get((_family_of(step.name), step.inputs), ()):
                 if self._has_taken(step, name, is_saved=is_saved):
                     how = f"has the inputs with which {name!r} was saved, so the order has changed"
-                    return StepsChanged(step.name, f"{how}. {REMEDIES}")
+                    return StepsChanged(step.name, f"{how}. {REMEDIES}. {_IN_FLIGHT}")
             self._odd.pop()
         return None
 
@@ -112,18 +127,17 @@ class Matching:
         differs = False
         if self.mode != "number" and step.inputs is not None:
             differs = saved is not None and saved.inputs not in (None, step.inputs)
-            if self.mode is None and (differs or saved is None):
+            if differs or saved is None:
                 self._odd.append((step, differs))
         if differs:
             self._has_differences = True
             self._warn(
                 f"a replay gave the step {base_of(step.name)!r} other inputs than it was saved"
-                " with. That is harmless for a fresh id, but not for another item of a loop."
-                f" {REMEDIES}"
+                " with. If it is in a loop, make sure that the order is the same in each run. If"
+                ' only a fresh id or the like differs, @task(match_steps="number") ends the check'
             )
-        # An ordinary step may have the name of a compensation.
-        if self._unreached and (step.compensates or not differs):
-            self._unreached.pop(step.name, None)
+        if step.compensates or step.is_awaited:
+            self.reach(step)
 
     def _has_taken(self, step: Single, name: str, *, is_saved: bool) -> bool:
         """Whether *step* is the call that was saved as *name*, and not just an equal one."""
@@ -132,11 +146,16 @@ class Matching:
             return is_saved
         if other.inputs == step.inputs:
             return False
+        if is_saved:
+            return True
         # A list that functions fill stays as it is in a replay, and then grows as it did before.
+        if inputs.share_argument(step.call, other.call) and self._has_changed(other):
+            return False
         alike = (each for each in self.asked.values() if each.inputs == other.inputs)
-        return is_saved or not any(
-            each is not other and base_of(each.name) == base_of(name) for each in alike
-        )
+        return not any(e is not other and _family_of(e.name) == _family_of(name) for e in alike)
+
+    def _has_changed(self, step: Single) -> bool:
+        return inputs.digest(self._salt, step.call) != step.inputs
 
     def _name_by_inputs(self, step: Single) -> str:
         base = base_of(step.name)
@@ -168,6 +187,13 @@ class Matching:
             found[base_of(name), self._saved[name].inputs].append(name)
         return found
 
+    @cached_property
+    def _by_family(self) -> dict[tuple[str, str | None], list[str]]:
+        found = defaultdict(list)
+        for name, saved in self._saved.items():
+            found[_family_of(name), saved.inputs].append(name)
+        return found
+
     def _compensations(self) -> dict[str, None]:
         """The saved steps that the run must reach before it has a new effect.
 
@@ -190,3 +216,8 @@ class Matching:
 def base_of(name: str) -> str:
     """The name of a step without its number."""
     return name.rpartition("#")[0] or name
+
+
+def _family_of(name: str) -> str:
+    """What the names of one loop have in common, even if they count its turns."""
+    return _DIGITS.sub("", base_of(name))

@@ -10,7 +10,7 @@ import asyncio
 import math
 from collections.abc import Generator
 from functools import cached_property
-from typing import Any, cast
+from typing import Any, NoReturn, cast
 
 from quorate.node.worker.actions import Object
 from quorate.node.worker.context import Context
@@ -20,7 +20,6 @@ from quorate.node.worker.steps.kinds import Part, Single, Until, Wait
 from quorate.node.worker.steps.leased import LeasedWorkflow
 from quorate.node.worker.steps.matching import base_of
 from quorate.node.worker.steps.order import Order
-from quorate.node.worker.steps.replay import AT_ONCE
 from quorate.node.worker.steps.saving import Link, Shared
 from quorate.node.worker.steps.timeouts import Timeout, Timeouts
 from quorate.node.worker.steps.waiters import OrderedWaiter, Waiter
@@ -53,6 +52,8 @@ class OrderedWorkflow(LeasedWorkflow):
         self._left_children: list[Single] = []  # Their waits were cancelled.
         self._unreached: set[object] = set()  # The task's cancellation found them at no step.
         self._patience_seconds = min(MISSING_SECONDS, (lease.get("timeout") or math.inf) / 2)
+        self._has_final_names = self.replay.is_loaded
+        self.replay.is_leaving = activity.is_late  # The next run is watched with all its timers.
         activity.listener = self
 
     @cached_property
@@ -64,7 +65,27 @@ class OrderedWorkflow(LeasedWorkflow):
     def wait(self, step: Part) -> Generator[Any, None, Any]:
         if asyncio._get_running_loop() is not self._loop:
             return super().wait(step)
+        if self._activity.callbacks != self._calm and step in self._unwaited:
+            return self._wait_with_scope(step)
         return self._wait(step, self._new_waiter)
+
+    def _wait_with_scope(self, step: Part) -> Generator[Any, None, Any]:
+        """If asyncio has just thrown an exception into a coroutine, Python hides the `except`
+        blocks of that coroutine's callers until its next turn.
+        """
+        if not (compensation.current().compensates or self._is_closed or self._ending):
+            try:
+                yield
+            except asyncio.CancelledError:
+                self.note_wait(step)
+                raise
+        return (yield from self._wait(step, self._new_waiter))
+
+    def restart(self, checkpoint: Any) -> NoReturn:
+        if asyncio._get_running_loop() is self._loop:
+            self.replay.warn_of_cut_compensations("context.restart", self.replay.waits)
+            self._saver.send_last_warnings()
+        super().restart(checkpoint)
 
     def _new_waiter(self, step: Part, owner: Any) -> OrderedWaiter:
         return OrderedWaiter(step, owner, self._on_cancel)
@@ -121,16 +142,13 @@ class OrderedWorkflow(LeasedWorkflow):
             self._timeouts.forget(timer)
 
     def _must_poll(self) -> bool:
-        return super()._must_poll() or (bool(self._order.timeouts) and self._timeouts.is_any_due)
+        return super()._must_poll() or (bool(self._order.timeouts) and self._timeouts.needs_cluster)
 
     def _until(self) -> Until:
         replay, until = self.replay, super()._until()
-        if self._activity.is_late:
-            return AT_ONCE  # The next run is watched from its start, with all its timers.
         if not self._activity.timers or replay.is_leaving or not self._order.may_time_out:
             return until
-        self._timeouts.save_all(self._loop.time())
-        return until + self._timeouts.until()
+        return until + self._timeouts.save_all(self._loop.time())
 
     def _interrupt_all(self, ending: Any) -> None:
         super()._interrupt_all(ending)
@@ -143,6 +161,10 @@ class OrderedWorkflow(LeasedWorkflow):
         replay, activity = self.replay, self._activity
         if self._woken or self._is_probing or not replay.is_loaded:
             return replay.is_loaded
+        if not self._has_final_names:
+            self._has_final_names = True
+            for each in replay.waits:
+                each.rank = each.step.final_name(), each.rank[1]
         if not (replay.waits or self._is_closed or self._order.timeouts or self._owed_cancels):
             self._fire_unnamed()
             return False
@@ -167,6 +189,7 @@ class OrderedWorkflow(LeasedWorkflow):
     def _fire_unnamed(self) -> None:
         """Fire the timers that became due beside waits that have ended since."""
         for timer in [each for each in self._activity.timers if each.is_due]:
+            self._timeouts.forget(timer)
             timer.fire()
 
     def _on_rest(self, has_rested: bool) -> None:
@@ -248,6 +271,8 @@ class OrderedWorkflow(LeasedWorkflow):
         asked, self._to_cancel = sorted(self._to_cancel, key=lambda each: each.rank), []
         cancelled = [each for each in asked if each in self.replay.waits and not self._spares(each)]
         self._woken.update(cancelled)
+        cut = (each for each in cancelled if self._is_from_outside(each) and not each.is_cancelled)
+        self.replay.warn_of_cut_compensations("the cancellation of its branch", cut)
         for each in cancelled:
             self._left_children += [step for step in each.step.singles() if step.kind == "task"]
             each.cancel()
@@ -256,18 +281,21 @@ class OrderedWorkflow(LeasedWorkflow):
             self._interrupt(sorted(missed, key=lambda each: each.rank))
         return bool(self._woken)
 
-    def _spares(self, waiter: OrderedWaiter) -> bool:
+    def _is_from_outside(self, waiter: OrderedWaiter) -> bool:
         """Whether the wait is part of a compensation, which code outside it wants to cancel."""
-        if waiter.scope is None or waiter.scope == self._timed_out:
+        scope = waiter.scope
+        if not scope.compensates or scope == self._timed_out:
             return False
-        origin = waiter.scope.task or cast("Task", waiter.owner)
-        if not origin.cancelling():
+        return bool((scope.task or cast("Task", waiter.owner)).cancelling())
+
+    def _spares(self, waiter: OrderedWaiter) -> bool:
+        if not (waiter.step.is_protected and self._is_from_outside(waiter)):
             return False
-        if origin is not waiter.owner:
+        if waiter.scope.task is not waiter.owner:
             self.replay.backlog.warn(
-                f"a compensation was cancelled while its branch waited for"
-                f" {base_of(waiter.step.name)!r}. Its branches finish, but the code after them does"
-                " not run: use context.all instead of branches"
+                f"a compensation was cancelled while it waited for {base_of(waiter.step.name)!r}"
+                " with gather or wait_for. That step finishes, but the code after it does not run:"
+                " use context.all or asyncio.timeout instead"
             )
         self._owed_cancels[cast("Task", waiter.owner)] = None
         return True
@@ -276,7 +304,9 @@ class OrderedWorkflow(LeasedWorkflow):
         """Cancel the spared asyncio tasks again that have come to the end of their compensation."""
         if not self._owed_cancels:
             return False
-        spared = {each.owner for each in self._waiters() if each.step.is_protected}
+        protected = [each for each in self._waiters() if each.step.is_protected]
+        spared: set[object] = {each.owner for each in protected}
+        spared.update(each.scope.task for each in protected if type(each) is OrderedWaiter)
         due = [each for each in self._owed_cancels if each not in spared]
         for task in due:
             del self._owed_cancels[task]

@@ -189,8 +189,7 @@ class Replay:
             if wait.step.is_protected:
                 until += wait.step.until()
             else:
-                unended = wait.step.unended()
-                until += [[e.name] for e in unended if type(e) is Signal or e.name in self.saved]
+                until += [[each.name] for each in wait.step.unended() if self._may_end(each, wait)]
         return until or AT_ONCE
 
     @property
@@ -222,6 +221,9 @@ class Replay:
             for each in wait.step.unended()
             if type(each) is Single and each.position is None
         )
+
+    def _may_end(self, step: Single | Signal, wait: Wait) -> bool:
+        return isinstance(step, Signal) or (step.name in self.saved and self._is_wanted(step, wait))
 
     def _is_wanted(self, step: Single, wait: Wait) -> bool:
         if step.compensates:
@@ -365,14 +367,14 @@ class Replay:
         self.is_cancelling = False
         self.has_shown_cancel = self.has_shown_failure = self.has_news = True
         self.shown = max(self.shown, self.saved[CANCEL].position or 0)
-        self.warn_of_cut_compensations("a request to cancel")
+        self.warn_of_cut_compensations("a request to cancel", self.waits)
         for wait in self.waits:
             wait.is_cancelled = True
         return True
 
-    def warn_of_cut_compensations(self, cause: str) -> None:
-        """Say so if *cause* ends a compensation that waits for a sleep or a signal."""
-        for wait in self.waits:
+    def warn_of_cut_compensations(self, cause: str, waits: Iterable[Wait]) -> None:
+        """Say so if one of the *waits* that *cause* ends is part of a compensation."""
+        for wait in waits:
             for step in wait.step.unended():
                 if step.compensates:
                     name = base_of(step.name)

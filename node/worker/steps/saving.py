@@ -191,6 +191,12 @@ class Saver:
             body = {"wait": POLL_SECONDS, "cursor": replay.journal.cursor}
             self._poll = _Exchange(self._link, ("steps", body, {}), self._on_polled)
 
+    def send_last_warnings(self) -> None:
+        """Send the warnings of a run that ends now, without waiting for the answer."""
+        if "warnings" in (fields := self._newer_fields()):
+            body = {"steps": [], "cursor": self._replay.journal.cursor, **fields}
+            self._link.call("add_steps", body, {}, lambda _status, _page: None)
+
     def close(self) -> None:
         """Give up the requests in flight."""
         self._on_answer = None

@@ -6,9 +6,10 @@ Most timeouts never fire. So a sleep is saved only when its time has come, or th
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Iterable
 from typing import cast
 
-from quorate.cluster.state_machine.step_values import TIMER_PREFIX
+from quorate.cluster.state_machine.step_values import STEPS_MAX, TIMER_PREFIX
 from quorate.node.worker.retry import SECONDS_MAX
 from quorate.node.worker.steps.activity import Activity, Task, Timer
 from quorate.node.worker.steps.kinds import Single, Until, Wait
@@ -17,15 +18,17 @@ from quorate.node.worker.steps.waiters import Waiter
 from quorate.node.worker.steps.workflow import Workflow
 
 FIRED_MAX = 1_000  # A loop that polls with a timeout must not use up the task's steps.
+_STEPS_MAX = STEPS_MAX // 2  # Neither must a timeout around each step.
 _ANCHOR_CHARACTERS_MAX = 200
 
-SLEEP_WARNING = (
-    "a branch is in asyncio.sleep while another waits for a step. A replay may order them"
-    " differently, and a suspension ends that branch's sleep: use context.sleep"
+_TIMER_WARNING = (
+    "a branch is in asyncio.sleep, or in a timeout without a step, while another waits for a step."
+    " A replay may order them differently, and that time does not pass while the task is blocked:"
+    " use context.sleep"
 )
 _FULL_WARNING = (
-    f"{FIRED_MAX:,} asyncio timeouts have fired. Further ones are not saved, and do not fire while"
-    " the task is blocked: use context.first with context.sleep, or context.restart"
+    f"after {FIRED_MAX:,} asyncio timeouts or {_STEPS_MAX:,} steps, further timeouts do not fire"
+    " while the task is blocked: use context.first with context.sleep, or context.restart"
 )
 
 
@@ -47,13 +50,15 @@ class Timeouts:
         self._activity = activity
         self._order = order
         self._by_timer: dict[Timer, Timeout] = {}
+        self._due: dict[Timer, None] = {}
+        self._saved: dict[Timeout, bool] = {}  # Or about to be.
         self._uses: Counter[str] = Counter()
         self._fired = 0
 
     @property
-    def is_any_due(self) -> bool:
-        """Whether a timer waits only for the cluster to end its sleep."""
-        return any(timer.is_due for timer in self._by_timer)
+    def needs_cluster(self) -> bool:
+        """Whether the end of a sleep must reach this run, which cannot be suspended for it."""
+        return bool(self._due or (self._saved and self._replay.running))
 
     def name_new(self) -> None:
         """Give each new timeout a sleep. Its name must not depend on the order of the branches.
@@ -61,52 +66,57 @@ class Timeouts:
         So it is that of the first new wait of the timer's asyncio task and its descendants, or else
         that of the step that the handler got last.
         """
-        timers = self._activity.timers
-        new = [each for each in timers if not each.is_sleep and each not in self._by_timer]
+        new = self._activity.new_timeouts
         if not new or self._fired >= FIRED_MAX:
             return
-        anchors: dict[Task | None, str] = {}
-        for wait in sorted(self._order.fresh, key=lambda each: each.rank):
-            task = cast("Task", wait.owner) if isinstance(wait, Waiter) else None
-            while task is not None and task not in anchors:
-                anchors[task], task = wait.rank[0], self._activity.tasks.get(task)
+        self._activity.new_timeouts = {}
+        anchors = self._anchors(self._order.fresh)
         for timer in new:
-            anchor = anchors.get(timer.task, self._replay.latest).replace("#", " ")[
-                :_ANCHOR_CHARACTERS_MAX
-            ]
+            anchor = anchors.get(timer.task, self._replay.latest).removeprefix(TIMER_PREFIX)
+            anchor = anchor.replace("#", " ")[:_ANCHOR_CHARACTERS_MAX]
             self._uses[anchor] += 1
             step = Single(self._workflow, f"{TIMER_PREFIX}{anchor}#{self._uses[anchor]}", "sleep")
             self._replay.matching.add(step)
             timeout = self._by_timer[timer] = Timeout(step, timer)
             self._order.timeouts[timeout] = None
             self._order.fresh.append(timeout)
+            if step.name in self._replay.saved:
+                self._saved[timeout] = True
+            if timer.is_due:
+                self._due[timer] = None
 
     def defers(self, timer: Timer) -> bool:
         """Whether a timer whose time has come must wait until its sleep is saved."""
+        replay = self._replay
         if timer in self._by_timer:
-            return bool(self._replay.waits) or not self._replay.is_cancelling
-        if self._replay.waits and (timer.is_sleep or self._fired >= FIRED_MAX):
-            self._replay.backlog.warn(SLEEP_WARNING if timer.is_sleep else _FULL_WARNING)
-            return False
-        return bool(self._replay.waits)
+            is_deferred = bool(replay.waits) or not replay.is_cancelling
+        else:
+            is_deferred = bool(replay.waits) and not timer.is_sleep and self._fired < FIRED_MAX
+            if replay.waits and not is_deferred:
+                replay.backlog.warn(_TIMER_WARNING if timer.is_sleep else _FULL_WARNING)
+        if is_deferred:
+            self._due[timer] = None
+        return is_deferred
 
     def save_due(self) -> None:
         """Queue the sleeps of the timers whose time has come."""
-        for timer, timeout in self._by_timer.items():
-            if timer.is_due:
-                self._save(timeout.sleep, 0)
-
-    def save_all(self, now: float) -> None:
-        """Queue the sleeps of all timers, because the run ends."""
-        for timer in self._activity.timers:
+        for timer in list(self._due):
             if (timeout := self._by_timer.get(timer)) is not None:
-                self._save(timeout.sleep, min(max(timer.when - now, 0), SECONDS_MAX))
-            else:
-                self._replay.backlog.warn(SLEEP_WARNING if timer.is_sleep else _FULL_WARNING)
+                self._save(timeout, 0)
 
-    def until(self) -> Until:
-        """The sleeps that must wake the task."""
-        return [[each.sleep.name] for each in self._by_timer.values()]
+    def save_all(self, now: float) -> Until:
+        """Queue the sleeps of the timeouts around steps. Returns those that must wake the task."""
+        replay = self._replay
+        waiting = self._anchors(replay.waits)
+        for timer in self._activity.timers:
+            timeout = self._by_timer.get(timer)
+            if timer.is_sleep or timer.task not in waiting:
+                replay.backlog.warn(_TIMER_WARNING)
+            elif timeout and len(replay.saved) + len(replay.backlog.steps) < _STEPS_MAX:
+                self._save(timeout, min(max(timer.when - now, 0), SECONDS_MAX))
+            elif timeout not in self._saved:
+                replay.backlog.warn(_FULL_WARNING)
+        return [[each.sleep.name] for each in self._saved]
 
     def end(self, timeout: Timeout) -> None:
         """Fire a timer whose sleep has ended. If the sleep was cancelled, it gets a new one."""
@@ -115,15 +125,27 @@ class Timeouts:
             self._fired += 1
             self._replay.has_shown_failure = True
             timeout.timer.fire()
+        else:
+            self._activity.new_timeouts[timeout.timer] = None
 
     def forget(self, timer: Timer) -> None:
         """Cancel the sleep of *timer*, if it has one."""
+        self._due.pop(timer, None)
         if (timeout := self._by_timer.pop(timer, None)) is not None:
             del self._order.timeouts[timeout]
-            if timeout.sleep.is_started or timeout.sleep.name in self._replay.saved:
+            if self._saved.pop(timeout, False):
                 self._replay.cancel(timeout.sleep)
 
-    def _save(self, step: Single, seconds: float) -> None:
-        if not step.is_started and step.name not in self._replay.saved:
-            step.is_started = True
-            self._replay.backlog.add(step, {"sleep": round(seconds, 3)})
+    def _save(self, timeout: Timeout, seconds: float) -> None:
+        if timeout not in self._saved:
+            self._saved[timeout] = timeout.sleep.is_started = True
+            self._replay.backlog.add(timeout.sleep, {"sleep": round(seconds, 3)})
+
+    def _anchors(self, waits: Iterable[Wait]) -> dict[Task | None, str]:
+        """For each asyncio task, the name of the first of *waits* in it or in its descendants."""
+        anchors: dict[Task | None, str] = {}
+        for wait in sorted(waits, key=lambda each: each.rank):
+            task = cast("Task", wait.owner) if isinstance(wait, Waiter) else None
+            while task is not None and task not in anchors:
+                anchors[task], task = wait.rank[0], self._activity.tasks.get(task)
+        return anchors

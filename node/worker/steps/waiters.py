@@ -75,7 +75,7 @@ class OrderedWaiter(TaskWaiter):
         on_cancel: Callable[[OrderedWaiter], None],
     ) -> None:
         super().__init__(step, owner, _Asking())
-        self.scope = compensation.current() if step.is_protected else None
+        self.scope = compensation.current()
         self.woken.ask = partial(on_cancel, self)
 
     def cancel(self) -> None:

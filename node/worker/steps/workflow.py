@@ -283,7 +283,7 @@ def _check_option(step: str, name: str, value: object) -> None:
         OPTIONS[name].check.read(value)
     except Invalid as invalid:
         path, message = invalid.errors[0]
-        raise ValueError(f"step {step!r}: {name}{path} {message}") from None
+        raise ValueError(f"step {step!r}, option {name}{path}: {message}") from None
 
 
 def _sleep_fields(name: str, duration: object) -> Object:

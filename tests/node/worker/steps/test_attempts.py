@@ -145,9 +145,9 @@ def test_the_timeout_of_a_step_may_be_longer_than_that_of_its_task(quorate_clust
 @pytest.mark.parametrize(
     ("options", "error"),
     [
-        ({"max_attempts": 0}, "'ask#1': max_attempts must be .* 1 .*0"),
-        ({"timeout": "soon"}, "'ask#1': timeout must be .*soon"),
-        ({"backoff": {"jitter": 2}}, r"'ask#1': backoff\.jitter must be"),
+        ({"max_attempts": 0}, "'ask#1', option max_attempts: must be .* 1 .*0"),
+        ({"timeout": "soon"}, "option timeout: must be .*soon"),
+        ({"backoff": {"jitter": 2}}, r"option backoff\.jitter: must be"),
         ({"retries": 3}, "unknown option 'retries': it takes max_attempts, backoff, timeout"),
     ],
 )
@@ -159,3 +159,20 @@ def test_an_invalid_option_is_refused_at_once(options, error):
 def test_a_sleep_takes_no_options():
     with pytest.raises(TypeError, match="only a function or a child takes options"):
         Context().sleep("rest", 1).using(timeout=1)
+
+
+def test_a_function_whose_result_cannot_be_stored_keeps_its_key_for_a_retry(quorate_cluster):
+    keys = []
+
+    def charge(context):
+        keys.append(context.step_key)
+        return object() if len(keys) == 1 else "receipt"
+
+    @task("flow")
+    async def flow(context):
+        return await context.step("charge", charge, context)
+
+    handle = started(quorate_cluster, flow)
+    handle.retry()
+
+    assert (handle.result(timeout=30), keys[0]) == ("receipt", keys[1])

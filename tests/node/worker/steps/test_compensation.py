@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import threading
 
 import pytest
@@ -51,6 +52,12 @@ async def releases_in_a_branch(context, calls):
     await asyncio.gather(releases(context, calls))
 
 
+async def releases_after_an_error(context, calls):
+    with contextlib.suppress(OSError):
+        await asyncio.to_thread(offline)
+    await releases(context, calls)
+
+
 async def releases_and_fails(context, calls):
     await context.step("release", lambda: calls.append("release") or refuse())
 
@@ -86,7 +93,7 @@ async def releases_and_is_cut_off(context, calls):
     await context.step("release", release)
 
 
-@pytest.mark.parametrize("undo", [releases, releases_and_is_cut_off])
+@pytest.mark.parametrize("undo", [releases, releases_after_an_error, releases_and_is_cut_off])
 def test_the_next_run_does_not_go_on_past_a_compensation(quorate_cluster, undo):
     calls = []
 
@@ -106,6 +113,31 @@ def test_the_stop_says_how_far_the_compensation_has_come(quorate_cluster, is_chi
     quorate_cluster.advance(21)
 
     assert f"its last step, 'refund#1', has {how}." in handle.task()["error"]
+
+
+def test_a_step_that_was_prepared_earlier_is_a_compensation_too(quorate_cluster):
+    @task("flow")
+    async def flow(context):
+        undo = [context.step("release", int)]
+        try:
+            divmod(1, context.deliveries - 1)
+        except ZeroDivisionError:
+            await context.all(undo)
+            raise
+        await context.step("ship", int)
+
+    handle = started(quorate_cluster, flow)
+
+    assert (handle.status(), list(statuses(handle))) == ("failed", ["release#1"])
+
+
+def test_a_compensation_without_await_gives_a_warning(quorate_cluster):
+    async def forgets(context, calls):
+        context.step("release", calls.append, "release")
+
+    handle = started(quorate_cluster, order([], lambda _context: True, forgets))
+
+    assert "'release#1' never started" in handle.task()["warnings"][0]
 
 
 def test_an_alert_can_be_marked_as_no_compensation(quorate_cluster):
@@ -180,7 +212,7 @@ def test_a_cancel_lets_a_compensation_finish(quorate_cluster, how):
     settle(quorate_cluster)
 
     assert (handle.status(), calls[-2:]) == ("cancelled", ["refunded", "released"])
-    assert "compensation that waited for 'rest'" in handle.task()["warnings"][0]
+    assert "compensation that waited for 'rest'" in handle.task()["warnings"][-1]
 
 
 @pytest.mark.parametrize("joined_by", ["gather", "TaskGroup", "timeout"])
@@ -215,6 +247,24 @@ def test_neither_another_branch_nor_an_outer_timeout_cuts_a_compensation(
     quorate_cluster.advance(21)
 
     assert (handle.status(), calls) == ("failed", ["release"])
+
+
+@pytest.mark.parametrize("cause", ["context.restart", "the cancellation of its branch"])
+def test_a_compensation_that_is_cut_gives_a_warning(quorate_cluster, cause):
+    async def compensates(context):
+        with context.compensating():
+            await context.sleep("rest", 600)
+
+    @task("flow")
+    async def flow(context):
+        if not context.last_checkpoint:
+            branch = asyncio.create_task(compensates(context))
+            await context.step("other", int)
+            context.restart(True) if "restart" in cause else branch.cancel()
+
+    warnings = started(quorate_cluster, flow).task()["warnings"]
+
+    assert warnings == [f"{cause} has ended a compensation that waited for 'rest'"]
 
 
 def saga(calls, work, *, is_first=False, **options):

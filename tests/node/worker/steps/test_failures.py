@@ -170,7 +170,7 @@ async def fails_in_a_group(context):
         (returns_a_lock, "'lock#1' failed: the result cannot be reported"),
         (breaks_its_annotation, "must be int, not 'many'"),
         (has_an_invalid_child, "priority"),
-        (fails_in_a_group, "ExceptionGroup"),
+        (fails_in_a_group, "sub-exception): StepFailed: step 'lock#1' failed"),
     ],
 )
 def test_a_mistake_fails_the_task_without_a_retry(quorate_cluster, function, error):

@@ -90,9 +90,15 @@ async def negate(number: int) -> int:
     return -number
 
 
+def capturing(value):
+    return lambda: bool(value)
+
+
 FORMS = {
     "argument": lambda item: (str.upper, item),
     "closure": lambda item: (lambda: item.upper(),),  # noqa: PLW0108 - The form under test.
+    "captured dict": lambda item: (capturing({"to": item}),),
+    "captured record": lambda item: (capturing(Batch({item: frozenset()})),),
     "partial": lambda item: (partial(str.upper, item),),
     "method": lambda item: (Customer(item).upper,),
     "record": lambda item: (len, {"to": [Customer(item)]}),
@@ -121,6 +127,17 @@ def test_a_run_that_swaps_two_steps_leaves_the_task_to_another(quorate_cluster, 
     assert used == ["ab"]
     (error,) = filter(None, (each.get("error") for each in BlockingClient().task_events(handle.id)))
     assert error.startswith("steps_changed: step 'work#")
+
+
+@pytest.mark.parametrize("mode", [None, "inputs"])
+def test_a_mix_up_is_proved_under_counted_names_and_for_captured_items(quorate_cluster, mode):
+    @task("flow", match_steps=mode)
+    async def flow(context):
+        for number, name in enumerate("ab" if context.deliveries == 1 else "ba"):
+            await context.step(f"pay {number}", capturing({"to": name}))
+        await context.step("pause", double, 1)
+
+    assert "steps_changed" in started(quorate_cluster, flow, double).task()["error"]
 
 
 def reordering(second, charged, **options):
@@ -200,16 +217,31 @@ def test_inputs_that_change_with_each_run_are_no_mix_up(quorate_cluster, argumen
     @task("flow")
     async def flow(context):
         seen = []
+        note, count = seen.append, calls.append
         for _ in range(3):
             for _ in range(2):
                 given = argument(context, seen)
-                await context.step("work", lambda _: (seen.append(1), calls.append(1)), given)
+                await context.step("work", lambda _: (note(1), count(1)), given)
             await context.step("pause", double, 1)
 
     ended = started(quorate_cluster, flow, double).task()
 
     assert (ended["status"], ended["deliveries"], len(calls)) == ("completed", 4, 6)
     assert len(ended["warnings"]) == warnings
+
+
+def test_a_cache_that_functions_fill_is_no_mix_up(quorate_cluster):
+    @task("flow")
+    async def flow(context):
+        cache = {}
+        for _ in range(3):
+            for host in "ab":
+                await context.step("ping", dict.setdefault, cache, host)
+            await context.step("pause", double, 1)
+
+    ended = started(quorate_cluster, flow, double).task()
+
+    assert (ended["status"], ended["deliveries"]) == ("completed", 4)
 
 
 async def shuffles(context):
@@ -219,7 +251,7 @@ async def shuffles(context):
 
 async def loops_over_its_own_set(context):
     for name in set(await context.step("load", list, "abc")):
-        await context.step("charge", str, name)
+        await context.step("charge", capturing([name.upper()]))
 
 
 async def changes_a_kind_once(context):
@@ -248,6 +280,8 @@ def test_a_test_of_replays_passes_with_a_warning(quorate_cluster):
     async def flow(context):
         for name in sorted(set("abc")):
             await context.step("charge", lambda *_: None, name, uuid.uuid4())
+        for name in set("xy"):
+            await context.all(context.step(f"mail {name}", str, name) for _ in range(2))
 
     ended = started(quorate_cluster, flow, replay=True).task()
 

@@ -12,7 +12,7 @@ import uvloop
 
 from quorate import GiveUp, StepFailed, Worker, WorkerSettings, task
 from tests.node.worker.steps.flows import double
-from tests.node.worker.steps.trail import started, statuses
+from tests.node.worker.steps.trail import settle, started, statuses
 
 
 def refuse():
@@ -275,6 +275,32 @@ def test_an_uncaught_timeout_of_asyncio_starts_anew_with_the_next_attempt(quorat
     assert started(quorate_cluster, flow).result(timeout=30) == 0
 
 
+def test_uncaught_timeouts_of_asyncio_use_up_the_attempts(quorate_cluster):
+    @task("flow", max_attempts=3)
+    async def flow(context):
+        await asyncio.wait_for(context.step("ask", forever), 0.01)
+
+    ended = started(quorate_cluster, flow).task()
+
+    assert (ended["status"], ended["attempts"]) == ("failed", 3)
+
+
+def test_a_loop_of_steps_ends_although_its_deadline_is_not_caught(quorate_cluster):
+    @task("flow", max_attempts=2)
+    async def flow(context):
+        async with asyncio.timeout(100):
+            while True:
+                await context.sleep("rest", 40)
+
+    handle = started(quorate_cluster, flow)
+    quorate_cluster.advance(300)
+    assert handle.status() == "failed"
+    handle.retry()
+    quorate_cluster.advance(50)
+
+    assert handle.status() == "blocked"
+
+
 def test_a_timeout_is_kept_although_the_type_has_run_without_steps(quorate_cluster):
     @task("flow")
     async def flow(context, waits: bool = False):
@@ -287,6 +313,57 @@ def test_a_timeout_is_kept_although_the_type_has_run_without_steps(quorate_clust
     quorate_cluster.advance(301)
 
     assert handle.status() == "completed"
+
+
+def test_a_timeout_that_was_saved_interrupts_a_function_of_a_later_run(quorate_cluster):
+    @task("flow")
+    async def flow(context):
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(3_600.5):
+                await context.sleep("rest", 3_600)
+                await context.step("ask", forever)
+
+    handle = started(quorate_cluster, flow)
+    quorate_cluster.advance(3_600)
+
+    assert handle.ended(timeout=30)["status"] == "completed"
+
+
+def test_a_timeout_keeps_its_name_if_the_steps_are_read_late(quorate_cluster):
+    answers = set()
+
+    @task("flow", match_steps="inputs")
+    async def flow(context):
+        try:
+            child = context.step("child", double.using(delay=200), 1)
+            answers.add(await asyncio.wait_for(child, 100))
+        except TimeoutError:
+            answers.add("late")
+        await context.all(context.step("more", int, number) for number in range(100))
+        await context.signal("go")
+        if context.attempt == 1:
+            raise OSError("the next run has no cached steps")
+
+    handle = started(quorate_cluster, flow, double)
+    quorate_cluster.advance(300)
+    handle.signal("go")
+    settle(quorate_cluster)
+
+    assert (handle.status(), answers) == ("completed", {"late"})
+
+
+def test_a_timeout_of_a_task_without_steps_is_not_delayed(quorate_cluster):
+    @task("plain")
+    async def plain(_context):
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(0.001) as timeout:
+                late_turns = 0
+                while True:
+                    await asyncio.sleep(0)
+                    late_turns += asyncio.get_running_loop().time() > timeout.when()
+        return late_turns
+
+    assert started(quorate_cluster, plain).result(timeout=30) < 10
 
 
 def test_the_others_wait_for_a_branch_that_does_io_before_its_step(quorate_cluster):
@@ -336,6 +413,10 @@ async def ticks(context):
     await asyncio.gather(asyncio.sleep(600), context.signal("go"))
 
 
+async def ticks_with_a_timeout(context):
+    await asyncio.gather(asyncio.wait_for(forever(), 600), context.signal("go"))
+
+
 async def spins(context):
     waiting = asyncio.create_task(context.step("a", int))
     while not waiting.done():  # noqa: ASYNC110 - This is the mistake under test.
@@ -350,7 +431,12 @@ def uses_threads(context):
 
 @pytest.mark.parametrize(
     ("function", "text"),
-    [(ticks, "asyncio.sleep"), (spins, "keeps running"), (uses_threads, "event loop")],
+    [
+        (ticks, "asyncio.sleep"),
+        (ticks_with_a_timeout, "without a step"),
+        (spins, "keeps running"),
+        (uses_threads, "event loop"),
+    ],
 )
 def test_what_cannot_be_ordered_is_shown_on_the_task_and_logged(
     quorate_cluster, caplog, function, text
