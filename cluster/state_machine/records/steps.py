@@ -11,6 +11,7 @@ from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.new_task import Backoff
 from quorate.cluster.state_machine.payloads import Body, Payload
 from quorate.cluster.state_machine.step_values import (
+    BEGUN_PREFIX,
     DEPENDENCY_PREFIX,
     LARGE_DIVISOR,
     OPEN,
@@ -291,7 +292,13 @@ class Steps:
         """The step that a user means. A name that was used only once needs no number."""
         if name in self.by_name or f"{name}#2" in self.by_name:
             return self.by_name.get(name)
-        return self.by_name.get(f"{name}#1")
+        first = f"{name}#1"
+        return self.by_name.get(first) or self.beginning_of(name) or self.beginning_of(first)
+
+    def beginning_of(self, name: str) -> Step | None:
+        """What a retry has left of the compensation *name*."""
+        step = self.by_name.get(BEGUN_PREFIX + name)
+        return step if step is not None and step.compensates else None
 
     def next_signal(self, name: str) -> str:
         """The name of the step that the next signal of this *name* becomes."""

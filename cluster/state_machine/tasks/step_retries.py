@@ -35,6 +35,11 @@ def discard(state: State, task: Task, own: Steps, start: Step | None) -> dict[st
     if start is not None and cancel is not None and cancel.added >= start.added:
         horizon = min(horizon, cancel.position)  # What the request has cancelled goes with it.
     lost = [step for step in own.by_name.values() if _is_lost(step, horizon, start)]
+    # Discarding renumbers a *start* that stays, such as a signal.
+    earlier = [step for step in lost if start is None or step.added < start.added]
+    if start is not None:
+        begun = own.beginning_of(start.name)
+        lost += [begun] if begun is not None and begun not in lost else []
     if lost:
         steps.discard(state, task, lost)
         step_output.retried(transitions.run_of(state, task), lost)
@@ -44,9 +49,8 @@ def discard(state: State, task: Task, own: Steps, start: Step | None) -> dict[st
     if start is not None and task.spec.plain.replay != FIRST_REPLAY:
         names.append(RETRIES_FROM)  # Also a function that was never saved may have been undone.
     _remember(state, task, own, names)
-    for step in lost:
-        if start is None or step.added < start.added:
-            _keep_beginning(state, task, own, step)
+    for step in earlier:
+        _keep_beginning(state, task, own, step)
     return {
         step.name.removeprefix(DEPENDENCY_PREFIX): step.task_id or ""
         for step in lost
@@ -64,6 +68,7 @@ def discard_timers(state: State, task: Task, run: Run) -> None:
     lost = [step for step in timers if step.kind is StepKind.SLEEP and step.position > own.horizon]
     if lost:
         steps.discard(state, task, lost)
+        step_output.retried(run, lost)
 
 
 def _needs_new_key(task: Task, step: Step) -> bool:
