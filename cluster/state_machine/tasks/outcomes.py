@@ -107,8 +107,10 @@ def _count_failure(state: State, task: Task, run: Run, worker_id: str | None) ->
 def cut_off(state: State, task: Task, error: str, worker_id: str | None) -> None:
     """Count a run that a timeout or a crash has ended: against its functions, or else the task."""
     run = transitions.run_of(state, task)
+    has_news = step_attempts.has_news(run)
     if begun := step_attempts.cut_off(state, task, run, error, is_final=False):
-        _fail_functions(state, task, error, worker_id, step_failures.soonest_ms(state, begun))
+        delay_ms = 0 if has_news else step_failures.soonest_ms(state, begun)
+        _fail_functions(state, task, error, worker_id, delay_ms)
     else:
         fail_attempt(state, task, error, may_retry=True, worker_id=worker_id)
 
@@ -302,6 +304,8 @@ def fail(state: State, command: Fail) -> Accepted | Refused:
         return Refused(Refusal.STEP_UNKNOWN, detail)
     if command.pause is not None:
         delay_ms = _delay_ms(task, run.attempts + 1, command.retry_after_ms)
+        if step is not None and step.attempts is not None:
+            delay_ms = step_attempts.delay_ms(task, step.attempts, command.retry_after_ms)
         if refused := pauses.begin(state, task, command.pause, delay_ms):
             return refused
     if step is None:

@@ -8,7 +8,13 @@ from __future__ import annotations
 
 from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
 from quorate.cluster.state_machine.model import due_key
-from quorate.cluster.state_machine.records.steps import NO_ATTEMPTS, Attempts, Step, StepOutcome
+from quorate.cluster.state_machine.records.steps import (
+    NO_ATTEMPTS,
+    Attempts,
+    Step,
+    StepOutcome,
+    Steps,
+)
 from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import FIRST_REPLAY, StepStatus
@@ -55,8 +61,8 @@ def cut_off(state: State, task: Task, run: Run, error: str, *, is_final: bool) -
     if run.steps is None or task.spec.plain.replay == FIRST_REPLAY:
         return []
     steps.spend(state, len(run.steps.by_name))
-    still_open = run.steps.open_steps()
-    begun = [step for step in still_open if (step.attempts or NO_ATTEMPTS).token == run.lease_token]
+    begun = _begun(run.steps, run)
+    error = error[:EVENT_ERROR_MAX]  # Thousands of steps may get it, whatever room is left.
     run.steps.was_cut_off = not begun
     for step in begun:
         before = step.attempts or NO_ATTEMPTS
@@ -68,3 +74,17 @@ def cut_off(state: State, task: Task, run: Run, error: str, *, is_final: bool) -
             back_off(state, task, step, attempts, error, delay_ms(task, attempts, None, step.name))
         steps.announce(state, task, step)
     return begun
+
+
+def has_news(run: Run) -> bool:
+    """Whether the run may have missed a cancellation or another step while its functions hung."""
+    own = run.steps
+    if own is None:
+        return False
+    is_newest = any(step.changed == len(own.changes) for step in _begun(own, run))
+    return own.cancel_token == run.lease_token or not is_newest
+
+
+def _begun(own: Steps, run: Run) -> list[Step]:
+    token = run.lease_token
+    return [step for step in own.open_steps() if (step.attempts or NO_ATTEMPTS).token == token]

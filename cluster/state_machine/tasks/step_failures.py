@@ -5,11 +5,15 @@ The task is `retrying` as after any failed attempt, but a change of any of its s
 
 from __future__ import annotations
 
+from quorate.cluster.state_machine import payloads
+from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
+from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import RETRYING, due_ms
-from quorate.cluster.state_machine.records.steps import NO_ATTEMPTS, Step, StepOutcome
+from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.steps import NO_ATTEMPTS, Step, StepOutcome, Steps
 from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import OPEN, StepStatus
+from quorate.cluster.state_machine.step_values import OPEN, STEPS_BYTES_MAX, StepStatus
 from quorate.cluster.state_machine.tasks import step_attempts, steps, transitions
 from quorate.cluster.state_machine.tasks.commands import Fail
 
@@ -38,9 +42,7 @@ def revise(state: State, task: Task, step: Step, command: Fail) -> int:
         step_attempts.back_off(state, task, step, attempts, command.error, wait_ms)
         return 0 if has_news else soonest_ms(state, [step])
     step.attempts = before.after(attempt, before.ended_ms, counts=False)  # Its end counts.
-    exception = None if command.exception is None else state.store(command.exception)
-    outcome = StepOutcome(None, None, command.error, exception)
-    steps.end(state, task, step, StepStatus.FAILED, outcome)
+    steps.end(state, task, step, StepStatus.FAILED, _final_outcome(state, own, command))
     steps.announce(state, task, step)
     return 0
 
@@ -59,3 +61,13 @@ def wait(state: State, task: Task, run: Run, delay_ms: int) -> None:
     run.retry_at_ms = state.now.wall_ms + delay_ms
     transitions.move(state, task, RETRYING)
     run.is_suspect = False
+
+
+def _final_outcome(state: State, own: Steps, command: Fail) -> StepOutcome:
+    """A failure is never refused. Without room, only the start of its error is kept."""
+    error, exception = command.error, command.exception
+    need = sizes.text_bytes(error) + sizes.new_blob_bytes(exception, state.machine_version)
+    is_full = own.size + len(error) + payloads.size_of(exception) > STEPS_BYTES_MAX
+    if is_full or quota.refuse_steps(state, need, payloads.new_stored_size(exception), "it needs"):
+        return StepOutcome(None, None, error[:EVENT_ERROR_MAX])
+    return StepOutcome(None, None, error, None if exception is None else state.store(exception))

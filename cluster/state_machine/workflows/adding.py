@@ -140,6 +140,7 @@ def _refusal(
         need += sizes.STEP_BYTES + sizes.text_bytes(new.name) + sizes.text_bytes(new.error)
         need += sizes.text_bytes(new.inputs) + sizes.new_blob_bytes(new.result, version)
         need += sizes.new_blob_bytes(new.exception, version)
+        need += 0 if new.attempt is None else sizes.ATTEMPTS_BYTES
         stored += payloads.new_stored_size(new.result) + payloads.new_stored_size(new.exception)
     if given:
         if refused := children.check(state, command.namespace, given, command.visible):
@@ -237,8 +238,10 @@ def _begin_attempt(state: State, task: Task, step: Step, new: NewAttempt, token:
     if step.added:
         steps.change(state, task, step, attempts, step.outcome, 0)
         return
-    # The functions that a run begins first are those that the last run has not saved.
-    if steps.of(state, task).was_cut_off and step_attempts.attempts_max(task, attempts) > 1:
+    # The functions that a run begins first are those that the last run has not saved. A
+    # compensation is none of them, because its beginning is always saved.
+    has_run = steps.of(state, task).was_cut_off and not step.compensates
+    if has_run and step_attempts.attempts_max(task, attempts) > 1:
         attempts = attempts._replace(failed=1)
     step.attempts = attempts
     steps.add_open(state, task, step)

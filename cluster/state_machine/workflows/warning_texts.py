@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
@@ -10,7 +11,9 @@ from quorate.cluster.state_machine.tasks import steps
 
 
 def keep(state: State, task: Task, texts: tuple[str, ...]) -> None:
-    """Add the warnings that are new, until the task has `WARNINGS_MAX`."""
+    """Add the warnings that are new, until the task has `WARNINGS_MAX`. They need spare room."""
+    if not quota.is_left_for_details(state, sizes.STEPS_BYTES + sizes.names_bytes(texts), 0):
+        return
     own = steps.of(state, task)
     for text in texts:
         if text not in own.warnings and len(own.warnings) < WARNINGS_MAX:
