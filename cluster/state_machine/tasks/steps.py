@@ -110,10 +110,14 @@ def compact(state: State, task: Task) -> None:
 
 
 def announce(state: State, task: Task, step: Step) -> None:
-    """Add the event for a step that was added or ended, and wake the task if it waited for that."""
+    """Add the event for a step that has changed, and wake the task if it waited for that.
+
+    The event of a function that stays open has the number of its next attempt.
+    """
     if task.status in FINAL:
         return
-    state.happened("step", task, error=step.name)
+    attempts = step.attempts if step.status is OPEN else None
+    state.happened("step", task, None, None if attempts is None else attempts.failed + 1, step.name)
     own = of(state, task)
     if own.wait is not None and own.wait.is_ended_by(step.name):
         wake(state, task)

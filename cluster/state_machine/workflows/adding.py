@@ -174,6 +174,7 @@ def _add(
     state: State, task: Task, command: AddSteps, news: list[NewStep], ancestors: list[Task]
 ) -> None:
     run = transitions.run_of(state, task)
+    was_workflow = task.spec.has_steps
     own = runs.begin(state, task, run, command.replay)
     if any(new.attempt is None for new in news):  # An attempt that stays open is no progress.
         runs.advance(state, task, run)
@@ -203,7 +204,8 @@ def _add(
             _fail_attempt(state, task, step, new.attempt, new.error)
         else:
             _begin_attempt(state, task, step, new.attempt, command.lease_token)
-            continue
+            if was_workflow:  # Otherwise no event would show that other rules apply from now on.
+                continue
         steps.announce(state, task, step)
     if wanted:
         children.add(state, ancestors, wanted)
