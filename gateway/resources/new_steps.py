@@ -6,7 +6,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from quorate.cluster.state_machine.new_task import Backoff, NewTask
+from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
+from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.step_values import (
     AFTER_EXCEPTION,
     AFTER_FAILURE,
@@ -47,7 +48,7 @@ from quorate.gateway.schema import field_types
 from quorate.gateway.schema.field_types import Check, Invalid
 from quorate.gateway.schema.fields import Field, Members, Shape
 from quorate.gateway.server.calls import Body, BodyParser
-from quorate.gateway.wire.encoding import Format, encode
+from quorate.gateway.wire.encoding import encode
 
 Adding = Callable[[str], AddSteps]  # Makes the command for a task's id.
 
@@ -200,7 +201,7 @@ def _adding_of(body: Body) -> Adding:
             steps.append(new(task=len(children)))
             children.append((place, step[TASK]))
         else:
-            steps.append(new(**_outcome(step, place, body.written_in)))
+            steps.append(new(**_outcome(step, place, body)))
     return partial(
         AddSteps,
         lease_token=members[LEASE_TOKEN],
@@ -215,22 +216,25 @@ def _adding_of(body: Body) -> Adding:
     )
 
 
-def _outcome(step: Members, place: int, written_in: Format) -> dict[str, Any]:
+def _outcome(step: Members, place: int, body: Body) -> dict[str, Any]:
     """The fields of `NewStep` that say what has become of a function or a sleep."""
     if step.has(RESULT):
-        return {"result": bounded(encode(step[RESULT], written_in), f"steps[{place}].result")}
-    attempt = _attempt(step[ATTEMPT]) if step.has(ATTEMPT) else None
+        return {"result": bounded(encode(step[RESULT], body.written_in), f"steps[{place}].result")}
+    attempt = _attempt(step[ATTEMPT], body) if step.has(ATTEMPT) else None
     if step.has(ERROR):
         bounded(step[ERROR].encode(), f"steps[{place}].error")
         exception = packed_exception(step, f"steps[{place}].exception")
-        return {"error": step[ERROR], "exception": exception, "attempt": attempt}
+        if attempt is not None:  # The step keeps no more, so no more must count against limits.
+            return {"error": step[ERROR][:EVENT_ERROR_MAX], "attempt": attempt}
+        return {"error": step[ERROR], "exception": exception}
     if step.has(UNTIL):
         return {"until_ms": max(step[UNTIL], 0)}
     return {"sleep_ms": step[SLEEP], "cancel": step.has(CANCELS), "attempt": attempt}
 
 
-def _attempt(members: Members) -> NewAttempt:
-    backoff = Backoff(**members[BACKOFF]) if members.has(BACKOFF) else None
+def _attempt(members: Members, body: Body) -> NewAttempt:
+    default = body.call.service.defaults.backoff
+    backoff = default._replace(**members[BACKOFF]) if members.has(BACKOFF) else None
     attempts_max = members.get(MAX_ATTEMPTS, 0)
     return NewAttempt(members[NUMBER], attempts_max, backoff, members[_AFTER], members[_COUNTS])
 
