@@ -104,6 +104,7 @@ TYPES = ("resize", "mail", "sum")
 TAGS = ("gpu", "ssd")
 NODES = ("node1", "node2")
 VERSIONS = (1, 2, 3, 4, 5)
+ABILITIES = {"runs_steps": True, "replay": 2}
 SCHEDULES = ("hourly", "nightly")
 ITEMS = ((Kind.LIMIT, "api"), (Kind.QUEUE, "images"), (Kind.SCHEDULE, "hourly"))
 ACTIONS = (OperationKind.RETRY, OperationKind.CANCEL, OperationKind.DELETE)
@@ -150,7 +151,7 @@ def workflow_entries(rng: random.Random, count: int) -> Iterator[bytes]:
         if index % 20 == 2:
             name = f"runner{index}"
             commands += [
-                Register(name, name, QUEUES, (), TAGS, 2, rng.choice(NODES), runs_steps=True),
+                Register(name, name, QUEUES, (), TAGS, 2, rng.choice(NODES), **ABILITIES),
                 Offer(name, 1, 2, is_standing=True),
             ]
         if index == count - count // 10:  # Tasks then take all the disk space that they may.
@@ -371,6 +372,7 @@ def register(rng: random.Random, worker_id: str, rules: int) -> Register:
     slots, node = rng.randint(1, 4), rng.choice(NODES)
     version = f"v{slots}" if rules >= CODE_VERSIONS_FROM else None
     later = {"code_version": version, "runs_steps": rules >= 4 and rng.random() < 0.7}
+    later["replay"] = 2 if rules >= 5 and slots > 1 else 1
     return Register(worker_id, worker_id, QUEUES, types, tags, slots, node, **later)
 
 

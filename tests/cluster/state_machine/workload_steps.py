@@ -12,6 +12,7 @@ from quorate.cluster.state_machine.workflows.commands import (
     Suspend,
 )
 from quorate.cluster.state_machine.workflows.queries import GetSteps
+from tests.cluster.state_machine import workload_attempts
 
 SIGNALS = ("go", "stop")
 NOTIFY = (None, None, None, Notify("mail"), Notify("sum", ("failed", "expired"), "images"))
@@ -34,7 +35,10 @@ def draw(rng, machine, new_task):
     tasks = _tasks(machine)
     running = [task for task in tasks if task.status == "processing"]
     if running and rng.random() < 0.8:
-        return _of_worker(rng, machine, rng.choice(running), new_task)
+        command = _of_worker(rng, machine, rng.choice(running), new_task)
+        if machine.version < 5:
+            return command
+        return workload_attempts.vary(rng, command, machine.answer(GetSteps(command.task_id)))
     task_id = rng.choice([task.id for task in tasks if task.run and task.run.steps] or ["task0"])
     if tasks and rng.random() < 0.2:
         task_id = rng.choice(tasks).id

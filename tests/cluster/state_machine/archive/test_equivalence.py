@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from quorate.cluster.state_machine.commands import Refused
+from quorate.cluster.state_machine.commands import RaiseVersion, Refused
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, RetryDead
 from quorate.cluster.state_machine.operations.records import OperationKind
@@ -81,7 +81,8 @@ def commands(rng, index, plain):
     """The next commands. Workers get no task while the leader is still retrying others."""
     if index % 15 == 0:
         name = f"runner{index}"
-        yield Register(name, name, workload.QUEUES, (), workload.TAGS, 4, "node1", runs_steps=True)
+        served = workload.QUEUES, (), workload.TAGS
+        yield Register(name, name, *served, 4, "node1", **workload.ABILITIES)
         yield Offer(name, 1, 4, is_standing=True)
     command = workload.draw(rng, index // 2 + 1, plain.machine)
     if index % 25 == 24:
@@ -110,6 +111,7 @@ def test_random_commands_have_the_same_effects(seed):
     )
     for driver in drivers:
         driver.wall_ms = workload.WALL_MS
+        driver.do(RaiseVersion(workload.VERSIONS[-1]))
 
     for index in range(400 if seed else 150):
         for command in commands(rng, index, plain):

@@ -46,6 +46,8 @@ def sleep(name, ms=1_000):
 class WorkflowDriver(FlowDriver):
     """Acts as the clients and workers of tasks with steps."""
 
+    replay = 1  # The version by which its workers replay.
+
     def __init__(self, version=NEWEST_VERSION):
         super().__init__(version)
         self.do(BeginTerm("n1", lease_ms=LEASE_MS))
@@ -58,7 +60,8 @@ class WorkflowDriver(FlowDriver):
         if self.find(task_id) is None:
             self.put(task_id, **options)
         task, name = self.task(task_id), f"w{self.index}"
-        worker = Register(name, name, (task.queue,), (task.type,), (), 1, "n1", runs_steps=True)
+        abilities = {"runs_steps": True, "replay": self.replay}
+        worker = Register(name, name, (task.queue,), (task.type,), (), 1, "n1", **abilities)
         self.entry(worker, Offer(name, 1, 1, is_standing=False))
         (lease,) = self.leases(name)
         assert lease.task_id == task_id
@@ -74,12 +77,13 @@ class WorkflowDriver(FlowDriver):
             else:
                 news.append(step)
         token = self.token(task_id)
+        fields.setdefault("replay", self.replay)
         return self.do(AddSteps(task_id, token, tuple(news), tuple(children), JSON, **fields))
 
     def suspend(self, task_id, *lists, cursor=None):
         """Each of *lists* has names that are separated by spaces."""
         until = tuple(tuple(names.split()) for names in lists)
-        return self.do(Suspend(task_id, self.token(task_id), until, cursor))
+        return self.do(Suspend(task_id, self.token(task_id), until, cursor, replay=self.replay))
 
     def block(self, task_id, *steps, **options):
         """Run a task that adds *steps*, and waits for all its steps."""

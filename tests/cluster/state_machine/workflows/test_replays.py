@@ -1,0 +1,226 @@
+"""What the cluster keeps for replays: their version, compensations, keys, timers and warnings."""
+
+import pytest
+
+from quorate.cluster.state_machine.commands import RaiseVersion, Refused
+from quorate.cluster.state_machine.output.commands import Emit
+from quorate.cluster.state_machine.step_values import WARNINGS_MAX
+from quorate.cluster.state_machine.tasks.commands import Cancel, Fail, Retry
+from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep, Suspend
+from tests.cluster.state_machine.workflows.conftest import failed, new, saved, sleep
+from tests.cluster.state_machine.workflows.functions import FunctionDriver, begun, raised, undoing
+
+
+@pytest.fixture
+def driver():
+    driver = FunctionDriver()
+    yield driver
+    driver.reload()
+
+
+def retry(driver, from_step=None):
+    """Let the running task fail for good, and retry it."""
+    driver.fail("a", retry=False)
+    return driver.do(Retry("a", from_step=from_step))
+
+
+# Versions.
+
+
+def test_a_workflow_waits_for_a_worker_that_has_its_version(driver):
+    driver.run(saved("s"))
+    driver.suspend("a", "s")
+    driver.after(3_600_000)
+    driver.worker(runs_steps=True)
+    driver.reload()
+    before = driver.task("a").waiting_detail
+
+    driver.register(runs_steps=True, replay=2)
+
+    assert "run steps as Quorate 0.4 does" in before
+    assert [lease.replay for lease in driver.leases()] == [2]
+
+
+def test_a_workflow_keeps_the_first_version_until_it_restarts():
+    driver = FunctionDriver(4)
+    versions = [driver.start("a").replay]
+    driver.add("a", saved("s"), replay=1)
+    driver.do(RaiseVersion(5))
+
+    driver.suspend("a", "s")
+    versions.append(driver.start("a").replay)
+    driver.restart("a")
+    versions.append(driver.start("a").replay)
+
+    assert versions == [1, 1, 2]
+
+
+def test_the_submission_of_a_workflow_can_be_repeated(driver):
+    driver.block("a", sleep("nap"))
+
+    assert not isinstance(driver.put("a"), Refused)
+
+
+# Cancelling.
+
+
+def test_a_cancellation_ends_backoffs_but_no_running_function_and_no_compensation(driver):
+    driver.run(raised("f"), begun("g"), undoing(raised("refund")))
+
+    driver.do(Cancel("a"))
+
+    assert list(driver.ends("a").values()) == ["cancelled", "open", "open", "completed"]
+
+
+@pytest.mark.parametrize(("force", "status"), [(False, "pending"), (True, "cancelled")])
+def test_only_force_cancels_a_child_that_compensates(driver, force, status):
+    child = undoing(NewStep("refund", task=0))
+    driver.do(AddSteps("a", driver.start("a").token, (child,), (new("b"),), replay=2))
+    driver.suspend("a", "refund")
+
+    driver.do(Cancel("a", force=force))
+    driver.settle()
+
+    assert driver.statuses("a", "b") == [status, status]
+
+
+def test_the_end_of_a_task_ends_all_its_functions(driver):
+    driver.run(begun("f"), undoing(raised("refund")))
+
+    driver.complete("a")
+
+    assert set(driver.ends("a").values()) == {"cancelled"}
+
+
+def test_a_compensation_starts_although_the_run_has_missed_a_cancellation(driver):
+    driver.run(failed("charge"))
+    driver.do(Cancel("a"))
+
+    driver.add("a", undoing(sleep("grace")), sleep("nap"))
+    started = driver.ends("a")
+    retry(driver)
+
+    assert (started["grace"], started["nap"]) == ("open", "cancelled")
+    assert driver.ends("a") == {"charge": "failed"}
+
+
+# Retrying.
+
+
+def test_a_retry_remembers_that_a_compensation_has_begun(driver):
+    for _ in range(2):
+        driver.run(saved("charge"), undoing(failed("refund")))
+        retry(driver)
+
+    found = {name: step.compensates for name, step in driver.steps("a").items()}
+    assert found == {"charge": None, "begun:refund": "failure"}
+
+
+def test_a_retry_from_a_later_signal_remembers_it_too(driver):
+    driver.run(undoing(failed("refund")))
+    driver.signal("a")
+
+    retry(driver, "signal:go#1")
+
+    assert "begun:refund" in driver.steps("a")
+
+
+@pytest.mark.parametrize("again", [(), (undoing(failed("alert#1")),)])
+@pytest.mark.parametrize(("start", "left"), [("s", []), ("alert#1", ["s"]), ("alert", ["s"])])
+def test_a_retry_from_the_compensation_or_an_earlier_step_forgets_it(driver, again, start, left):
+    driver.run(saved("s"), undoing(failed("alert#1")))
+    retry(driver)
+    driver.run(*again)
+
+    retry(driver, start)
+
+    assert list(driver.steps("a")) == left
+
+
+def test_only_a_function_that_has_raised_gets_a_new_key(driver):
+    driver.run(begun("timed out", max_attempts=1), begun("cancelled"), begun("raised"))
+    driver.add("a", failed("raised")._replace(exception=b"x"), failed("plain"), continues=True)
+    driver.time_out()
+    driver.start("a")
+
+    retry(driver)
+
+    assert (driver.ends("a"), dict(driver.page("a").discarded)) == ({}, {"raised": 1, "plain": 1})
+
+
+def test_a_retry_from_a_step_changes_the_keys_of_unsaved_functions_too(driver):
+    driver.run(saved("s"))
+
+    retry(driver, "s")
+
+    assert dict(driver.page("a").discarded) == {"s": 1, "from:": 1}
+
+
+# Timers.
+
+
+@pytest.mark.parametrize(
+    ("fields", "lost"),
+    [
+        ({}, {"timer:fired"}),
+        ({"counts": False}, {"timer:fired"}),
+        ({"started": False}, set()),
+        ({"has_crashed": True}, set()),
+    ],
+)
+def test_a_handler_that_raises_loses_the_timers_that_it_has_not_reacted_to(driver, fields, lost):
+    driver.run(sleep("timer:handled", 0))
+    driver.add("a", sleep("timer:fired", 0), sleep("timer:open"), sleep("nap", 0))
+    before = driver.steps("a").keys()
+
+    driver.do(Fail("a", driver.token("a"), "TimeoutError", **fields))
+
+    assert before - driver.steps("a").keys() == lost
+
+
+def test_what_the_handler_has_emitted_after_a_lost_timer_is_replaced(driver):
+    driver.run(sleep("timer:t", 100))
+    driver.do(Emit("a", driver.token("a"), 0, (b"waiting",)))
+    driver.after(100)
+    driver.do(Emit("a", driver.token("a"), 1, (b"timed out",)))
+
+    driver.fail("a")
+    driver.after(10_000)
+
+    assert driver.start("a").steps.emitted == 1
+
+
+# What a handler has seen, and warnings.
+
+
+@pytest.mark.parametrize("forget", [retry, lambda driver: driver.restart("a")])
+def test_what_the_handler_has_seen_is_kept_until_a_retry_or_a_restart(driver, forget):
+    driver.do(Suspend("a", driver.start("a").token, ((),), replay=2, seen=0))
+    driver.reload()
+    before = driver.start("a").steps.seen
+
+    forget(driver)
+
+    assert (before, driver.page("a").seen) == (0, None)
+
+
+def test_a_task_keeps_its_first_warnings_once(driver):
+    texts = tuple(f"warning {number}" for number in range(WARNINGS_MAX + 1))
+    driver.start("a")
+    driver.add("a", warnings=texts[:2])
+    driver.reload()
+
+    driver.add("a", warnings=texts)
+
+    assert driver.task("a").warnings == driver.page("a").warnings == texts[:-1]
+    assert driver.kinds() == ["warning"] * (WARNINGS_MAX - 2)
+
+
+def test_a_full_cluster_keeps_no_warning(driver):
+    driver.start("a")
+    driver.fill_memory()
+    before = driver.machine.bytes_used
+
+    reply = driver.add("a", warnings=("w" * 1_000,))
+
+    assert (reply.status, driver.machine.bytes_used) == ("processing", before)

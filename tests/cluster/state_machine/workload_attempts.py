@@ -1,0 +1,59 @@
+"""Adds the fields of version 2 of replays to the random workload's commands, in any combination."""
+
+from dataclasses import replace
+
+from quorate.cluster.state_machine.new_task import Backoff
+from quorate.cluster.state_machine.tasks.commands import Fail
+from quorate.cluster.state_machine.workflows.commands import AddSteps, NewAttempt, NewStep, Suspend
+
+
+def vary(rng, command, page):
+    """*command* with newer fields, or a failure of its run. *page* has the task's steps."""
+    replay = rng.choice((1, 2, 2, 2))
+    functions = [step for step in page.steps if (step.kind, step.status) == ("function", "open")]
+    if isinstance(command, AddSteps):
+        return replace(
+            command,
+            steps=tuple(_step(rng, step, functions) for step in command.steps),
+            replay=replay,
+            warnings=rng.choice(((), (f"warning {rng.randrange(3)}",))),
+            untimed_ms=rng.choice((0, 0, 3_000)),
+        )
+    if rng.random() < (0.5 if functions else 0.1):
+        return _failure(rng, command, page, functions)
+    if isinstance(command, Suspend):
+        return replace(command, replay=replay, seen=rng.choice((None, 0, 3)))
+    return command
+
+
+def _step(rng, step, functions):
+    if step.task is None and rng.random() < 0.5:
+        attempt = NewAttempt(
+            rng.randint(1, 2),
+            rng.randrange(4),
+            rng.choice((None, Backoff(initial_ms=300))),
+            rng.choice((None, None, 0)),
+            rng.random() < 0.8,
+        )
+        step = NewStep(step.name, error=rng.choice((None, "busy")), attempt=attempt)
+    names = [step.name, f"timer:{step.name}", *(each.name for each in functions)]
+    return step._replace(
+        name=rng.choice(names),
+        inputs=rng.choice((None, "digest")),
+        compensates=rng.choice((None, None, None, "failure", "exception")),
+    )
+
+
+def _failure(rng, command, page, functions):
+    retry, counts = rng.choice(((True, True), (True, True), (True, False), (False, True)))
+    return Fail(
+        command.task_id,
+        command.lease_token,
+        "broken",
+        retry,
+        counts=counts,
+        exception=rng.choice((None, b"1" * 2_000)),
+        step=rng.choice([None, *(step.name for step in functions or page.steps[:1])]),
+        cursor=rng.choice((None, tuple(page.next))),
+        has_crashed=rng.random() < 0.5,
+    )
