@@ -7,7 +7,7 @@ off, and then fails the step and not the task, so that the handler can compensat
 from __future__ import annotations
 
 from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
-from quorate.cluster.state_machine.model import due_key
+from quorate.cluster.state_machine.model import BLOCKED, due_key
 from quorate.cluster.state_machine.records.steps import (
     NO_ATTEMPTS,
     Attempts,
@@ -49,7 +49,9 @@ def end_backoff(state: State, task: Task, step: Step) -> None:
     """Let a function run again, even if the task also waits for other steps."""
     steps.change(state, task, step, step.attempts or NO_ATTEMPTS, step.outcome, 0)
     wait = steps.of(state, task).wait
-    if wait is not None and step.name in wait.lists:
+    is_awaited = wait is not None and step.name in wait.lists
+    steps.announce(state, task, step)
+    if is_awaited and task.status is BLOCKED:
         steps.wake(state, task)
 
 

@@ -118,9 +118,9 @@ def end_sleep(state: State) -> bool:
     assert task is not None, "a step in an index must name its task"
     if step.attempts is None:
         steps.end(state, task, step, StepStatus.COMPLETED)
+        steps.announce(state, task, step)
     else:
         step_attempts.end_backoff(state, task, step)
-    steps.announce(state, task, step)
     return True
 
 

@@ -104,6 +104,7 @@ def test_the_end_of_a_backoff_wakes_a_task_that_also_waits_for_other_steps(drive
     driver.after(1)
 
     assert "the next attempt of 'f'" in before
+    assert driver.kinds() == ["step", "ready"]
     assert (driver.status("a"), driver.attempts("f")) == ("pending", ("open", 1, None))
 
 
