@@ -91,6 +91,7 @@ from quorate.cluster.state_machine.tasks.commands import (
 from quorate.cluster.state_machine.uploads.changes import AddChunk, DropUpload
 from quorate.cluster.state_machine.workflows.commands import (
     AddSteps,
+    NewAttempt,
     NewStep,
     Restart,
     Signal,
@@ -245,6 +246,27 @@ WRITTEN = {
     Suspend("a", 1, (("s#1", "s#2"), ("t#1",)), (2, 3)): (
         "962da161019292a3732331a373233291a3742331920203a764656661756c74"
     ),
+    AddSteps("a", 1, (NewStep("s#1", inputs="i", attempt=NewAttempt()),), (), "json", replay=2): (
+        "9b2ca16101919ba3732331c0c0c0c0c0c2c0a169c0950100c0c0c390a46a736f6ec0c2c0a764656661756c7402"
+    ),
+    AddSteps(
+        "a", 1, (NewStep("s#1", b"r", compensates="failure"),), warnings=("w",), untimed_ms=3
+    ): (
+        "9d2ca16101919aa3732331c40172c0c0c0c0c2c0c0a76661696c75726590b86170706c69636174696f6e2f6f"
+        "637465742d73747265616dc0c2c0a764656661756c740191a17703"
+    ),
+    AddSteps("a", 1, (NewStep("s#1", error="e", attempt=NewAttempt(2, 3, Backoff(), 4)),)): (
+        "9a2ca16101919ba3732331c0a165c0c0c0c2c0c0c095020394cd1388cd07d0ce0036ee806404c390b8617070"
+        "6c69636174696f6e2f6f637465742d73747265616dc0c2c0a764656661756c74"
+    ),
+    Suspend("a", 1, ((),), replay=2, seen=0): ("982da161019190c0a764656661756c740200"),
+    Fail("a", 1, "e", step="s#1", cursor=(2, 3)): (
+        "9e07a16101a165c3a764656661756c74c3c0c0c3c0c2a3732331920203"
+    ),
+    Fail("a", 1, "e", has_crashed=True): ("9f07a16101a165c3a764656661756c74c3c0c0c3c0c2c0c0c3"),
+    Register("w", "me", ("q",), (), (), 1, "n1", runs_steps=True, replay=2): (
+        "9e02a177a26d6591a171909001a26e31a764656661756c74c0c2c3c202"
+    ),
     Restart("a", 1, b"c", "json", (("go", 2),)): (
         "972ea16101c40163a46a736f6e9192a2676f02a764656661756c74"
     ),
@@ -283,6 +305,15 @@ def test_a_command_is_written_as_ever(command):
 @pytest.mark.parametrize("command", WRITTEN, ids=lambda command: command.op)
 def test_what_was_ever_written_is_read(command):
     assert codec.unpack_commands([bytes.fromhex(WRITTEN[command])]) == (command,)
+
+
+def test_an_attempt_is_read_with_its_types():
+    step = NewStep("s#1", attempt=NewAttempt(backoff=Backoff()))
+
+    (command,) = codec.unpack_commands([codec.pack_command(AddSteps("a", 1, (step,)))])
+
+    attempt = command.steps[0].attempt
+    assert (type(attempt), type(attempt.backoff)) == (NewAttempt, Backoff)
 
 
 def test_what_is_read_has_the_machines_types():

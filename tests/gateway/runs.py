@@ -4,12 +4,13 @@ from tests.gateway.calls import call
 
 
 class Run:
-    def __init__(self, http, queue):
+    def __init__(self, http, queue, **abilities):
+        self.abilities = {"steps": True} | abilities
         self.http, self.queue = http, queue
 
     async def start(self, **options):
         await call(self.http, "POST", "/tasks", type="t", data=1, queue=self.queue, **options)
-        worker = {"queues": [self.queue], "types": ["t"], "steps": True}
+        worker = {"queues": [self.queue], "types": ["t"], **self.abilities}
         self.worker_id = (await call(self.http, "POST", "/workers", **worker))[1]["worker_id"]
         await self.lease()
         return self

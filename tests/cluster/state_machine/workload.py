@@ -96,6 +96,7 @@ from quorate.cluster.state_machine.tasks.commands import (
     SubmitEach,
 )
 from quorate.cluster.state_machine.uploads.changes import AddChunk, DropUpload
+from quorate.cluster.state_machine.workflows.commands import AddSteps
 from quorate.cluster.state_machine.workflows.kept_children import ReleaseChildren
 from tests.cluster.state_machine import workload_steps
 
@@ -130,6 +131,8 @@ def entries(rng: random.Random, count: int) -> Iterator[bytes]:
             commands += store_writes(index, machine)
         if index > count // 3 and index % 25 == 0:
             commands += uploading(index)
+        if index - count // 2 in (0, 1) and count >= 500:
+            commands = rare_commands(machine) + commands
         if count >= 500 and index > count - 20:
             commands += archive_commands(machine)
         if index == count // 2 + 20:  # Whatever the seed, the memory becomes full.
@@ -178,6 +181,27 @@ def uploading(index: int) -> list[Command[Any]]:
         *(AddChunk("", name, 0, chunk, kept_ms=900) for name in ("used", "dropped", "left")),
         Submit((new._replace(spec=new.spec._replace(is_large=True)),)),
         DropUpload("", "dropped"),
+    ]
+
+
+def rare_commands(machine: StateMachine) -> list[Command[Any]]:
+    """Starts a task, and then lets it cause the events that few seeds draw."""
+    task = machine.state.task("default", "rare")
+    if task is None:
+        new = NewTask.of("rare", "rare", b"{}", "json", queue="rare", limits=(("rare", 1),))
+        return [
+            BeginTerm("node1", memory_bytes_max=1 << 30),
+            SetLimit("rare", LimitSettings(1)),
+            Register("rare", "rare", ("rare",), (), (), 1, "node3"),
+            Offer("rare", 1, 1, is_standing=False),
+            Submit((new,)),
+        ]
+    lease = task.id, task.run.lease_token
+    return [
+        Emit(*lease, 0, (b"a",)),
+        AddSteps(*lease, (), warnings=("rare",)),
+        Fail(*lease, "later", counts=False, pause="rare"),
+        ResumeLimit("rare"),
     ]
 
 

@@ -10,6 +10,7 @@ from tests.gateway.runs import Run
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 SAVED = {"name": "a#1", "result": [1]}
+BEGUN = {"name": "a#1", "attempt": {}, "inputs": "digest"}
 
 
 async def replies(http, run, changes):
@@ -40,6 +41,13 @@ async def test_each_call_of_a_group_is_accepted_or_refused_by_itself(http, queue
         ({"other": 1}, 422),
         ({"steps": [SAVED | {"name": "cancel"}]}, 422),
         ({"steps": [SAVED | {"sleep": 1}]}, 422),
+        ({"steps": [SAVED | {"attempt": {}}]}, 422),
+        ({"steps": [SAVED | {"attempt": None}]}, 422),
+        ({"steps": [SAVED | {"inputs": "x" * 65}]}, 422),
+        ({"steps": [SAVED | {"inputs": None}]}, 422),
+        ({"steps": [BEGUN | {"sleep": 1}]}, 422),
+        ({"replay": 3}, 422),
+        ({"replay": True}, 422),
     ]
 
     found = await replies(http, run, [change for change, _ in cases])
@@ -55,3 +63,16 @@ async def test_the_reply_has_the_steps_that_other_requests_added(http, queue, ea
     ((_, page, _),) = await replies(http, run, [{}])
 
     assert [step["name"] for step in page["steps"]] == names
+
+
+@pytest.mark.parametrize("warnings", [[], ["careful"]])
+async def test_a_function_begins_and_ends_in_groups(http, queue, warnings):
+    run = await Run(http, queue, replay=2).start()
+    await run.add(warnings=warnings)
+    found = []
+
+    for step in (BEGUN, SAVED | {"result": None}):
+        ((_, page, _),) = await replies(http, run, [{"steps": [step], "replay": 2}])
+        found += [(each["status"], each["inputs"]) for each in page["steps"]]
+
+    assert found == [("open", "digest"), ("completed", "digest")]
