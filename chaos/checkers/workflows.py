@@ -17,7 +17,12 @@ from quorate.chaos.checkers.evidence import Evidence, FunctionCall, SeenStep, St
 from quorate.chaos.checkers.verdicts import Verdict, broken, held, inconclusive
 from quorate.chaos.lab.history import Row, Type
 from quorate.cluster.state_machine.events import Event
-from quorate.cluster.state_machine.step_values import DEPENDENCY_PREFIX, OPEN, SIGNAL_PREFIX
+from quorate.cluster.state_machine.step_values import (
+    DEPENDENCY_PREFIX,
+    OPEN,
+    SIGNAL_PREFIX,
+    TIMER_PREFIX,
+)
 
 # The end of a task reaches the steps that wait for it within this many log entries with events.
 # That holds while few tasks wait for it, as in all recorded runs.
@@ -51,7 +56,7 @@ class _Rounds:
             elif event.kind == "leased":
                 token = tokens[task_id] = event.lease_token or 0
                 self.of_lease[token], self.submitted[token] = now, submitted.get(task_id, 0)
-            elif event.kind == "step":
+            elif event.kind == "step" and event.attempt is None:  # Otherwise it stays open.
                 self.stored.setdefault((now, event.error or ""), (tokens.get(task_id, 0), event))
 
     def after(self, task_id: str, index: int) -> _Round:
@@ -66,12 +71,13 @@ class _Rounds:
 def saved_steps(evidence: Evidence) -> Verdict:
     """A handler goes on only after its step is saved, and that function never runs again.
 
-    All runs of a step's function have one step key, which is new after the step was discarded.
+    All runs of a step's function have one step key, which is new after its result was discarded.
     """
     rounds = _Rounds(evidence.events)
     calls = [call for call in evidence.workflows.calls if call.lease_token in rounds.of_lease]
     calls.sort(key=lambda call: call.lease_token)
-    complaints = (*_repeated_calls(calls, rounds), *_unsaved_results(evidence, rounds))
+    returned = {(got.lease_token, got.step) for got in evidence.workflows.results}
+    complaints = (*_repeated_calls(calls, rounds, returned), *_unsaved_results(evidence, rounds))
     return _verdict(complaints, len(calls), "no function of a step ran")
 
 
@@ -83,7 +89,11 @@ def _unsaved_results(evidence: Evidence, rounds: _Rounds) -> Iterator[_Complaint
             yield f"task {got.task_id} went on although {got.step} was never stored", got
 
 
-def _repeated_calls(calls: Sequence[FunctionCall], rounds: _Rounds) -> Iterator[_Complaint]:
+def _repeated_calls(
+    calls: Sequence[FunctionCall], rounds: _Rounds, returned: set[tuple[int, str]]
+) -> Iterator[_Complaint]:
+    """A function that was cut off keeps its key. Only a result shows that it was not."""
+    completed = {(rounds.of_lease.get(token), name) for token, name in returned}
     first: dict[tuple[_Round, str], FunctionCall] = {}
     used: dict[tuple[int, str], FunctionCall] = {}  # The saved calls, by submission and step key.
     for call in calls:
@@ -97,7 +107,7 @@ def _repeated_calls(calls: Sequence[FunctionCall], rounds: _Rounds) -> Iterator[
             yield f"{what} had two step keys", first[step], call
         if used.get(key, call).lease_token != call.lease_token:
             yield f"{what} had the step key of a step that was saved before", used[key], call
-        if saved_by == call.lease_token:
+        if saved_by == call.lease_token and step in completed:
             used[key] = call
 
 
@@ -115,7 +125,8 @@ def _changed_steps(evidence: Evidence) -> Iterator[_Complaint]:
         known = ended[rounds.after(listed.task_id, listed.log_index)]
         now = {step.name: step for step in listed.steps if step.status != OPEN}
         for name, step in known.items():
-            if now.get(name) != step:
+            # A handler that raises may lose its timers.
+            if now.get(name) != step and not name.startswith(TIMER_PREFIX):
                 yield f"step {name} of task {listed.task_id} changed after its end", step, listed
         known.update(now)
     for got in evidence.workflows.results:

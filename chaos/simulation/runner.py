@@ -23,6 +23,7 @@ from quorate.chaos.checkers import Evidence, check
 from quorate.chaos.checkers.verdicts import Status
 from quorate.chaos.simulation.bugs.catalogue import plant
 from quorate.chaos.simulation.clients.archivist import Archivist
+from quorate.chaos.simulation.clients.attempt_worker import AttemptWorker
 from quorate.chaos.simulation.clients.clients import Client, Reader, Submitter
 from quorate.chaos.simulation.clients.deployer import Deployer
 from quorate.chaos.simulation.clients.historian import Historian
@@ -31,7 +32,6 @@ from quorate.chaos.simulation.clients.limit_admin import LimitAdmin
 from quorate.chaos.simulation.clients.output import Emitter, Follower
 from quorate.chaos.simulation.clients.queue_admin import Steward
 from quorate.chaos.simulation.clients.schedule_admin import ScheduleAdmin
-from quorate.chaos.simulation.clients.step_worker import StepWorker
 from quorate.chaos.simulation.clients.store_user import StoreUser
 from quorate.chaos.simulation.clients.tagged_fleet import TaggedFleet
 from quorate.chaos.simulation.clients.topics import Broadcaster
@@ -327,7 +327,7 @@ class Simulation:
             (Emitter, plan.emitters),
             (Follower, plan.followers),
             (WorkflowUser, plan.workflow_users),
-            (StepWorker, plan.step_workers),
+            (AttemptWorker, plan.step_workers),
             (Uploader, plan.uploaders),
             (LargeWorker, plan.uploaders),
             (StoreUser, plan.store_users),

@@ -29,6 +29,7 @@ from quorate.cluster.state_machine.output.commands import Appended, Emit
 from quorate.cluster.state_machine.step_values import (
     CANCEL,
     OPEN,
+    RETRIES_FROM,
     StepCursor,
     StepPage,
     StepStatus,
@@ -54,7 +55,7 @@ class _RunEnded(Exception):
     """The run has reported its outcome, or cannot go on."""
 
 
-class _Killed(Exception):
+class Killed(Exception):
     """A handler has ended its worker's session. The other runs go on, like those of a zombie."""
 
 
@@ -88,6 +89,10 @@ class StepWorker(Worker):
         self.slots = self.dice.choice((1, 2, 6))
         self.copies: dict[str, _Copy] = {}  # Of the tasks that it has suspended.
 
+    def new_run(self, lease: Lease) -> Run:
+        """The run that replays the workflow of *lease*."""
+        return Run(self, lease)
+
     async def _pause(self) -> None:
         await self.rest(self.pause_seconds / 2)
 
@@ -96,7 +101,7 @@ class StepWorker(Worker):
         try:
             async with asyncio.timeout(self.dice.uniform(0, 0.1) if is_dying else None):
                 await asyncio.gather(*map(self._finish, leases))
-        except (TimeoutError, _Killed):
+        except (TimeoutError, Killed):
             return False
         return not is_dying
 
@@ -105,11 +110,11 @@ class StepWorker(Worker):
             await self._complete(lease)
             return
         with suppress(_RunEnded):
-            await _Run(self, lease).replay()
+            await self.new_run(lease).replay()
 
 
-class _Run:
-    """One run of a workflow's handler, from the top."""
+class Run:
+    """One run of a workflow's handler, from the top, by the first version of replays."""
 
     def __init__(self, worker: StepWorker, lease: Lease) -> None:
         self._worker, self._dice, self._lease = worker, worker.dice, lease
@@ -151,8 +156,7 @@ class _Run:
             await self._start(kinds)
         last = deciding()
         if self._cancelled_at() < copy.position(last):
-            if children := self._open(kinds):
-                await self._suspend((children,))
+            await self._await_cancelled(kinds)
             self._is_cancelled = True
             return False
         if copy.position(last) == inf:
@@ -161,6 +165,10 @@ class _Run:
             await self._add([NewStep(name, cancel=True) for name in losers])
         self._read[wait.signal] += last == signal
         return self._use([copy.steps[name] for name in ([last] if wait.is_race else kinds)])
+
+    async def _await_cancelled(self, kinds: dict[str, Kind]) -> None:
+        if children := self._open(kinds):
+            await self._suspend((children,))
 
     def _cancelled_at(self) -> float:
         return inf if self._is_cancelled else self._copy.position(CANCEL)
@@ -192,23 +200,38 @@ class _Run:
             elif kind == "date":
                 now_ms = EPOCH_MS + self._worker.world.real_ms
                 news.append(NewStep(name, until_ms=now_ms + length_ms))
-        continues = len(missing) < len(kinds)
+        continues, due = len(missing) < len(kinds), list(filter(self._must_call, kinds))
         if news:
             await self._add(news, continues=continues)
-        if called := [await self._call(name) for name in missing if missing[name] == "function"]:
-            await self._add(called, continues=continues or bool(news))
-        if (news or called) and self._program.is_deadly and self._worker.world.now > DEADLY_FROM:
-            raise _Killed
+        if called := [name for name in due if kinds[name] == "function"]:
+            await self._call_all(called, continues=continues or bool(news))
+        if (news or called) and self._is_deadly:
+            raise Killed
 
-    async def _call(self, name: str) -> NewStep:
+    @property
+    def _is_deadly(self) -> bool:
+        return self._program.is_deadly and self._worker.world.now > DEADLY_FROM
+
+    def _must_call(self, name: str) -> bool:
+        return name not in self._copy.steps
+
+    async def _call_all(self, names: list[str], *, continues: bool) -> None:
+        await self._add([await self._call(name) for name in names], continues=continues)
+
+    async def _have_effect(self, name: str) -> str:
         """Run a function. Each call has another result."""
         copy, calls = self._copy, self._worker.history.calls
         key = f"{self._lease.task_id} {copy.restarts} {name} {copy.discarded.get(name, 0)}"
+        key += f" {copy.discarded.get(RETRIES_FROM, 0)}"
         calls.append(FunctionCall(*self._run, name, key))
         outcome = f"call {len(calls)}"
         # Another branch of the handler may emit while the function runs.
         await self._emit(*self._dice.choice(((name,), (name, name), (name, None, name))))
         await self._worker.rest(self._dice.choice(FUNCTION_SECONDS))
+        return outcome
+
+    async def _call(self, name: str) -> NewStep:
+        outcome = await self._have_effect(name)
         if self._dice.random() >= FAILED:
             return NewStep(name, self._worker.body(outcome))
         if self._lease.attempt < self._lease.max_attempts:

@@ -30,7 +30,7 @@ from quorate.cluster.state_machine.scheduling.commands import (
     SetTypeOptions,
 )
 from quorate.cluster.state_machine.scheduling.queries import WorkerLeases
-from quorate.cluster.state_machine.step_values import STEPS_FROM
+from quorate.cluster.state_machine.step_values import FIRST_REPLAY, REPLAY_FROM, STEPS_FROM
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Release, Report
 
 # How many tasks a worker prefetches beyond its slots. The worker asks for prefetching only in every
@@ -51,6 +51,7 @@ class Worker(Client):
     slots = 3
     runs_steps = False
     takes_large = False
+    replay = FIRST_REPLAY
     _sessions = 0
     # The runs that go on while the worker does other work, each with the time at which it ends.
     _going: dict[Lease, float]
@@ -72,16 +73,16 @@ class Worker(Client):
             home.name,
             code_version=version,
             has_child_processes=self.knows(4) and dice(0, worker_id).random() < IN_PROCESSES,
-            runs_steps=self.runs_steps and self.knows(STEPS_FROM),
             takes_large=self.takes_large,
         )
+        register = self._with_abilities(register)
         if not await self._register(register, home):
             return
         epoch = 0
         self._going = {}
         while True:
-            if self.runs_steps and not register.runs_steps and self.knows(STEPS_FROM):
-                register = replace(register, runs_steps=True)  # The cluster has been upgraded.
+            if (abler := self._with_abilities(register)) != register:
+                register = abler  # The cluster has been upgraded.
                 await self._register(register, home)
             if self.dice.random() < DEPLOYED and self.knows(3):
                 await self._set_options()
@@ -101,6 +102,12 @@ class Worker(Client):
                 return
             if heartbeat.outcome is not Outcome.OK:
                 home = self.pick()  # The worker connects to another node.
+
+    def _with_abilities(self, command: Register) -> Register:
+        """*command* with the abilities that the cluster can store by now."""
+        if self.knows(STEPS_FROM):
+            command = replace(command, runs_steps=self.runs_steps)
+        return replace(command, replay=self.replay) if self.knows(REPLAY_FROM) else command
 
     async def _register(self, command: Register, home: SimulatedNode) -> bool:
         joined = await self.write_until_known(lambda tag: replace(command, name=tag), node=home)

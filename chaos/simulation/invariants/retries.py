@@ -92,9 +92,9 @@ class RetryPromises:
         if not command.counts:
             if event.kind in ("retrying", "failed"):
                 yield "a snooze is no failure", f"{task_id} is {event.kind} after a snooze"
-            elif event.kind == "snoozed":
+            elif event.kind == "snoozed" and command.step is None:
                 self._snoozed.add(task_id)
-        if delay_ms is not None and event.status == "retrying":
+        if delay_ms is not None and event.status == "retrying" and command.step is None:
             self._due_ms[task_id] = now_ms + delay_ms
         if command.pause is None or command.pause in changed:
             return
@@ -108,7 +108,7 @@ class RetryPromises:
 
     def _happened(self, event: Event) -> Iterator[Finding]:
         task_id = event.task_id or ""
-        if event.kind == "step":
+        if event.kind in ("step", "warning"):
             return
         due_ms = self._due_ms.pop(task_id, None)
         if event.kind == "submitted":

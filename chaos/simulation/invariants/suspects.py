@@ -44,6 +44,10 @@ class _Losses:
     alone_until_ms: int = 0  # If its newest run is a trial, no other task joins before this time.
     is_suspected: bool = False  # Whether the rules allow the cluster to suspect it.
 
+    @property
+    def is_guilty(self) -> bool:
+        return max(self.alone, self.unexplained) >= CRASHES_MAX
+
 
 class Suspicions:
     """Tracks the losses of each task, and checks how the cluster narrows down the culprit."""
@@ -66,7 +70,8 @@ class Suspicions:
     def stepped(self, command: AddSteps, reply: Accepted) -> None:
         """Record new steps, which show that their worker has survived the task."""
         if not reply.is_duplicate:
-            self._added |= {(command.task_id, new.name) for new in command.steps if not new.cancel}
+            names = [new.name for new in command.steps if not (new.cancel or new.attempt)]
+            self._added |= {(command.task_id, name) for name in names}
 
     def before(self) -> None:
         """Record the state before the next entry is applied."""
@@ -91,6 +96,9 @@ class Suspicions:
         elif event.kind == "step" and (task, event.error) in self._added:
             self._losses.pop(task, None)
             self._on_trial.discard(task)
+        elif event.kind == "step" and event.status == "processing" and task in self._returned:
+            if self._losses[task].is_guilty:  # Its functions have failed instead of the task.
+                del self._losses[task]
         elif event.kind == "blocked" and event.worker_id is None:
             return  # A retried task waits for its dependencies. If it is a suspect, it stays one.
         elif event.kind in ENDS_LEASE:
@@ -174,7 +182,7 @@ class Suspicions:
     def _ended(self, event: Event, task: str) -> Iterator[Finding]:
         error = event.error or ""
         losses = self._losses.get(task) or _Losses()
-        is_guilty = max(losses.alone, losses.unexplained) >= CRASHES_MAX
+        is_guilty = losses.is_guilty
         is_blamed = event.kind == "failed" and error.startswith(_BLAMED)
         if is_blamed and not is_guilty:
             yield "only a task that kills its workers fails for it", f"{task} failed: {losses}"

@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from quorate.chaos.simulation.invariants.lost_workers import Finding
+from quorate.chaos.simulation.invariants.workflows.attempts import AttemptPromises
 from quorate.chaos.simulation.invariants.workflows.changes import Change, changes_of
 from quorate.chaos.simulation.invariants.workflows.families import FamilyPromises
 from quorate.chaos.simulation.invariants.workflows.output import OutputPromises
+from quorate.chaos.simulation.invariants.workflows.replays import ReplayPromises
 from quorate.chaos.simulation.invariants.workflows.runs import RunPromises
 from quorate.chaos.simulation.invariants.workflows.steps import StepPromises
 from quorate.chaos.simulation.invariants.workflows.waits import WaitPromises
@@ -17,7 +19,15 @@ __all__ = ["Change", "changes_of", "judge_workflows"]
 
 def judge_workflows(changes: Iterable[Change]) -> Iterator[Finding]:
     """Yield the first violation. Later changes may make no sense after it."""
-    checkers = StepPromises(), WaitPromises(), RunPromises(), OutputPromises(), FamilyPromises()
+    checkers = (
+        StepPromises(),
+        WaitPromises(),
+        RunPromises(),
+        OutputPromises(),
+        FamilyPromises(),
+        AttemptPromises(),
+        ReplayPromises(),
+    )
     for change in changes:
         for checker in checkers:
             for rule, what in checker.check(change):

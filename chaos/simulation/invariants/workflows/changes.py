@@ -17,8 +17,15 @@ from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, NO_EXTRAS,
 from quorate.cluster.state_machine.output.queries import GetOutput, OutputPage
 from quorate.cluster.state_machine.records.tasks import Run
 from quorate.cluster.state_machine.searches.queries import GetTask
-from quorate.cluster.state_machine.step_values import OPEN, StepView
 from quorate.cluster.state_machine.tasks import step_space
+from quorate.cluster.state_machine.step_values import (
+    BEGUN_PREFIX,
+    OPEN,
+    StepCursor,
+    StepKind,
+    StepView,
+)
+from quorate.cluster.state_machine.workflows.commands import AddSteps
 from quorate.cluster.state_machine.workflows.queries import GetSteps
 
 _NO_RUN = Run()
@@ -45,6 +52,23 @@ class TaskCopy(NamedTuple):
     # For readers that have stopped at earlier moments: all that each had read, and its next page.
     readers: Sequence[tuple[OutputPage, OutputPage]]
     steps_bytes: int  # How much of their limit the steps take.
+    warnings: tuple[str, ...]
+    cursor: StepCursor | None  # This and the next two: as in `StepPage`.
+    discarded: Mapping[str, int]
+    seen: int | None
+
+    def functions(self) -> dict[str, StepView]:
+        """The functions that are open steps."""
+        still_open = (step for step in self.steps.values() if step.status is OPEN)
+        return {step.name: step for step in still_open if step.kind is StepKind.FUNCTION}
+
+    def needs_worker(self, step: str) -> bool:
+        """Whether this step is an open function that is not in a backoff."""
+        return step in self.functions() and self.steps[step].until_ms is None
+
+    def start_of_retry(self, name: str | None) -> StepView | None:
+        """The step that a retry from *name* means."""
+        return self.steps.get(name or "") or self.steps.get(f"{BEGUN_PREFIX}{name}")
 
     def has_ended(self, step: str) -> bool:
         """Whether the task has this step, and the step has ended."""
@@ -62,6 +86,7 @@ class Change(NamedTuple):
     log_index: int
     wall_ms: int
     date_ms: int
+    cluster_ms: int
     command: Command[Any] | None  # None for the timers, and if it only asked for rows.
     events: Sequence[Event]
     # The tasks that may have changed, as far as they exist before and afterwards.
@@ -77,6 +102,12 @@ class Change(NamedTuple):
         """The command, unless it was refused or was a duplicate."""
         is_void = isinstance(self.reply, Refused) or getattr(self.reply, "is_duplicate", False)
         return None if is_void else self.command
+
+    @property
+    def adds_steps(self) -> bool:
+        """Whether a worker has added or changed steps, other than by cancelling open ones."""
+        command = self.accepted
+        return isinstance(command, AddSteps) and not all(new.cancel for new in command.steps)
 
     def is_retried(self, task_id: str) -> bool:
         """Whether the task had ended, and was put back. It may have ended again at once."""
@@ -132,7 +163,8 @@ class _Replay:
         before = {each: tasks.pop(each) for each in named if each in tasks}
         after = {each: copy for each in named if (copy := self._copy(each, before.get(each)))}
         tasks.update(after)
-        times = machine.wall_time_ms, machine.wall_time_ms + machine.calendar_offset_ms
+        date_ms = machine.wall_time_ms + machine.calendar_offset_ms
+        times = machine.wall_time_ms, date_ms, machine.cluster_time_ms
         is_settled = command is None and machine.state.units_left > 0
         unread = frozenset(each[:2] for each in machine.state.archive.awaited)
         self._changes.append(
@@ -176,6 +208,10 @@ class _Replay:
             self._read(GetOutput(task_id)),
             [] if old is None else self._readers(old),
             step_space.used(self._machine.state, run.steps),
+            view.warnings,
+            None if page is None else page.next,
+            {} if page is None else dict(page.discarded),
+            None if page is None else page.seen,
         )
 
     def _readers(self, old: TaskCopy) -> list[tuple[OutputPage, OutputPage]]:

@@ -26,7 +26,7 @@ class _Value:
 
     def stays(self, task: TaskCopy) -> bool:
         """Whether a new run of *task* keeps the value."""
-        is_valid = not self.is_outdated if self.step is None else self.step in task.steps
+        is_valid = not self.is_outdated if self.step is None else task.has_ended(self.step)
         return task.spec.has_steps and (self.is_settled or is_valid)
 
 

@@ -27,9 +27,9 @@ class RunPromises:
         self._children: defaultdict[str, list[str]] = defaultdict(list)
         self._incapable: set[str | None] = set()  # The workers that cannot run steps.
         self._limited: set[str] = set()  # The queues that have had settings.
-        self._workers: set[str] = set()
+        self._workers: dict[str, int] = {}  # With their versions of replays.
         self._forced: set[str] = set()  # The tasks that may end without a compensation.
-        self._stepped_ms: dict[int | None, int] = {}  # When each lease last added a step.
+        self._stepped_ms: dict[int | None, int] = {}  # From when each lease's timeout counts.
         # The tasks that must be cancelled soon, with the rule and the index from which it applies.
         self._doomed: dict[tuple[str, str], int] = {}
 
@@ -53,11 +53,11 @@ class RunPromises:
     def _note_orphans(self, change: Change) -> None:
         for old in change.before.values():
             new = change.after.get(old.id)
-            goes_on = new and not (
-                new.status.is_final or new.cancel_requested > old.cancel_requested
-            )
+            is_cancelled = new and new.cancel_requested > old.cancel_requested
             for name, child in old.awaited_tasks().items():
-                is_awaited = new and goes_on and name in new.awaited_tasks()
+                is_awaited = new and not new.status.is_final and name in new.awaited_tasks()
+                if is_cancelled and not old.steps[name].compensates:
+                    is_awaited = False
                 if not is_awaited and not name.startswith(DEPENDENCY_PREFIX):
                     self._doomed.setdefault((child, _ORPHANS), change.log_index)
 
@@ -71,11 +71,11 @@ class RunPromises:
                 self._incapable.discard(command.worker_id)
             elif command.worker_id not in self._workers:
                 self._incapable.add(command.worker_id)
-            self._workers.add(command.worker_id)
+            self._workers[command.worker_id] = command.replay
         elif isinstance(command, SetQueue):
             self._limited.add(command.queue)
-        elif isinstance(command, AddSteps) and not all(new.cancel for new in command.steps):
-            self._stepped_ms[command.lease_token] = change.events[0].time_ms
+        elif isinstance(command, AddSteps) and change.adds_steps:
+            self._stepped_ms[command.lease_token] = change.cluster_ms + command.untimed_ms
         elif isinstance(command, Suspend | Restart):
             old, new = change.before[command.task_id], change.after[command.task_id]
             if old.lease_token != command.lease_token:
@@ -134,7 +134,8 @@ class RunPromises:
         # A new task may go first if a worker without steps asks for it, or if a limit saves units.
         if self._incapable or _is_started(task) or task.is_picky or event.queue in self._limited:
             return
-        for other in self._tasks.values():
+        replay = min(self._workers.values())
+        for other in (each for each in self._tasks.values() if each.spec.replay <= replay):
             if other.status is PENDING and other.id not in change.after and _precedes(other, task):
                 yield "started work goes first", f"{task.id} started before {other.id}"
 

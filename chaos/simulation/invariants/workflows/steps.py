@@ -10,16 +10,19 @@ from quorate.chaos.simulation.invariants.lost_workers import Finding
 from quorate.chaos.simulation.invariants.workflows.changes import Change, TaskCopy
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.step_values import (
+    BEGUN_PREFIX,
     CANCEL,
     DEPENDENCY_PREFIX,
+    FIRST_REPLAY,
     OPEN,
     SIGNAL_PREFIX,
+    TIMER_PREFIX,
     StepKind,
     StepStatus,
     StepView,
     signal_step,
 )
-from quorate.cluster.state_machine.tasks.commands import Retry
+from quorate.cluster.state_machine.tasks.commands import Fail, Retry
 from quorate.cluster.state_machine.workflows.commands import AddSteps, Restart, Signal
 
 _outcome = attrgetter("kind", "status", "position", "result", "error", "task_id")
@@ -50,7 +53,9 @@ class StepPromises:
             elif change.is_retried(task_id):
                 start = command.from_step if isinstance(command, Retry) else None
                 yield from self._retried_signals(change, old, new)
-                yield from self._retried(old, new, old.steps.get(start or ""))
+                yield from self._retried(old, new, old.start_of_retry(start))
+            elif isinstance(failure := change.accepted, Fail) and failure.task_id == task_id:
+                yield from self._failed(failure, old, new)
             else:
                 yield from _kept(old, new, list(old.steps))
         self._surprised |= {e.lease_token for e in change.events if e.kind == "cancel_requested"}
@@ -76,16 +81,29 @@ class StepPromises:
             if step.kind is StepKind.FUNCTION:
                 if (step.result, step.error) != (given.result, given.error):
                     yield "an accepted step is stored", f"{what}: {step}"
-            elif is_unaware and step.status is not StepStatus.CANCELLED:
+            elif is_unaware and not given.compensates and step.status is not StepStatus.CANCELLED:
                 yield "a run that missed its cancellation starts nothing", f"{what}: {step.name}"
         children = {task_id for task_id in change.after if task_id not in change.before}
         children = {each for each in children if change.after[each].extras.parent == old.id}
         if children != {new.steps[given.name].task_id for given in added} - {None}:
             yield "a step creates exactly one child", f"{what} created {sorted(children)}"
-        if added and new.attempts:
+        if new.attempts and any(given.attempt is None for given in added):
             yield "attempts count anew after a step", what
         if added and not (command.continues or is_unaware):
             self._handled[old.id] = max((s.position or 0 for s in old.steps.values()), default=0)
+        elif added and not command.continues and command.replay != FIRST_REPLAY:
+            before = (new.steps[CANCEL].position or 0) - 1
+            self._handled[old.id] = max(self._handled.get(old.id, 0), before)
+
+    def _failed(self, command: Fail, old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
+        is_stopped = command.is_cancelled and old.cancel_requested
+        has_raised = command.started and not (command.step or command.has_crashed or is_stopped)
+        for name, step in old.steps.items():
+            is_unhandled = (step.position or 0) > self._handled.get(old.id, 0)
+            if not (has_raised and is_unhandled and name.startswith(TIMER_PREFIX)):
+                yield from _kept(old, new, [name])
+            elif name in new.steps:
+                yield "a handler that raises gets its timeouts anew", f"{name} of {old.id}"
 
     def _signalled(self, command: Signal, change: Change) -> Iterator[Finding]:
         old, new = change.before[command.task_id], change.after[command.task_id]
@@ -121,6 +139,8 @@ class StepPromises:
     def _retried(self, old: TaskCopy, new: TaskCopy, start: StepView | None) -> Iterator[Finding]:
         handled = self._handled.get(old.id, 0)
         later = {name for name, step in old.steps.items() if start and step.added >= start.added}
+        if start is not None:
+            later.add(BEGUN_PREFIX + start.name)
         if CANCEL in later:
             handled = min(handled, old.steps[CANCEL].position or 0)
         for name, step in old.steps.items():

@@ -75,7 +75,9 @@ class WaitPromises:
             elif status is OPEN and left_ms <= 0 and change.is_settled:
                 yield "a sleep ends on time", what
             elif status is OPEN and task_id in change.after and _is_called_off(change, task_id):
-                yield "cancelling a task cancels its sleeps", what
+                task = change.after[task_id]
+                if task.status.is_final or not task.steps[name].compensates:
+                    yield "cancelling a task cancels its sleeps", what
 
     def _note_endings(self, change: Change) -> None:
         for event in change.events:
@@ -143,13 +145,15 @@ class WaitPromises:
             elif event.kind == "blocked" and isinstance(command, Suspend):
                 self._until[task.id] = command.until
             else:  # It has dependencies, or was asked to cancel.
-                self._until[task.id] = [list(task.awaited_tasks())]
+                names = [name for name in task.awaited_tasks() if not task.steps[name].compensates]
+                self._until[task.id] = [names]
 
     def _check_wait(self, change: Change, task: TaskCopy) -> Iterator[Finding]:
         until = self._until.get(task.id)
         if until is None:
             return
         is_over = any(all(map(task.has_ended, names)) for names in until)
+        is_over |= any(task.needs_worker(name) for names in until for name in names)
         if task.status is BLOCKED:
             if is_over:
                 yield "a task wakes when its wait is over", f"{task.id} waits for {until}"
