@@ -90,6 +90,7 @@ class Plan:
     store_users: int = 0  # Clients that read and write the keys of the store.
     workflow_users: int = 0  # Clients that submit, signal, cancel and retry workflows.
     step_workers: int = 0  # Further workers, which can run steps.
+    has_sagas: bool = False  # Whether workflows have mostly functions, and always a compensation.
     # Whether each node has the rules of `former_version` until the fault `upgrade` hits it.
     is_upgraded: bool = False
     former_version: int = 3

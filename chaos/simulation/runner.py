@@ -348,6 +348,7 @@ class Simulation:
         )  # fmt: skip
         client.pause_seconds = plan.pause_seconds
         client.chosen_retries = plan.chosen_retries
+        client.has_sagas = plan.has_sagas
         client.body_bytes = plan.body_bytes
         client.is_crowded = plan.is_crowded
         if kind is IdleFleet:

@@ -19,8 +19,10 @@ def alarms(story, rows=(), **seen):
     for index, word in enumerate(story.split(), start=1):
         task_id, _, kind = word.rpartition(":")
         token += kind == "leased"
+        kind, attempt = ("step", 2) if kind == "attempt" else (kind, None)
         event = Event(index, 0, 1, index, kind, task_id or "a", "q", STATUSES.get(kind, kind))
-        events.append(event._replace(lease_token=token, error="f#1" if kind == "step" else None))
+        step = "f#1" if kind == "step" else None
+        events.append(event._replace(lease_token=token, attempt=attempt, error=step))
     verdicts = check(Evidence(rows=rows, events=events, workflows=Workflows(**seen)))
     return [name for name in WORKFLOW_PROMISES if verdicts[name].status is Status.BROKEN]
 
@@ -33,13 +35,22 @@ def alarms(story, rows=(), **seen):
         ("step released", "key", ["saved steps"]),
         ("step restarted", "other", []),
         ("step failed ready", "other", []),
-        ("step failed ready", "key", ["saved steps"]),
+        ("step failed ready", "key", []),  # It may have been cut off.
+        ("attempt retrying ready", "key", []),
+        ("attempt retrying ready", "other", ["saved steps"]),
     ],
 )
 def test_a_function_runs_again_only_if_it_is_unsaved_or_discarded(between, second_key, expected):
     calls = [FunctionCall("a", 1, "f#1", "key"), FunctionCall("a", 2, "f#1", second_key)]
 
     assert alarms(f"submitted leased {between} leased", calls=calls) == expected
+
+
+def test_a_function_whose_result_was_discarded_needs_a_new_key():
+    calls = [FunctionCall("a", token, "f#1", "key") for token in (1, 2)]
+    seen = {"calls": calls, "results": [StepResult("a", 1, "f#1", "one")]}
+
+    assert alarms("submitted leased step failed ready leased", **seen) == ["saved steps"]
 
 
 @pytest.mark.parametrize(

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
-from quorate.chaos.simulation.bugs.workflows import _around, _overridden, _skipped
+from quorate.chaos.simulation.bugs import workflows
 from quorate.cluster.state_machine.records import step_rows
 from quorate.cluster.state_machine.records import tasks as task_records
 from quorate.cluster.state_machine.step_values import FIRST_REPLAY, RETRIES_FROM, StepKind
@@ -19,6 +20,12 @@ from quorate.cluster.state_machine.tasks import (
 from quorate.cluster.state_machine.tasks.commands import Fail
 from quorate.cluster.state_machine.workflows import adding, endings
 from quorate.cluster.state_machine.workflows.commands import AddSteps, Suspend
+
+PROFILE = "sagas"
+
+_around = partial(workflows._around, profile=PROFILE)
+_overridden = partial(workflows._overridden, profile=PROFILE)
+_skipped = partial(workflows._skipped, profile=PROFILE)
 
 # Versions, and what is only kept.
 

@@ -54,41 +54,47 @@ PROFILE = "workflows"
 _Wrapper = Callable[..., Any]  # Gets the original function, and then that function's arguments.
 
 
-def _around(owner: Any, function: str, name: str, removes: str) -> Callable[[_Wrapper], _Wrapper]:
+def _around(
+    owner: Any, function: str, name: str, removes: str, profile: str = PROFILE
+) -> Callable[[_Wrapper], _Wrapper]:
     """Return a decorator that plants a wrapper around a *function* of a module or a class."""
 
     def enter(wrapper: _Wrapper) -> _Wrapper:
         def make(original: Any) -> Any:
             return lambda *given, **named: wrapper(original, *given, **named)
 
-        planted(name, removes, profile=PROFILE)(lambda stack: replace(stack, owner, function, make))
+        planted(name, removes, profile=profile)(lambda stack: replace(stack, owner, function, make))
         return wrapper
 
     return enter
 
 
-def _handling(kind: type[Any], name: str, removes: str) -> Callable[[_Wrapper], _Wrapper]:
+def _handling(
+    kind: type[Any], name: str, removes: str, profile: str = PROFILE
+) -> Callable[[_Wrapper], _Wrapper]:
     """Like `_around`, for the handler of a *kind* of command."""
 
     def enter(wrapper: _Wrapper) -> _Wrapper:
         def patch(stack: ExitStack) -> None:
             replace_command(stack, kind, lambda original: partial(wrapper, original))
 
-        planted(name, removes, profile=PROFILE)(patch)
+        planted(name, removes, profile=profile)(patch)
         return wrapper
 
     return enter
 
 
-def _skipped(owner: Any, function: str, name: str, removes: str) -> None:
+def _skipped(owner: Any, function: str, name: str, removes: str, profile: str = PROFILE) -> None:
     """Plant a bug in which a function does nothing, and returns None."""
-    _around(owner, function, name, removes)(lambda *_given, **_named: None)
+    _around(owner, function, name, removes, profile)(lambda *_given, **_named: None)
 
 
-def _overridden(kind: type[Any], name: str, removes: str, **fields: Any) -> None:
+def _overridden(
+    kind: type[Any], name: str, removes: str, profile: str = PROFILE, **fields: Any
+) -> None:
     """Plant a bug in which each command of a *kind* seems to have these *fields*."""
 
-    @_handling(kind, name, removes)
+    @_handling(kind, name, removes, profile)
     def handle(original: Any, state: Any, command: Any) -> Any:
         return original(state, dataclasses.replace(command, **fields))
 

@@ -26,7 +26,7 @@ from quorate.cluster.state_machine.step_values import (
 from quorate.cluster.state_machine.tasks.commands import Fail
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewAttempt, NewStep, Suspend
 
-OUTDATED = 0.3  # The share of workers that have only the first version.
+OUTDATED = 0.25  # The share of workers that have only the first version.
 ANNOUNCED = 0.7  # The share of ordinary functions whose beginning is saved.
 TIMED = 0.08  # The share of waits before which a timeout fires in the handler's own code.
 WARNED = 0.1  # The share of requests with a warning.
@@ -78,7 +78,7 @@ class _AttemptRun(Run):
         if self._is_compensating or self._is_deadly or self._dice.random() < ANNOUNCED:
             begun = [NewStep(name, attempt=self._next(name, limits)) for name in names]
             await self._add(begun, continues=continues)
-        if self._is_deadly and self._program.emits:  # The others kill it after their steps.
+        if self._is_deadly and not self._program.emits:  # The others kill it after their steps.
             raise Killed
         ended = [await self._attempt(name, self._next(name, limits)) for name in names]
         await self._add(ended, continues=continues)

@@ -62,6 +62,7 @@ class Client(Caller):
     """A client process that records its requests and the newest log index that it has seen."""
 
     chosen_retries = 0.0  # See `Plan`.
+    has_sagas = False  # See `Plan`.
     body_bytes = 0  # See `Plan`.
     is_crowded = False  # See `Plan`.
 

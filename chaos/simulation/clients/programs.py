@@ -28,6 +28,14 @@ class Wait(NamedTuple):
     signal: str = SIGNALS[0]
 
 
+_OF_SAGAS = (
+    Wait(("function",)),
+    Wait(("function", "function")),
+    Wait(("function", "function", "sleep")),
+    Wait(("function", "sleep"), is_race=True),
+)
+
+
 class Program(NamedTuple):
     """What the handler of one task does."""
 
@@ -41,8 +49,11 @@ class Program(NamedTuple):
 
 def program_of(payload: bytes) -> Program:
     """The program of the task that `new_workflow` has given this *payload*."""
-    depth, seed = map(int, label_of(payload).split())
+    depth, seed, is_saga = map(int, label_of(payload).split())
     roll = dice(seed, "program")
+    if is_saga:
+        waits = tuple(roll.choices(_OF_SAGAS, k=3))
+        return Program(depth, waits[:2], waits[2:], 0, roll.random() < 0.1, roll.random() < 0.3)
     return Program(
         depth,
         tuple(_wait(roll, depth) for _ in range(roll.randint(1, 3) - bool(depth))),
@@ -70,10 +81,14 @@ def _wait(roll: Dice, depth: int) -> Wait:
 def new_workflow(client: Client, task_id: str, *, depth: int, **options: Any) -> NewTask:
     """A task with a random program and random options, besides the given *options*."""
     roll = client.dice
+    payload = client.body(f"{depth} {roll.getrandbits(32)} {client.has_sagas:d}")
+    if client.has_sagas:  # Few options, so that most of them run.
+        policy = Policy(roll.randint(1, 3), Backoff(initial_ms=200), roll.choice((None, 400)))
+        return NewTask.of(task_id, WORKFLOW, payload, "text/plain", queue=QUEUES[0], policy=policy)
     return NewTask.of(
         task_id,
         WORKFLOW,
-        client.body(f"{depth} {roll.getrandbits(32)}"),
+        payload,
         "text/plain",
         queue=roll.choice(QUEUES),
         priority=roll.choice((8, 9, 9)),  # Otherwise a backlog of other tasks would hold it up.

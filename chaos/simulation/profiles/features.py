@@ -238,6 +238,20 @@ PROFILES["snoozed-restarts"] = PROFILES["snoozed"]._replace(
     pace=(0.8, 1.5),
     shape={**PROFILES["snoozed"].shape, "chosen_retries": (0.9,), "snapshot_bytes": (1_000,)},
 )
+PROFILES["sagas"] = PROFILES["workflows"]._replace(
+    why="the functions of workflows raise, hang and crash, and their handlers compensate",
+    shape={
+        **PROFILES["workflows"].shape,
+        "has_sagas": (True,),
+        "nodes": (1, 1, 3),
+        "submitters": (0,),
+        "workers": (0,),
+        "limiters": (0,),
+        "step_workers": (5,),
+        "workflow_users": (1,),
+        "lease_seconds": (1.5,),
+    },
+)
 PROFILES["bodies"] = WorkloadProfile(
     "large bodies are stored and deleted while packs are damaged, disks fill up and members join",
     (

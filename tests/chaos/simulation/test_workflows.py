@@ -46,6 +46,7 @@ def test_workflows_survive_an_upgrade_and_the_leader(version):
         ("signals-stored-twice", ["a repeated signal is acknowledged, and stored once"]),
         ("every-step-wakes", ["a task is blocked until its wait is over"]),
         ("replays-lose-output", ["a new run replaces exactly the values that it emits again"]),
+        ("step-backoffs-ignored", ["a function has its own backoff"]),
     ],
 )
 def test_a_short_run_breaks_the_rule_that_a_bug_removes(bug, rules):
