@@ -100,6 +100,8 @@ class Workflows:
     notify: Mapping[str, Sequence[str]] = field(default_factory=dict)
     # For each delivery task, the id and the status of the task whose end it reports.
     deliveries: Mapping[str, tuple[str, str]] = field(default_factory=dict)
+    # For each lease, the task's version of replays at its end. Needed only if workers differ in it.
+    replays: Mapping[int, int] = field(default_factory=dict)
 
     @property
     def created(self) -> set[str]:

@@ -145,8 +145,12 @@ class _Queues:
     has an earliest and a latest possible position.
     """
 
-    def __init__(self, asked: Mapping[str, tuple[_SubQueue, int]]) -> None:
+    def __init__(
+        self, asked: Mapping[str, tuple[_SubQueue, int]], replays: Mapping[int, int]
+    ) -> None:
         self._asked = asked
+        self._replays = replays
+        self._replay_of: dict[str, int | None] = {}  # By task.
         self._heaps: dict[_SubQueue, list[_Waiting]] = defaultdict(list)
         self._sub_queues: dict[str, _SubQueue] = {}  # Where each task waits, or last waited.
         self._earliest: dict[str, _Waiting] = {}
@@ -163,6 +167,8 @@ class _Queues:
             return
         if shows_steps(event):
             self._with_steps.add(task_id)
+        elif event.kind == "leased":
+            self._replay_of[task_id] = self._replays.get(event.lease_token or 0)
         elif event.kind == "removed":
             self._with_steps.discard(task_id)
         if event.kind in KEEPS_STATUS:
@@ -186,7 +192,7 @@ class _Queues:
         needs, priority = self._asked[task_id]
         # Only the event names the queue for certain: the options of the task's type may choose it.
         # Tasks with steps need other workers, and may take the turn of a new task of any age.
-        started = priority if task_id in self._with_steps else None
+        started = (priority, self._replay_of.get(task_id)) if task_id in self._with_steps else None
         sub_queue = self._sub_queues[task_id] = (event.queue, started, *needs)
         turn_ms = event.time_ms - priority * AGEING_MS
         back = _Waiting(turn_ms, (event.index, event.offset), task_id, priority)
@@ -213,7 +219,7 @@ def order(evidence: Evidence) -> Verdict:
     says when it gets the key.
     """
     asked = _asked(evidence)
-    queues = _Queues(asked)
+    queues = _Queues(asked, evidence.workflows.replays)
     leases = 0
     for event in evidence.events:
         task_id = event.task_id

@@ -233,6 +233,12 @@ def _workflows(
         parents=parents,
         notify=notify,
         deliveries=deliveries,
+        replays={
+            old.lease_token: change.after[old.id].spec.replay
+            for change in changes
+            for old in change.before.values()
+            if old.lease_token is not None and old.id in change.after
+        },
     )
 
 
