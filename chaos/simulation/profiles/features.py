@@ -243,6 +243,7 @@ PROFILES["sagas"] = PROFILES["workflows"]._replace(
     shape={
         **PROFILES["workflows"].shape,
         "has_sagas": (True,),
+        "seconds": (10.0, 10.0, 36.0),  # It takes long until a function is blamed for lost workers.
         "nodes": (1, 1, 3),
         "submitters": (0,),
         "workers": (0,),
