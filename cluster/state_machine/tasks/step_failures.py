@@ -14,7 +14,7 @@ from quorate.cluster.state_machine.records.steps import NO_ATTEMPTS, Step, StepO
 from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import OPEN, STEPS_BYTES_MAX, StepStatus
-from quorate.cluster.state_machine.tasks import step_attempts, steps, transitions
+from quorate.cluster.state_machine.tasks import step_attempts, step_space, steps, transitions
 from quorate.cluster.state_machine.tasks.commands import Fail
 
 
@@ -67,7 +67,8 @@ def _final_outcome(state: State, own: Steps, command: Fail) -> StepOutcome:
     """A failure is never refused. Without room, only the start of its error is kept."""
     error, exception = command.error, command.exception
     need = sizes.text_bytes(error) + sizes.new_blob_bytes(exception, state.machine_version)
-    is_full = own.size + len(error) + payloads.size_of(exception) > STEPS_BYTES_MAX
+    size = len(error) + step_space.of_body(state, exception)
+    is_full = step_space.used(state, own) + size > STEPS_BYTES_MAX
     if is_full or quota.refuse_steps(state, need, payloads.new_stored_size(exception), "it needs"):
         return StepOutcome(None, None, error[:EVENT_ERROR_MAX])
     return StepOutcome(None, None, error, None if exception is None else state.store(exception))
