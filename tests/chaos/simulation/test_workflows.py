@@ -46,11 +46,19 @@ def test_workflows_survive_an_upgrade_and_the_leader(version):
         ("signals-stored-twice", ["a repeated signal is acknowledged, and stored once"]),
         ("every-step-wakes", ["a task is blocked until its wait is over"]),
         ("replays-lose-output", ["a new run replaces exactly the values that it emits again"]),
-        ("step-backoffs-ignored", ["a function has its own backoff"]),
     ],
 )
 def test_a_short_run_breaks_the_rule_that_a_bug_removes(bug, rules):
     assert [violation.rule for violation in simulate(SHORT, bug=bug).violations] == rules
+
+
+@pytest.mark.parametrize(
+    ("bug", "rules"), [(None, []), ("step-backoffs-ignored", ["a function has its own backoff"])]
+)
+def test_a_short_run_of_sagas_checks_the_attempts_of_functions(bug, rules):
+    report = simulate(replace(SHORT, has_sagas=True), bug=bug)
+
+    assert [violation.rule for violation in report.violations] == rules
 
 
 def test_only_high_seeds_draw_workflows_by_themselves():

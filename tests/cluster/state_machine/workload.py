@@ -96,7 +96,7 @@ from quorate.cluster.state_machine.tasks.commands import (
     SubmitEach,
 )
 from quorate.cluster.state_machine.uploads.changes import AddChunk, DropUpload
-from quorate.cluster.state_machine.workflows.commands import AddSteps
+from quorate.cluster.state_machine.workflows.commands import AddSteps, Restart
 from quorate.cluster.state_machine.workflows.kept_children import ReleaseChildren
 from tests.cluster.state_machine import workload_steps
 
@@ -185,16 +185,18 @@ def uploading(index: int) -> list[Command[Any]]:
 
 
 def rare_commands(machine: StateMachine) -> list[Command[Any]]:
-    """Starts a task, and then lets it cause the events that few seeds draw."""
+    """Starts tasks, and then lets them cause the events that few seeds draw."""
     task = machine.state.task("default", "rare")
     if task is None:
         new = NewTask.of("rare", "rare", b"{}", "json", queue="rare", limits=(("rare", 1),))
+        waiting = {"depends_on": ("rare",), "runs_anyway": True, "delay_ms": 60_000}
+        dependant = NewTask.of("dependant", "rare", b"{}", "json", queue="rare", **waiting)
         return [
             BeginTerm("node1", memory_bytes_max=1 << 30),
-            SetLimit("rare", LimitSettings(1)),
-            Register("rare", "rare", ("rare",), (), (), 1, "node3"),
-            Offer("rare", 1, 1, is_standing=False),
-            Submit((new,)),
+            SetLimit("rare", LimitSettings(2)),
+            Register("rare", "rare", ("rare",), (), (), 2, "node3"),
+            Offer("rare", 1, 2, is_standing=False),
+            Submit((new, new._replace(id="loop"), dependant)),
         ]
     lease = task.id, task.run.lease_token
     return [
@@ -202,6 +204,8 @@ def rare_commands(machine: StateMachine) -> list[Command[Any]]:
         AddSteps(*lease, (), warnings=("rare",)),
         Fail(*lease, "later", counts=False, pause="rare"),
         ResumeLimit("rare"),
+        Cancel("rare"),
+        Restart("loop", task.run.lease_token + 1),
     ]
 
 

@@ -127,7 +127,7 @@ class StepPromises:
     def _retried_signals(self, change: Change, old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
         command, start = change.command, None
         if isinstance(command, Retry) and command.discards_signals:
-            start = old.steps.get(command.from_step or "")
+            start = old.start_of_retry(command.from_step)
         for name, step in _signals(old):
             if start is not None and step.added >= start.added:
                 if step.name in new.steps:
