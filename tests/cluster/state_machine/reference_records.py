@@ -205,6 +205,7 @@ class Known:
                     max_attempts=spec.policy.max_attempts,
                     tenant=spec.tenant,
                     key=extras.key,
+                    replay=2 if self.version >= 5 else 1,
                 )
 
     def is_expired(self, task):

@@ -17,7 +17,6 @@ from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, NO_EXTRAS,
 from quorate.cluster.state_machine.output.queries import GetOutput, OutputPage
 from quorate.cluster.state_machine.records.tasks import Run
 from quorate.cluster.state_machine.searches.queries import GetTask
-from quorate.cluster.state_machine.tasks import step_space
 from quorate.cluster.state_machine.step_values import (
     BEGUN_PREFIX,
     OPEN,
@@ -25,6 +24,7 @@ from quorate.cluster.state_machine.step_values import (
     StepKind,
     StepView,
 )
+from quorate.cluster.state_machine.tasks import step_space
 from quorate.cluster.state_machine.workflows.commands import AddSteps
 from quorate.cluster.state_machine.workflows.queries import GetSteps
 
