@@ -1,0 +1,38 @@
+"""Judges generated workflows: `python -m tests.node.worker.steps.generated --workflows 10000`.
+
+It prints the shortest failures and its counts. To repeat a failure, give `--seed N --programs 1`.
+"""
+
+from __future__ import annotations
+
+import argparse
+import sys
+import time
+
+from tests.node.worker.steps.generated.programs import KINDS
+from tests.node.worker.steps.generated.trials import Settings, run_trials
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    add = parser.add_argument
+    add("--workflows", type=int, default=10_000, help="begin no program after this many workflows")
+    add("--programs", type=int, help="run at most this many programs")
+    add("--seed", type=int, default=1, help="the seed of the first program")
+    add("--points", type=int, help="interrupt each program at only this many points")
+    add("--without", nargs="+", default=(), choices=sorted(KINDS), help="statements to leave out")
+    add("--at-once", type=int, default=Settings.at_once, help="how many workflows run at a time")
+    add("--patience-seconds", type=float, default=60, help="how long a workflow may stand still")
+    add("--show", type=int, default=3, help="how many failures to print")
+    options = vars(parser.parse_args())
+    shown, kinds = options.pop("show"), KINDS.difference(options.pop("without"))
+
+    began = time.monotonic()
+    report = run_trials(Settings(kinds=kinds, **options))
+    times = f"{time.monotonic() - began:>9.0f} seconds, {time.process_time():.0f} of CPU"
+    sys.stdout.write(f"{report.text(shown)}\n{times}\n")
+    return 1 if report.failures else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

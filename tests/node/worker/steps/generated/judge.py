@@ -1,0 +1,260 @@
+"""Decides from a ledger whether a workflow has kept the promises of the manual.
+
+It imports nothing from Quorate, and accepts any timing. A run that was cut off may go on for a
+moment beside the next one, so its calls may repeat, but only with the same key and arguments.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from itertools import combinations, pairwise, takewhile
+
+_WITH_EFFECT = ("do", "child", "undo", "fallback", "alert")
+_COMPENSATIONS = ("undo", "fallback")  # These finish even if nobody waits for them.
+
+
+def violations(ledger, style):
+    """Return what went wrong, each as a kind and a description."""
+    if style.startswith("shuffle"):
+        return list(_of_shuffle(ledger, may_stop=style == "shuffle"))
+    found = [("stopped", each) for each in ledger.mix_ups]
+    found += [*_shared_keys(ledger.calls), *_late_calls(ledger.calls)]
+    handlers = sorted((each for each in ledger.runs if not each.is_child), key=_number)
+    for start, runs in _grouped(handlers, lambda run: run.fresh_starts).items():
+        calls = [each for each in ledger.calls if each.run.fresh_starts == start]
+        for check in (_results, _decisions, _repeats, _revivals, _keys, _attempts, _passing):
+            found += check(runs, calls)
+        found += _failures(ledger, runs, calls)
+        for retries in () if ledger.mix_ups else sorted({each.retries for each in runs}):
+            so_far = [each for each in runs if each.retries <= retries]
+            called = [each for each in calls if each.run.retries <= retries]
+            found += _ending(ledger, so_far, called)
+    return found + list(_unended(ledger))
+
+
+def has_unfinished_compensation(ledger):
+    """Whether a compensation was left half done, even if that is allowed."""
+    starts = _grouped(ledger.calls, lambda call: call.run.fresh_starts)
+    return any(any(_unfinished(calls)) for calls in starts.values())
+
+
+def _number(run):
+    return run.number
+
+
+def _grouped(items, key):
+    groups = defaultdict(list)
+    for each in items:
+        groups[key(each)].append(each)
+    return groups
+
+
+def _is_reliable(call):
+    """Whether the worker could save how the call has ended."""
+    return not (call.run.is_cut_off or call.run.has_own_error)
+
+
+def _of_shuffle(ledger, *, may_stop):
+    """A handler that shuffles its steps must be right in the end, or else stop."""
+    yield from _repeats(ledger.runs, ledger.calls)
+    ending = ledger.endings[-1]
+    if not may_stop:
+        yield from _shared_keys(ledger.calls)
+        yield from _keys(ledger.runs, ledger.calls)
+    if ending.status == "completed":
+        last = max((each for each in ledger.runs if not each.is_child), key=_number)
+        yield from _results([last], ledger.calls)
+    elif not (may_stop and (ledger.mix_ups or "steps_changed" in ending.error)):
+        yield "stopped", f"{ending} {ledger.mix_ups}"
+
+
+def _results(runs, calls):
+    """Each result comes from the call or the signal that the handler has asked for."""
+    real = {(each.work.label, each.result) for each in calls if each.result}
+    for run in runs:
+        results = {label: each.value for label, each in run.seen.items() if each.kind == "result"}
+        for label, value in results.items():
+            if label.startswith(_WITH_EFFECT) and (label, value) not in real:
+                yield "wrong result", f"run {run.number} got {value!r} for {label}"
+            if label.startswith("signal") and value != f"{label}/0":
+                yield "wrong result", f"run {run.number} got {value!r} for {label}"
+        messages = [value for label, value in results.items() if label.startswith("message")]
+        if len(messages) != len(set(messages)):
+            yield "wrong result", f"run {run.number} read a signal twice: {messages}"
+
+
+def _binding(run, retries):
+    """What *run* has seen that a run after this many *retries* must see too."""
+    seen = ((label, each) for label, each in run.seen.items() if each.is_repeatable)
+    if run.retries == retries and not run.has_own_error:
+        return dict(seen)
+    # A retry may discard failures and a cancel. After an error, timeouts may begin again.
+    return dict(takewhile(lambda pair: pair[1].kind == "result", seen))
+
+
+def _decisions(runs, _calls):
+    """Two runs see the same outcomes in the same order, as far as both come."""
+    for earlier, later in combinations(runs, 2):
+        before, after = _between(runs, earlier, later), _binding(later, later.retries)
+        both = f"runs {earlier.number} and {later.number}"
+        differing = [each for each in before if after.get(each, before[each]) != before[each]]
+        one = [each for each in earlier.order if each in before]
+        other = [each for each in later.order if each in after]
+        is_whole = later.ending == "returned" and not (later.has_own_error or later.is_cut_off)
+        if differing:
+            yield "diverged", f"{both} disagree about {differing}"
+            return
+        if one[: len(other)] != other[: len(one)] or (is_whole and len(other) < len(one)):
+            yield "diverged", f"{both} saw {one} and {other}"
+            return
+
+
+def _between(runs, earlier, later):
+    """What *earlier* has seen that *later* must see too."""
+    has_error = any(
+        each.has_own_error for each in runs if earlier.number <= each.number < later.number
+    )
+    return _binding(earlier, None if has_error else later.retries)
+
+
+def _repeats(_runs, calls):
+    """Only an error, a cut-off or a retry lets a function run again."""
+    groups = _grouped(filter(_is_reliable, calls), lambda call: (call.work.label, call.run.retries))
+    for (label, _), group in groups.items():
+        for earlier, later in pairwise(group):
+            if earlier.ending != "error":
+                yield "repeated", f"{label} ran in {earlier.run.number} and {later.run.number}"
+
+
+def _revivals(runs, calls):
+    """No later run calls a function whose wait has ended."""
+    for call in calls:
+        label = call.work.label
+        for run in runs:
+            if run.number >= call.run.number or label not in run.seen:
+                continue
+            if run.seen[label].kind == "result":
+                source = (each for each in calls if each.result == run.seen[label].value)
+                if any(each.run.number < call.run.number for each in source):
+                    yield "repeated", f"{label} ran after run {run.number} had its result"
+            elif call.run.is_child or run.is_cut_off or label.startswith(_COMPENSATIONS):
+                continue
+            elif label in _between(runs, run, call.run):
+                yield "revived", f"{label} ran after run {run.number} had left it"
+
+
+def _late_calls(calls):
+    """Once the handler has ended, its branches come to no further effect but compensations."""
+    for call in calls:
+        if call.work.label in call.run.late and call.work.label.startswith("do"):
+            yield "late", f"{call.work.label} began after the end of run {call.run.number}"
+
+
+def _shared_keys(calls):
+    """Another system would drop the second of two effects with one key."""
+    for key, group in _grouped(calls, lambda call: call.key).items():
+        effects = {(each.work.label, each.run.fresh_starts) for each in group}
+        if len(effects) > 1:
+            yield "shared key", f"{sorted(effects)} have the key {key}"
+
+
+def _keys(_runs, calls):
+    """Another system would carry out one effect twice if it had two keys."""
+    for label, group in _grouped(calls, lambda call: call.work.label).items():
+        for earlier, later in combinations(group, 2):
+            has_failed = sum(each.ending == "error" for each in group) >= earlier.work.attempts
+            may_change = earlier.run.is_child or has_failed or not earlier.has_effect
+            is_retried = earlier.run.retries != later.run.retries
+            if earlier.key != later.key and not (is_retried and may_change):
+                yield "changed key", f"{label} in {earlier.run.number} and {later.run.number}"
+
+
+def _attempts(_runs, calls):
+    """Each function counts its own attempts, and has no more than its limit."""
+    for (label, _), group in _grouped(calls, lambda c: (c.work.label, c.run.retries)).items():
+        for place, call in enumerate(group):
+            errors = [each for each in group[:place] if each.ending == "error"]
+            least = 1 + sum(map(_is_reliable, errors))
+            most = min(1 + len(errors), call.work.attempts)
+            if not call.run.is_cut_off and not least <= call.attempt <= most:
+                yield "attempts", f"{label} had attempt {call.attempt} after {len(errors)} errors"
+
+
+def _failures(ledger, runs, calls):
+    """A step fails only if it has given up, or has used all its attempts."""
+    by_label = _grouped(calls, lambda call: call.work.label)
+    for run in runs:
+        for label, outcome in run.seen.items():
+            if outcome.kind == "cancelled" and not (ledger.is_cancelled or run.retries):
+                yield "stopped", f"{label} was cancelled in run {run.number}"
+            if outcome.kind != "failed":
+                continue
+            member = str(outcome.value).partition("<")[2].partition(">")[0]
+            own = by_label[member if label.startswith("all") else label]
+            endings = [each.ending for each in own]
+            if not own or not (
+                "refusal" in endings or endings.count("error") >= own[0].work.attempts
+            ):
+                yield "attempts", f"{label} failed in run {run.number} after {endings}"
+
+
+def _passing(_runs, calls):
+    """After a compensation has begun, only a run that has come to it again may have effects."""
+    for undo in (each for each in calls if each.work.undoes):
+        for call in calls:
+            is_later = call.run.number > undo.run.number and not call.run.is_child
+            if is_later and not call.work.undoes and undo.work.undoes not in call.compensating:
+                yield "passed", f"{call.work.label} ran after {undo.work.label}"
+                return
+
+
+def _ending(ledger, runs, calls):
+    """The task ends as its handler did, and leaves no saga half done."""
+    last = runs[-1]
+    ending = ledger.endings[min(last.retries, len(ledger.endings) - 1)]
+    if ending.status.startswith("still"):
+        return
+    yield from _warnings(ledger, ending)
+    has_to_stop = any(each.has_own_error and each.compensating for each in runs)
+    if has_to_stop and ending.status == "failed" and "from_step" in ending.error:
+        # No replay can finish a compensation for an error that does not come again.
+        if not any(each.has_transient_error for each in runs):
+            yield from _unfinished(calls)
+        return
+    has_alerted = any(each.run.has_own_error and "alert" in each.work.label for each in calls)
+    if ledger.replays and has_alerted and "did not reach the saved step" in ending.error:
+        return  # In a test, each run must come to all saved steps.
+    if ending.status == "cancelled":
+        is_right = ledger.is_cancelled
+    else:
+        is_right = last.ending == {"completed": "returned"}.get(ending.status, ending.status)
+    if not is_right:
+        yield "stopped", f"the handler's ending is {last.ending}, and the task's {ending}"
+    yield from _unfinished(calls)
+    undone = {each.work.undoes for each in calls if each.work.undoes}
+    if ending.status == "completed" and undone - last.compensating:
+        yield "passed", f"it completed without {sorted(undone - last.compensating)}"
+    opened = {each.work.opens for each in calls if each.work.opens and each.has_effect}
+    for saga in sorted(opened - undone - set().union(*(each.committed for each in runs))):
+        yield "not compensated", f"{saga} has neither committed nor compensated"
+
+
+def _warnings(ledger, ending):
+    """A task has only the warnings that its program has given cause for."""
+    has_own_error = any(each.has_own_error for each in ledger.runs)
+    for text in ending.warnings:
+        is_of_alert = has_own_error and "no branch came to the saved step 'alert" in text
+        if not (is_of_alert or "of a cancelled branch was unfinished" in text):
+            yield "warned", text
+
+
+def _unfinished(calls):
+    for saga, group in _grouped(calls, lambda call: call.work.undoes).items():
+        if saga and not any(each.work.left == 0 and each.ending == "returned" for each in group):
+            yield "half compensated", f"the compensation of {saga} did not finish"
+
+
+def _unended(ledger):
+    for ending in ledger.endings:
+        if ending.status.startswith("still"):
+            yield "endless", str(ending)

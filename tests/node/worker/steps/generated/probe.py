@@ -1,0 +1,232 @@
+"""What generated programs call: functions with effects, and waits that write to the ledger.
+
+It judges nothing. Its waits add no turn of the event loop, and use only the public interface.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+
+from quorate import GiveUp, StepFailed
+from tests.node.worker.steps.generated.ledger import Call, Outcome, Run, Work
+
+
+class OwnError(Exception):
+    """An error of the code between steps, which a later run does not have."""
+
+
+@dataclass(frozen=True, eq=False, repr=False)
+class Item:
+    """Its hash differs in each run, as that of a string does in each process."""
+
+    name: str
+
+    def __repr__(self):
+        return self.name
+
+
+async def list_items() -> set[Item]:
+    return {Item(name) for name in "abc"}
+
+
+async def group_items() -> dict[str, list[frozenset[Item]]]:
+    return {"group": [frozenset(Item(name) for name in "ab")]}
+
+
+def is_even(result):
+    return int(result[-1]) % 2 == 0
+
+
+class Probe:
+    """The `run` of a generated program."""
+
+    def __init__(self, user, context):
+        self._user = user
+        self._context = context
+        self._ledger = ledger = user.ledger
+        self._groups = {}
+        self._awaited = set()
+        is_child = context.parent is not None
+        self._run = Run(context.lease_token, len(ledger.endings), ledger.fresh_starts, is_child)
+        ledger.runs.append(self._run)
+
+    def _log(self, text):
+        who = "child" if self._run.is_child else "run"
+        self._ledger.lines.append(f"{who} {self._run.number}: {text}")
+
+    @property
+    def _is_live(self):
+        """False while a run that was suspended or stopped leaves through its `except` blocks."""
+        return self._context.cancelled.reason in (None, "cancelled")
+
+    # The handler.
+
+    @contextmanager
+    def handling(self):
+        self._log("begins")
+        ending = "returned"
+        try:
+            yield
+        except BaseException as error:
+            ending = _ending_of(error)
+            raise
+        finally:
+            self._run.ending = ending if self._is_live else None
+            self._log(f"ends: {self._run.ending or self._context.cancelled.reason}")
+
+    async def wait(self, label, step):
+        with self._waiting(label):
+            return self._got(label, await step)
+
+    def result(self, label, step):
+        with self._waiting(label):
+            return self._got(label, step.result())
+
+    def all(self, label, members):
+        self._groups[label] = members
+        return label, self._context.all(members.values())
+
+    def first(self, label, members):
+        self._groups[label] = members
+        return label, self._context.first(*members.values())
+
+    def ask_for(self, signal, number=0):
+        self._user.signal(signal, number)
+        return signal
+
+    def decides(self, label, value):
+        self._see(label, "decision", value)
+
+    def commits(self, saga):
+        self._run.committed.add(saga)
+
+    def compensates(self, saga):
+        if self._is_live:
+            self._run.compensating.add(saga)
+            self._log(f"compensates {saga}")
+
+    def raise_once(self):
+        if self._is_live and not any(each.has_own_error for each in self._ledger.runs):
+            self._run.has_transient_error = True
+            self._raise()
+
+    def raise_until_retried(self):
+        if self._is_live and not self._run.retries:
+            self._raise()
+
+    def _raise(self):
+        self._run.has_own_error = True
+        self._log("raises its own error")
+        raise OwnError
+
+    def shuffled(self, items):
+        dice = random.Random(f"{self._user.task_id} {len(self._ledger.runs)}")
+        return dice.sample(items, len(items))
+
+    @contextmanager
+    def _waiting(self, label):
+        new = {label, *self._groups.get(label, ())} - self._awaited
+        self._awaited |= new
+        if self._run.ending is not None:
+            self._run.late |= new
+        if self._is_live and label.startswith(("sleep", "signal", "silence", "message")):
+            self._user.at_wait(label, self._run, self._context)
+        try:
+            yield
+        except StepFailed as error:
+            self._see(label, error.status, error.error, is_ordered=True)
+            raise
+        except (asyncio.CancelledError, TimeoutError):
+            # A `TaskGroup` cancels its branches in the order of a set.
+            for each in (label, *self._groups.get(label, ())):
+                self._see(each, "abandoned")
+            raise
+
+    def _got(self, label, value):
+        members = self._groups.get(label)
+        if members is None:
+            shown = repr(value) if label.startswith("list") else value
+            self._see(label, "result", shown, is_ordered=True)
+        elif isinstance(value, list):
+            for member, result in zip(members, value, strict=True):
+                self._got(member, result)
+        else:
+            for member, step in members.items():
+                if step is value:
+                    with suppress(StepFailed):
+                        self.result(member, step)
+            for member, step in members.items():
+                if step is not value:
+                    self._see(member, "abandoned")
+        return value
+
+    def _see(self, label, kind, value=None, *, is_ordered=False):
+        run = self._run
+        if self._is_live and run.ending is None:
+            run.seen[label] = Outcome(kind, value, is_repeatable=not run.has_own_error)
+            run.order += [label] * is_ordered
+            self._log(f"sees {label}: {kind} {'' if value is None else value}")
+
+    # Functions.
+
+    async def work(self, label, **options) -> str:
+        call = self._begin(Work(label, **options))
+        if call.work.hangs:
+            call.ending = "error"
+            await asyncio.Event().wait()
+        for request in self._perform(call):
+            await asyncio.shield(asyncio.wrap_future(request))
+        for _ in range(call.work.turns):
+            await asyncio.sleep(0)
+        return self._end(call)
+
+    def plain_work(self, label, **options) -> str:
+        call = self._begin(Work(label, **options))
+        for request in self._perform(call):
+            request.result()
+        return self._end(call)
+
+    def _begin(self, work):
+        run, context = self._run, self._context
+        key = context.task_id if run.is_child else context.step_key
+        call = Call(run, work, key, context.attempt, frozenset(run.compensating))
+        self._ledger.calls.append(call)
+        self._log(f"CALLS {work.label}, attempt {call.attempt}, key {key[-6:]}")
+        return call
+
+    def _perform(self, call):
+        """Have the effect, unless the call must fail. Yields the user's requests to wait for."""
+        run, work = self._run, call.work
+        for request in self._user.at_point(run, self._context):
+            yield request
+            if run.is_cut_off:
+                raise ConnectionError("cut off before the effect")
+        errors = sum(each.work == work and each.ending == "error" for each in self._ledger.calls)
+        call.has_effect = errors >= work.errors and run.retries >= work.refusals
+        if call.has_effect:
+            yield from self._user.at_point(run, self._context)
+
+    def _end(self, call):
+        label = call.work.label
+        if call.has_effect:
+            call.ending, call.result = "returned", f"{label}/{self._ledger.calls.index(call)}"
+            self._log(f"{label} returns")
+            return call.result
+        call.ending = "refusal" if self._run.retries < call.work.refusals else "error"
+        self._log(f"{label} raises: {call.ending}")
+        raise (GiveUp if call.ending == "refusal" else OSError)(f"<{label}>")
+
+
+def is_planned(exc_info):
+    """Whether a logged exception is one with which a generated branch may end."""
+    return bool(exc_info) and _ending_of(exc_info[1]) in ("failed", "cancelled")
+
+
+def _ending_of(error):
+    if isinstance(error, asyncio.CancelledError):
+        return "cancelled"
+    _, unexpected = BaseExceptionGroup("", [error]).split((StepFailed, OwnError))
+    return "failed" if unexpected is None else repr(error)

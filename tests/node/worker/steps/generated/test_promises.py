@@ -1,0 +1,22 @@
+"""Generated workflows have the right effects, wherever they are interrupted."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.node.worker.steps.generated.trials import Settings, run_trials
+from tests.seeds import SEED
+
+
+def test_workflows_that_are_interrupted_at_one_point_have_the_right_effects():
+    report = run_trials(Settings(seed=SEED, programs=25, points=1))
+
+    assert not report.failures, report.text()
+
+
+@pytest.mark.search
+@pytest.mark.parametrize("points", [2, None], ids=["two points", "each point"])
+def test_a_thousand_interrupted_workflows_have_the_right_effects(points):
+    report = run_trials(Settings(seed=SEED, workflows=1_000, points=points))
+
+    assert not report.failures, report.text()
