@@ -1,0 +1,110 @@
+"""The judge notices when one rule of the worker's replay is switched off."""
+
+from __future__ import annotations
+
+import pytest
+
+from quorate.node.worker import tasks
+from quorate.node.worker.steps import kinds
+from quorate.node.worker.steps.attempts import Attempts
+from quorate.node.worker.steps.matching import Matching
+from quorate.node.worker.steps.order import Order
+from quorate.node.worker.steps.ordered import OrderedWorkflow
+from quorate.node.worker.steps.replay import Replay
+from tests.node.worker.steps.generated.trials import Settings, run_trials
+from tests.seeds import SEED
+
+pytestmark = pytest.mark.search
+
+
+def returning(value):
+    return lambda _real, *_arguments: value
+
+
+def take_by_name(real, order):
+    """Of the waits that can end, take the one with the first name."""
+    order._due, others = [min(order._due, key=lambda each: each[1])], order._due
+    order.fresh += [each[2] for each in others if each is not order._due[0]]
+    return real(order)
+
+
+def start_early(real, workflow):
+    workflow._order.next_position()
+    workflow.replay.start_all()
+    workflow._attempts.start_due()
+    return real(workflow)
+
+
+def cancel_compensations_too(real, replay):
+    for wait in replay.waits:
+        for step in (wait.step, *wait.step.singles()):
+            step.compensates, step.is_protected = None, False
+    return real(replay)
+
+
+def use_attempt_of_task(_real, attempts, _step):
+    return attempts._context.attempt
+
+
+def fire_unsaved(_real, workflow, timer):
+    workflow._timeouts.forget(timer)
+    timer.fire()
+
+
+def leave_unsorted(_real, value):
+    return value
+
+
+# For each rule: the patch that switches it off, the statements that need it, and what goes wrong.
+RULES = {
+    "order": (
+        (Order, "take", take_by_name), "gather as_completed sleep", "diverged",
+    ),
+    "no start before all is delivered": (
+        (OrderedWorkflow, "_end_next", start_early), "background wait sleep", "revived",
+    ),
+    "fixed sets in results": (
+        (kinds, "with_sorted_sets", leave_unsorted), "set sleep", "wrong result",
+    ),
+    "fixed sets in data": (
+        (tasks, "with_sorted_sets", leave_unsorted), "set sleep", "wrong result",
+    ),
+    "proof of a mix-up": (
+        (Matching, "mix_up", returning(None)), "shuffle", "wrong result",
+    ),
+    "stop at a passed compensation": (
+        (Matching, "_compensations", returning({})), "saga own_error", "passed",
+    ),
+    "a cancel waits for compensations": (
+        (Replay, "request_cancel", cancel_compensations_too), "saga failing", "half compensated",
+    ),
+    "a cancelled branch finishes its compensation": (
+        (OrderedWorkflow, "_spares", returning(False)), "saga failing task_group",
+        "half compensated",
+    ),
+    "own attempts": (
+        (Attempts, "_attempt_of", use_attempt_of_task), "all flaky own_attempts", "attempts",
+    ),
+    "marking before the start": (
+        (Attempts, "_must_be_announced", returning(False)), "saga", "not compensated",
+    ),
+    "saved timeouts": (
+        (OrderedWorkflow, "on_timer", fire_unsaved), "timeout wait_for", "diverged",
+    ),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("rule", RULES)
+def test_the_judge_notices_a_missing_rule(monkeypatch, rule):
+    (owner, name, patch), statements, expected = RULES[rule]
+    real = getattr(owner, name)
+    monkeypatch.setattr(owner, name, lambda *arguments: patch(real, *arguments))
+    used = frozenset(statements.split())
+
+    report = run_trials(
+        Settings(
+            seed=SEED, workflows=5_000, points=4, kinds=used, until=expected, patience_seconds=5
+        )
+    )
+
+    assert expected in report.violations, report.text()
