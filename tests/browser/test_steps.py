@@ -141,7 +141,7 @@ def test_a_task_that_has_compensated_offers_no_retry_past_that(visit, client, qu
     task_id = client.submit(saga).id
     quorate_cluster.advance(2)
     opened = visit(quorate_cluster.url)
-    tab = opened.go(f"tasks/{task_id}")
+    tab = opened.open(f"tasks/{task_id}")
 
     expect(tab.locator(".callout.warn")).to_contain_text("other inputs")
     expect(tab.get_by_role("row").filter(has_text="release#1")).to_contain_text("compensation")

@@ -335,7 +335,7 @@ def _accept_failure(state: State, task: Task, run: Run, command: Fail) -> None:
         transitions.finish(state, task, TaskStatus.CANCELLED, worker_id)
         return
     if command.started and not command.has_crashed:
-        step_retries.discard_timers(state, task, run)
+        step_retries.discard_timers(state, task, run, command.counts)
     if not command.counts:
         snooze(state, task, error, worker_id=worker_id, chosen_ms=chosen_ms)
         return

@@ -58,8 +58,12 @@ def discard(state: State, task: Task, own: Steps, start: Step | None) -> dict[st
     }
 
 
-def discard_timers(state: State, task: Task, run: Run) -> None:
-    """Start anew the timeouts to which a handler has not reacted before it raised."""
+def discard_timers(state: State, task: Task, run: Run, counts: bool) -> None:
+    """Start anew the timeouts to which a handler has not reacted before it raised.
+
+    If the run *counts*, each time that a timeout has fired uses an attempt, whatever steps were
+    added since. Otherwise a loop under a deadline would never end.
+    """
     own = run.steps
     if own is None or task.spec.plain.replay == FIRST_REPLAY:
         return
@@ -69,13 +73,17 @@ def discard_timers(state: State, task: Task, run: Run) -> None:
     if lost:
         steps.discard(state, task, lost)
         step_output.retried(run, lost)
+    fired = [step.name for step in lost if counts and step.status is StepStatus.COMPLETED]
+    if fired:
+        times = max([(own.discarded or {}).get(name, 0) for name in fired])
+        # A dead letter that is retried gets all its attempts again.
+        run.attempts = max(run.attempts, times % task.spec.policy.max_attempts)
+        _remember(state, task, own, fired)
 
 
 def _needs_new_key(task: Task, step: Step) -> bool:
-    """A function that was cut off may have had its effect, so it keeps its `step_key`."""
-    if step.status is StepStatus.CANCELLED and task.spec.plain.replay != FIRST_REPLAY:
-        return False
-    if step.attempts is None:
+    """A function that has not raised may have had its effect, so it keeps its `step_key`."""
+    if step.kind is not StepKind.FUNCTION or task.spec.plain.replay == FIRST_REPLAY:
         return step.kind is StepKind.FUNCTION
     return step.outcome is not None and step.outcome.exception is not None
 
@@ -102,7 +110,7 @@ def _is_lost(step: Step, horizon: int, start: Step | None) -> bool:
 
 
 def _remember(state: State, task: Task, own: Steps, names: list[str]) -> None:
-    """Count the discarded functions, so that each gets a new `step_key`."""
+    """Count discarded steps. This gives each function a new `step_key`."""
     counts = own.discarded or {}
     before = sizes.names_bytes(counts)
     for name in names:

@@ -252,7 +252,8 @@ class Replay:
 
     def reject(self, step: Single, error: SavedError) -> None:
         """Save that a signal does not fit, as the failure of *step*."""
-        self.backlog.add(step, {"error": str(error)})
+        # Without an exception, the cluster would not count that a retry has discarded it.
+        self.backlog.add(step, {"error": str(error), "exception": {"type": "ValueError"}})
         self.show_failure(error)
 
     def keep_failures(self) -> None:

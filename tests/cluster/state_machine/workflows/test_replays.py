@@ -145,7 +145,7 @@ def test_only_a_function_that_has_raised_gets_a_new_key(driver):
 
     retry(driver)
 
-    assert (driver.ends("a"), dict(driver.page("a").discarded)) == ({}, {"raised": 1, "plain": 1})
+    assert (driver.ends("a"), dict(driver.page("a").discarded)) == ({}, {"raised": 1})
 
 
 def test_a_retry_from_a_step_changes_the_keys_of_unsaved_functions_too(driver):
@@ -153,7 +153,7 @@ def test_a_retry_from_a_step_changes_the_keys_of_unsaved_functions_too(driver):
 
     retry(driver, "s")
 
-    assert dict(driver.page("a").discarded) == {"s": 1, "from:": 1}
+    assert dict(driver.page("a").discarded) == {"from:": 1}
 
 
 # Timers.
@@ -176,6 +176,18 @@ def test_a_handler_that_raises_loses_the_timers_that_it_has_not_reacted_to(drive
     driver.do(Fail("a", driver.token("a"), "TimeoutError", **fields))
 
     assert before - driver.steps("a").keys() == lost
+
+
+def test_a_timer_that_fires_again_uses_an_attempt_despite_new_steps(driver):
+    driver.run(sleep("first", 0))
+    statuses = []
+
+    for number in range(4):
+        driver.add("a", sleep(f"nap {number}", 0), sleep("timer:deadline", 0))
+        statuses.append(driver.do(Fail("a", driver.token("a"), "TimeoutError")).status)
+        driver.after(60_000)
+
+    assert statuses == ["retrying", "retrying", "retrying", "failed"]
 
 
 def test_what_the_handler_has_emitted_after_a_lost_timer_is_replaced(driver):
