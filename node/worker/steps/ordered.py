@@ -50,7 +50,7 @@ class OrderedWorkflow(LeasedWorkflow):
         self._to_cancel: list[OrderedWaiter] = []
         self._owed_cancels: dict[Task, None] = {}  # They were cancelled during a compensation.
         self._left_children: list[Single] = []  # Their waits were cancelled.
-        self._unreached: set[object] = set()  # The task's cancellation found them at no step.
+        self._knows_of_cancel: dict[object, bool] = {}  # By asyncio task, once that was shown.
         self._patience_seconds = min(MISSING_SECONDS, (lease.get("timeout") or math.inf) / 2)
         self._has_final_names = self.replay.is_loaded
         self.replay.is_leaving = activity.is_late  # The next run is watched with all its timers.
@@ -101,10 +101,8 @@ class OrderedWorkflow(LeasedWorkflow):
             self._warn_of_threads()
         if self._left_children and waiter.step.is_protected:
             self._warn_of_left_children(waiter.step)
-        if waiter.owner in self._unreached:
-            self._unreached.remove(waiter.owner)
-            knows = cast("Task", waiter.owner).cancelling() or compensation.current().error
-            waiter.is_cancelled = not knows
+        if self._knows_of_cancel:
+            waiter.is_cancelled = self._has_missed_cancel(waiter)
         is_alone = self._may_end_at_once()
         self.replay.begin(waiter)
         if is_alone:
@@ -260,8 +258,18 @@ class OrderedWorkflow(LeasedWorkflow):
     # Cancelled branches.
 
     def _show_cancel(self) -> None:
-        self._unreached.update(self._activity.tasks.keys() - {e.owner for e in self._waiters()})
+        self._knows_of_cancel = dict.fromkeys(self._activity.tasks, False)
+        self._knows_of_cancel |= {each.owner: True for each in self._waiters()}
         super()._show_cancel()
+
+    def _has_missed_cancel(self, waiter: Waiter) -> bool:
+        """Whether the task's cancellation found this branch, or its creator, at no step."""
+        task, knows = cast("Task | None", waiter.owner), self._knows_of_cancel
+        while task is not None and task not in knows:
+            task = self._activity.tasks.get(task)
+        has_missed = task is not None and not (knows[task] or task.cancelling())
+        knows[waiter.owner] = True
+        return has_missed and compensation.current().error is None
 
     def _cancel(self) -> bool:
         """Cancel the waits that were asked to. `TaskGroup` asks them in a random order."""

@@ -183,9 +183,12 @@ def test_a_timer_that_fires_again_uses_an_attempt_despite_new_steps(driver):
     statuses = []
 
     for number in range(4):
+        if number:
+            driver.start("a")
         driver.add("a", sleep(f"nap {number}", 0), sleep("timer:deadline", 0))
-        statuses.append(driver.do(Fail("a", driver.token("a"), "TimeoutError")).status)
-        driver.after(60_000)
+        failure = Fail("a", driver.token("a"), "TimeoutError", retry_after_ms=1)
+        statuses.append(driver.do(failure).status)
+        driver.after(1)
 
     assert statuses == ["retrying", "retrying", "retrying", "failed"]
 

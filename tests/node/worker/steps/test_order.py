@@ -246,7 +246,8 @@ def test_a_timeout_ends_a_compensation_for_which_a_cancel_waits(quorate_cluster)
     assert handle.status() == "cancelled"
 
 
-def test_a_cancel_reaches_a_branch_that_waits_for_a_semaphore(quorate_cluster):
+@pytest.mark.parametrize("is_nested", [False, True])
+def test_a_cancel_reaches_a_branch_that_waits_for_a_semaphore(quorate_cluster, is_nested):
     paid = []
 
     @task("flow")
@@ -255,7 +256,8 @@ def test_a_cancel_reaches_a_branch_that_waits_for_a_semaphore(quorate_cluster):
 
         async def branch(name):
             async with gate:
-                await context.step(f"pay {name}", paid.append, name)
+                paying = context.step(f"pay {name}", paid.append, name)
+                await (asyncio.create_task(paying) if is_nested else paying)
                 await context.signal(name)
 
         await asyncio.wait([asyncio.create_task(branch(name)) for name in "ab"])
