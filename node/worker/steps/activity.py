@@ -156,7 +156,11 @@ class _Wrapper:
         if context is None:
             if (run := self._current()) is not None:
                 run.callbacks += 1
-        elif (run := self.runs.get(id(context.get(current_run)))) and running_step not in context:
+        elif (
+            current_run in context
+            and running_step not in context
+            and (run := self.runs.get(id(context[current_run])))
+        ):
             run.callbacks += 1
             if not args and isinstance(task := getattr(callback, "__self__", None), asyncio.Task):
                 self._note(run, task, context)

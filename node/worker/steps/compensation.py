@@ -53,10 +53,10 @@ def is_possible() -> bool:
     """Whether any code between the start of the handler and the caller can see an exception."""
     frame: FrameType | None = sys._getframe(1)
     while frame is not None:
-        if frame.f_globals.get("__name__") == _CALLER:
+        module = frame.f_globals.get("__name__") or ""
+        if module == _CALLER:
             return False
-        is_own = str(frame.f_globals.get("__name__")).startswith(_OWN)
-        if not is_own and _CATCHES in frame.f_code.co_code[::2]:
+        if not module.startswith(_OWN) and _CATCHES in frame.f_code.co_code[::2]:
             return True
         frame = frame.f_back
     return True  # The caller is not the handler's own asyncio task or thread.

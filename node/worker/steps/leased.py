@@ -200,7 +200,7 @@ class LeasedWorkflow(Workflow):
     def _on_first_wait(self, step: Part) -> None:
         if not self._is_closed:
             del self._unwaited[step]
-        if compensates := self._compensation():
+        if not step.compensates and (compensates := self._compensation()):
             step.mark(compensates)
         if self.replay.journal.has_compensations or not self.replay.is_loaded:
             for each in step.singles():
@@ -397,7 +397,8 @@ class LeasedWorkflow(Workflow):
         if self._progress is not None and not is_delivering:
             self.context.on_progress(*self._progress)
             self._progress = None
-        self._attempts.carry_out()
+        if replay.to_run or replay.to_begin or replay.to_interrupt:
+            self._attempts.carry_out()
         if replay.is_cancelling and any(each.compensates for each in replay.running):
             self._link.tell("spare")
         self._saver.send(self._must_poll)

@@ -203,11 +203,16 @@ class OrderedWorkflow(LeasedWorkflow):
         """End or start the wait of a lone branch, which needs no order."""
         (wait,) = self.replay.waits
         self._order.fresh = [wait]
-        if not wait.is_cancelled and self.replay.failure is None and self.replay.settle(wait.step):
+        replay = self.replay
+        if wait.is_started and (
+            wait.step in replay.running or wait.step.name in replay.backlog.steps
+        ):
+            return False
+        if not wait.is_cancelled and replay.failure is None and replay.settle(wait.step):
             self._order.fresh.clear()
             self._end_wait(wait)
             return True
-        self.replay.start_all()
+        replay.start_all()
         return False
 
     def _end_wait(self, wait: Wait) -> None:

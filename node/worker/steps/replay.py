@@ -125,7 +125,9 @@ class Replay:
             step.settle(self)
         except StepsChanged as error:
             self.fail(self.matching.mix_up() or error)
-        self.shown, self.latest = max(self.shown, position), step.name
+        self.latest = step.name
+        if position > self.shown:
+            self.shown = position
         return step.is_settled
 
     def review(self) -> list[Wait]:
