@@ -123,10 +123,8 @@ async def _ask_about_signals(client: Client, task_id: str, step: str | None) -> 
         return None
     if not later:
         return None
-    echo(f"These signals arrived after {step}: {', '.join(later)}", err=True)
-    choices: Any = click.Choice(["keep", "discard"])
-    answer: SignalChoice = click.prompt("Keep or discard them?", type=choices, err=True)
-    return answer
+    confirm(f"Reuse {', '.join(later)}? To wait for new signals instead, use --signals discard")
+    return "keep"
 
 
 @click.command(short_help="Delete tasks permanently.")

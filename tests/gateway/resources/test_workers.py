@@ -164,6 +164,7 @@ async def test_a_lease_carries_all_that_a_run_needs(
             "steps": None,
             "depends_on": None,
             "parent": None,
+            "replay": 2,
             "scheduled_for": None,
         }
     ]

@@ -1,7 +1,11 @@
 """The command line with steps, signals, children and dependencies."""
 
 import json
+import os
+import pty
 import re
+import subprocess
+import sys
 from types import SimpleNamespace
 
 import pytest
@@ -104,6 +108,23 @@ def test_a_retry_from_a_step_names_the_later_signals(run, client, ids, flags, to
     retried = run("retry", ids.order, "--from", "reserve#1", *flags)
 
     assert retried.stderr == f"quorate: {ids.order} {told}\n"
+
+
+def test_a_terminal_asks_before_a_retry_reuses_a_signal(quorate_cluster, client, ids):
+    client.signal(ids.order, "ok")
+    client.cancel(ids.order, force=True)
+    screen, terminal = pty.openpty()
+    os.write(screen, b"n\n")
+
+    arguments = ["retry", ids.order, "--from", "reserve#1", "--url", quorate_cluster.url]
+    command = [sys.executable, "-m", "quorate", *arguments]
+    subprocess.run(command, stdin=terminal, stderr=terminal, timeout=60, check=False)
+    shown = os.read(screen, 4_096)
+    os.close(screen)
+    os.close(terminal)
+
+    assert b"Reuse signal:ok#1?" in shown
+    assert client.task(ids.order)["status"] == "cancelled"
 
 
 def test_a_failed_child_is_no_dead_letter(run, ids):

@@ -125,14 +125,12 @@ def test_the_next_run_replaces_the_output_of_a_failed_attempt(driver):
     assert driver.machine.answer(GetOutput("a")).values == (b"2",)
 
 
-def test_a_function_that_is_tried_without_end_keeps_few_changes(driver, monkeypatch):
-    monkeypatch.setattr(steps, "SUPERSEDED_MAX", 5)
-
-    for _ in range(10):
+def test_a_function_that_is_tried_without_end_keeps_few_changes(driver):
+    for _ in range(300):
         driver.run(raised("f", retry_after_ms=0, counts=False))
         driver.blame("f", retry_after_ms=0, counts=False)
 
-    assert driver.page("a").next.change <= 8
+    assert driver.page("a").next.change < steps.SUPERSEDED_MAX  # Each round makes four.
     assert driver.attempts("f") == ("open", 0, None)
 
 
