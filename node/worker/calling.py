@@ -73,6 +73,7 @@ async def on_loop(enter: Enter, call: Callable[[], Awaitable[Any]], context: Con
                         raise
                     raised = error
                 if context.workflow is not None:
+                    _forget_cancels()
                     workflow = cast("LeasedWorkflow", context.workflow)
                     if (finishing := workflow.close(raised)) is not None:
                         await asyncio.wrap_future(finishing)
@@ -135,6 +136,13 @@ def with_steps(call: Callable[[], Any], context: Context) -> Any:
     if (finishing := workflow.close(raised)) is not None:
         finishing.result()
     return workflow.outcome(result, raised)
+
+
+def _forget_cancels() -> None:
+    """Since Python 3.13, a `TaskGroup` that raises errors repeats the cancel of a suspension."""
+    task = asyncio.current_task()
+    while task is not None and task.cancelling():
+        task.uncancel()
 
 
 def _blocking(enter: Enter, call: Callable[[], Any]) -> Returned | Unfinished:

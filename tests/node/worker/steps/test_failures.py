@@ -109,11 +109,10 @@ def test_a_retry_does_not_resume_behind_a_compensation(quorate_cluster):
 
 
 @pytest.mark.slow
-def test_too_many_bytes_of_steps_end_the_task_and_free_its_slot(quorate_cluster):
+def test_too_many_steps_end_the_task_and_free_its_slot(quorate_cluster):
     @task("flow")
     async def flow(context):
-        while True:
-            await context.step("load", str, "x" * 1_000_000)
+        await context.all(context.sleep("rest", 600) for _ in range(20_001))
 
     handle = started(quorate_cluster, flow, double, slots=1)
 
