@@ -67,10 +67,8 @@ def outcome_size(outcome: StepOutcome | None) -> int:
     return size if outcome.error is None else size + len(outcome.error)
 
 
-def outcome_weight(outcome: StepOutcome | None) -> int:
+def outcome_weight(outcome: StepOutcome) -> int:
     """How much of `STEPS_BYTES_MAX` an outcome takes since version 5."""
-    if outcome is None:
-        return 0
     result, exception = payloads.size_of(outcome.result), payloads.size_of(outcome.exception)
     return body_weight(result) + body_weight(exception) + len(outcome.error or "")
 
@@ -266,6 +264,7 @@ class Steps:
         size = weight = outcome_size(step.outcome)
         # Signals count in full, so that their senders are slowed down early.
         if size > payloads.INLINE_BYTES_MAX and step.kind is not StepKind.SIGNAL:
+            assert step.outcome is not None, "only an outcome has a size"
             weight = outcome_weight(step.outcome)
         self.size += sign * (len(step.name) + size)
         self.weight += sign * (len(step.name) + weight)
