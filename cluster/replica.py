@@ -27,7 +27,6 @@ from quorate.cluster.replication.event_stream import From, Subscriber, Watch, Wa
 from quorate.cluster.replication.idle_heartbeats import IdleHeartbeats
 from quorate.cluster.replication.leader import NOBODY, Planner
 from quorate.cluster.replication.log_reader import ENTRIES_MAX, RawPage, cut_out
-from quorate.cluster.replication.maintenance import Maintenance
 from quorate.cluster.replication.membership_changes import MembershipChanges
 from quorate.cluster.replication.proposals import Proposal, Proposals
 from quorate.cluster.replication.read_index import AppliedWaiters, ReadIndex
@@ -35,6 +34,7 @@ from quorate.cluster.replication.reading_planner import ReadingPlanner, all_work
 from quorate.cluster.replication.schedule_planner import SchedulePlanner
 from quorate.cluster.replication.status import ClusterStatus, Usage, View, usage
 from quorate.cluster.replication.upgrade import check_version
+from quorate.cluster.replication.upkeep import Upkeep
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Answered, Committed, Consistency
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.snapshots.compaction import Snapshots
@@ -106,7 +106,7 @@ class Replica:
             clock=self._clock,
             dispatch=self._dispatch_soon,
         )
-        self._maintenance = self._open_maintenance()
+        self._upkeep = self._open_upkeep()
         self.bodies = self._snapshots.bodies
         self.reads = BodyReads(machine, self.bodies.load, lambda: self.bodies.lost)
         self._planners = self._open_planners()
@@ -212,7 +212,7 @@ class Replica:
                 self._sequencer.begin()
                 for planner in self._planners:
                     planner.begin()
-                self._maintenance.begin()
+                self._upkeep.begin()
                 self._next_checks_at = 0.0
         if self._loop.time() >= self._next_checks_at:
             self._check_regularly()
@@ -490,7 +490,7 @@ class Replica:
         self._upgrade.look()
         self._disk_quotas.look()
         if self._was_serving:
-            self._maintenance.look()
+            self._upkeep.look()
         else:
             self._clock.follow_leader(self._driver.leader_connection)
             if self._watches.are_awaited:
@@ -540,8 +540,8 @@ class Replica:
             on_installed=self._snapshot_installed,
         )
 
-    def _open_maintenance(self) -> Maintenance:
-        return Maintenance(
+    def _open_upkeep(self) -> Upkeep:
+        return Upkeep(
             self._driver,
             self.machine,
             sequencer=self._sequencer,

@@ -53,7 +53,7 @@ class Duty(IntEnum):
     """
 
     TIMERS = 1
-    MAINTENANCE = 2
+    UPKEEP = 2
     SCHEDULES = 3
     MATCHES = 5
     ARCHIVE_ACTIONS = 6

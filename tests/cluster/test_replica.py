@@ -20,7 +20,7 @@ from quorate.cluster.errors import (
 from quorate.cluster.host import RealHost
 from quorate.cluster.raft.storage import Directory, Draft
 from quorate.cluster.replica import Replica
-from quorate.cluster.replication import maintenance
+from quorate.cluster.replication import upkeep
 from quorate.cluster.replication.event_stream import From
 from quorate.cluster.replication.status import Role
 from quorate.cluster.results import Consistency
@@ -51,7 +51,7 @@ async def test_a_command_is_answered_on_whichever_node_it_was_proposed(
 async def test_an_idle_leader_records_the_time_only_while_tasks_wait(
     cluster: MakeCluster, monkeypatch: pytest.MonkeyPatch, is_waiting: bool
 ) -> None:
-    monkeypatch.setattr(maintenance, "QUIET_SECONDS", 0.01)
+    monkeypatch.setattr(upkeep, "QUIET_SECONDS", 0.01)
     leader = (await cluster(1)).leader()
     command = a_task()
     await leader.propose(command)

@@ -14,7 +14,7 @@ from quorate.chaos.simulation.bugs.patching import (
     replace_command,
     skip_sections,
 )
-from quorate.cluster.replication.maintenance import Maintenance
+from quorate.cluster.replication.upkeep import Upkeep
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.operations import bulk_operations
@@ -55,13 +55,13 @@ def _silent_nodes_served(stack: ExitStack) -> None:
 )
 def _silence_for_ever(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
-        def suspension(self: Maintenance, now: float) -> Any:
+        def suspension(self: Upkeep, now: float) -> Any:
             decided = original(self, now)
             return None if isinstance(decided, ResumeNode) else decided
 
         return suspension
 
-    replace(stack, Maintenance, "_suspension", make)
+    replace(stack, Upkeep, "_suspension", make)
 
 
 @planted(

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from quorate.cluster.replication.maintenance import SILENCE_SECONDS
+from quorate.cluster.replication.upkeep import SILENCE_SECONDS
 from quorate.cluster.state_machine.new_task import NewTask, TaskSpec
 from quorate.cluster.state_machine.schedules.commands import PutSchedule
 from quorate.cluster.state_machine.schedules.records import Definition, Schedules, Timing

@@ -1,4 +1,4 @@
-"""Leader maintenance: suspends workers, corrects the clock and raises the state machine version.
+"""The leader's upkeep: suspends workers, corrects the clock and raises the version of the rules.
 
 The leader compares the members' connections and clocks with the replicated state, and proposes one
 command at a time. It transfers leadership if its own clock is wrong or its own disk is slow.
@@ -37,7 +37,7 @@ _LOOK_SECONDS = 0.1
 _TRANSFER_PAUSE_SECONDS = 5.0  # Seconds between two attempts to transfer leadership.
 
 
-class Maintenance:
+class Upkeep:
     """The leader's periodic checks. They do not run on a follower."""
 
     def __init__(
@@ -95,7 +95,7 @@ class Maintenance:
             or self._tick_if_quiet(now)
         )
         if decision is not None:
-            self._sequencer.decide(Duty.MAINTENANCE, decision)
+            self._sequencer.decide(Duty.UPKEEP, decision)
 
     def _transfer_if_clock_is_wrong(self, now: float) -> None:
         """Transfer leadership to a member with a correct clock if this host's clock is far off."""
