@@ -62,6 +62,11 @@ class Duty(IntEnum):
     ARCHIVE_CHILDREN = 9
 
 
+# These wait while the cluster is in maintenance mode. The state machine itself decides which timers
+# and operations go on, and `UPKEEP` changes no task.
+_HELD_DUTIES = frozenset(Duty) - {Duty.TIMERS, Duty.UPKEEP, Duty.MATCHES, Duty.ARCHIVE_ACTIONS}
+
+
 class Planner(Protocol):
     """Work that a feature does on the leader, outside the log, and proposes with `decide`."""
 
@@ -285,7 +290,7 @@ class Sequencer:
         self._planned, self._planned_index = None, -1
 
     def decide(self, duty: Duty, command: Command[Any]) -> bool:
-        """Propose a command for *duty*, unless its previous one is not applied yet.
+        """Propose a command for *duty*, unless it `is_busy`.
 
         Returns whether it was proposed.
         """
@@ -297,8 +302,9 @@ class Sequencer:
         return True
 
     def is_busy(self, duty: Duty) -> bool:
-        """Whether the last command of *duty* is still waiting to be applied."""
-        return duty in self._busy
+        """Whether *duty* waits for its last command to be applied, or for maintenance to end."""
+        is_held = self._machine.state.maintenance.mode is not None and duty in _HELD_DUTIES
+        return is_held or duty in self._busy
 
     def own_applied(self, number: int) -> None:
         """Record that the leader's own command with this batch number was applied."""

@@ -69,5 +69,7 @@ EVENT_KINDS: Final = (
     "owners_changed",
     "cluster_changed", "output",
     "blocked", "step", "restarted", "scheduled", "warning",
+    "maintenance_began", "maintenance_ended", "type_refused", "type_accepted",
+    "notification_refused", "operation_cancelled",
     *KEY_EVENT_KINDS,
 )  # fmt: skip

@@ -12,6 +12,9 @@ import quorate.cluster.state_machine.flow_control.changes
 import quorate.cluster.state_machine.flow_control.pauses
 import quorate.cluster.state_machine.flow_control.queries
 import quorate.cluster.state_machine.general_commands
+import quorate.cluster.state_machine.maintenance.mode
+import quorate.cluster.state_machine.maintenance.part
+import quorate.cluster.state_machine.maintenance.refused_types
 import quorate.cluster.state_machine.operations.archived_tasks
 import quorate.cluster.state_machine.operations.bulk_operations
 import quorate.cluster.state_machine.operations.queries

@@ -130,6 +130,7 @@ class Timer:
     # Performs one due action, which costs a unit of the work budget. False if none is due.
     run_due: Callable[[State], bool]
     urgency: Urgency = Urgency.ORDINARY
+    runs_in_maintenance: bool = False  # Only for work that an operator has asked for.
 
 
 class Parts:
@@ -148,6 +149,8 @@ class Parts:
         self.cluster_deadlines, self.wall_deadlines = (
             tuple(timer.next_ms for timer in timers if timer.clock is each) for each in Clock
         )
+        self.in_maintenance = tuple(timer for timer in timers if timer.runs_in_maintenance)
+        assert all(timer.clock is Clock.CLUSTER for timer in self.in_maintenance)
         self.task_opened = tuple(part.task_opened for part in parts if part.task_opened)
         self.task_ended = tuple(part.task_ended for part in parts if part.task_ended)
 

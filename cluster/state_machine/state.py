@@ -30,6 +30,7 @@ from quorate.cluster.state_machine.records.archive import Archive, Found, TaskCl
 from quorate.cluster.state_machine.records.disk_use import DiskUse
 from quorate.cluster.state_machine.records.idempotency import Keys
 from quorate.cluster.state_machine.records.limit_registry import FlowControl
+from quorate.cluster.state_machine.records.maintenance import Maintenance
 from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.ready_tasks import Ready
 from quorate.cluster.state_machine.records.sizes import UNBOUNDED_BYTES
@@ -77,6 +78,7 @@ class State:
         "looked_up",
         "lost",
         "machine_version",
+        "maintenance",
         "memory_bytes_max",
         "namespaces",
         "newest_arrival",
@@ -117,9 +119,7 @@ class State:
         self.events: list[Event] = []  # The events of the entry that is being applied.
         self.actor: str | None = None  # Who sent the current command, if it is `Signed`.
         self.ring = Ring()  # The newest events of all entries.
-        # The remaining work budget of the current log entry. Each due action, such as a timeout,
-        # uses at least one unit.
-        self.units_left = 0
+        self.units_left = 0  # The rest of the current entry's work budget: see `timers.py`.
 
         self.calendar_offset_ms = 0  # Calendar time minus wall time.
         # The term and the index of one of the first entries of each recent term. With these, a node
@@ -151,6 +151,7 @@ class State:
         self.unique_tasks = UniqueTasks()
         self.workflows = Workflows()
         self.statistics = Statistics()
+        self.maintenance = Maintenance()
 
     def of(self, records: type[R]) -> R:
         """The records of the part that has declared this class."""

@@ -1,7 +1,7 @@
 """Runs what is due after the commands of a log entry: the timers of all parts, and the scheduler.
 
 Each log entry has a work budget of `UNITS_MAX` actions. Any further due actions are left for the
-next entry.
+next entry. In maintenance mode, only the timers that are marked for it run or have a deadline.
 """
 
 from __future__ import annotations
@@ -20,23 +20,26 @@ _Rule = Callable[[State], bool]  # See `Timer.run_due`.
 
 def run_timers(state: State) -> int:
     """Run as many due actions as the log entry's work budget allows. Return how many ran."""
-    parts = state.parts
     if state.flow.timers.first is not None:
         _open_limiters(state)
     before = state.units_left
-    _apply(state, parts.urgent, before)
-    left = state.units_left
-    _apply(state, parts.background, (left + 1) // 2)
-    has_background_work = state.units_left < left
-    _apply(state, parts.ordinary, state.units_left)
-    if has_background_work:
-        _apply(state, parts.background, state.units_left)
-    _lease(state)
+    if state.maintenance.mode is None:
+        _run_all(state)
+        _lease(state)
+    else:
+        _apply(state, tuple([timer.run_due for timer in state.parts.in_maintenance]), before)
+        scheduler.match(state)
+    if state.flow.postponed:
+        usage.reopen_postponed(state)
+        scheduler.match(state)
     return before - state.units_left
 
 
 def next_cluster_ms(state: State) -> int | None:
     """The cluster time at which the next action is due."""
+    if state.maintenance.mode is not None:
+        deadlines = tuple([timer.next_ms for timer in state.parts.in_maintenance])
+        return _earliest(state, deadlines, None)
     # A scheduler pass that the last entry has not finished is due now.
     next_ms = state.now.cluster_ms if state.groups.fresh else None
     if state.groups.reserved and state.machine_version >= suspects.HALVING_FROM:
@@ -49,6 +52,8 @@ def next_cluster_ms(state: State) -> int | None:
 
 def next_wall_ms(state: State) -> int | None:
     """The wall time at which the next action is due."""
+    if state.maintenance.mode is not None:
+        return None
     return _earliest(state, state.parts.wall_deadlines, None)
 
 
@@ -64,6 +69,18 @@ def _earliest(
 
 def _earlier(one: int | None, other: int) -> int:
     return other if one is None else min(one, other)
+
+
+def _run_all(state: State) -> None:
+    """Share the work budget among the timers, by their urgency."""
+    parts = state.parts
+    _apply(state, parts.urgent, state.units_left)
+    left = state.units_left
+    _apply(state, parts.background, (left + 1) // 2)
+    has_background_work = state.units_left < left
+    _apply(state, parts.ordinary, state.units_left)
+    if has_background_work:
+        _apply(state, parts.background, state.units_left)
 
 
 def _apply(state: State, rules: tuple[_Rule, ...], units_max: int) -> None:
@@ -96,6 +113,3 @@ def _lease(state: State) -> None:
     if state.units_left and (state.ready.suspects or state.groups.reserved):
         (isolation.isolate if is_halving else former_isolation.isolate)(state)
         scheduler.match(state)  # Workers whose reservation has ended can get tasks again.
-    if state.flow.postponed:
-        usage.reopen_postponed(state)
-        scheduler.match(state)

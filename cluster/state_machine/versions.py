@@ -93,6 +93,8 @@ Version 5:
   fails only its step, and leaves room for the compensation (`step_space.py`).
 - A failed child is kept while its parent is unfinished or a dead letter (`kept_children.py`).
 - A retry from a step can discard the signals that arrived after it (`later_signals.py`).
+- An operator can hold the cluster in maintenance mode, refuse a task type (`maintenance/`), and
+  cancel an operation (`bulk_operations.cancel`).
 """
 
 from __future__ import annotations

@@ -438,3 +438,11 @@ class Queues(Calls):
     async def operation(self, operation_id: str) -> Object:
         """Return an operation's progress: `done`, `total` and `finished`."""
         return await self.call("operation", {"id": operation_id})
+
+    async def operations(self) -> list[Object]:
+        """Return the unfinished operations, the oldest first."""
+        return list((await self.call("operations"))["operations"])
+
+    async def cancel_operation(self, operation_id: str) -> Object:
+        """Stop an operation, and return it. The tasks that it has changed stay changed."""
+        return await self.call("cancel_operation", {"id": operation_id})

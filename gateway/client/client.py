@@ -14,6 +14,7 @@ from quorate.gateway.client.connection import Answer
 from quorate.gateway.client.defaults import ClientOptions, ClientSettings
 from quorate.gateway.client.flow_control import FlowControl
 from quorate.gateway.client.handles import Handle
+from quorate.gateway.client.maintenance import Maintenance
 from quorate.gateway.client.middleware import Outgoing, entered
 from quorate.gateway.client.schedules import Schedules
 from quorate.gateway.client.statistics import Statistics
@@ -38,7 +39,7 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 
-class Client(Pages, Queues, FlowControl, Schedules, Buckets, Statistics, Topics, Work):
+class Client(Pages, Queues, FlowControl, Schedules, Buckets, Statistics, Topics, Work, Maintenance):
     """A client for one cluster. Event loops, threads and forked processes can share it.
 
     To close its connections early, use it as an async context manager, or call `close`.

@@ -59,7 +59,7 @@ _OVERLOADED = "overloaded"
 # These errors are not retried, because the calling program must decide what to do.
 _LEFT_TO_CALLER = ("queue_full", "steps_full")
 # Error codes that concern the whole cluster. If one call gets such an error, others would too.
-_OF_THE_CLUSTER = frozenset({_OVERLOADED, "cluster_full"})
+_OF_THE_CLUSTER = frozenset({_OVERLOADED, "cluster_full", "in_maintenance"})
 _UNKNOWN_FIELD = ("unknown field", "is not a field that is known here")  # Of 0.2.0 and of 0.1.0.
 _NOTHING: Mapping[str, object] = {}
 _RETRIED = frozenset({UNREACHED, _FULL, 503, LOST})

@@ -13,7 +13,7 @@ READS = frozenset({
     "limit", "limits", "livez", "nodes", "operation", "queue", "queues", "readyz", "schedule",
     "schedules", "task", "task_events", "task_logs", "task_output", "task_path", "tasks",
     "steps", "watch_task", "worker", "workers", "buckets", "key", "keys", "read_keys", "subscribe",
-    "later_signals",
+    "later_signals", "maintenance", "operations",
     "task_chunk", "statistics", "type_statistics", "tenant_statistics", "queue_statistics",
 })  # fmt: skip
 _ALWAYS = READS | {
@@ -22,6 +22,7 @@ _ALWAYS = READS | {
     "resume_queue", "resume_schedule", "set_limit", "set_queue", "upgrade_cluster",
     "disown_limit", "disown_queue", "disown_schedule",
     "add_chunk", "drop_upload",
+    "begin_maintenance", "end_maintenance", "refuse_type", "accept_type", "cancel_operation",
     "emit", "keep_logs", "set_type_options", "add_steps", "suspend", "restart",
 }  # fmt: skip
 _IF_NAMED = (

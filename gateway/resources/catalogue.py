@@ -9,6 +9,7 @@ from quorate.gateway.resources import (
     cluster,
     dead_letters,
     limits,
+    maintenance,
     operations,
     output,
     queues,
@@ -45,6 +46,7 @@ RESOURCES = (
     workers.resource,
     statistics.resource,
     cluster.resource,
+    maintenance.resource,
 )
 # The routes of calls over `/connect`, by name, and those of them that HTTP serves too.
 CALLS = {route.name: route for resource in RESOURCES for route in resource.routes}

@@ -106,6 +106,8 @@ class ClusterResponse(TypedDict):
     version: str
     rules: Count
     upgrade_pending: bool
+    maintenance: Annotated[bool, "Whether the cluster is in maintenance mode."]
+    refused_types: Count
     clock_error: float
     state_bytes: Count
     state_bytes_max: Count | None
@@ -182,6 +184,7 @@ async def get_cluster_history(call: Call) -> Reply[HistoryResponse]:
 def _own_view(service: Service) -> ClusterResponse:
     """This node's own view of the cluster, and the memory and disk space that it uses."""
     status, usage = service.replica.status(), service.replica.usage()
+    maintenance = service.replica.machine.state.maintenance
     return {
         "node_id": status.node_id,
         "role": status.role.value,
@@ -196,6 +199,8 @@ def _own_view(service: Service) -> ClusterResponse:
         "version": status.version,
         "rules": status.rules_version,
         "upgrade_pending": status.is_upgrade_pending,
+        "maintenance": maintenance.mode is not None,
+        "refused_types": len(maintenance.refused_types),
         "clock_error": number(round(status.clock_error_seconds * 1000)),
         "state_bytes": usage.state_bytes,
         "state_bytes_max": usage.state_bytes_max,

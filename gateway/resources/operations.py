@@ -8,15 +8,22 @@ from __future__ import annotations
 from typing import Annotated, NotRequired, TypedDict
 
 from quorate.cluster.state_machine.commands import Command, Refused
-from quorate.cluster.state_machine.operations.commands import Started
-from quorate.cluster.state_machine.operations.queries import GetOperation, OperationView
+from quorate.cluster.state_machine.operations.bulk_operations import unknown
+from quorate.cluster.state_machine.operations.commands import CancelOperation, Started
+from quorate.cluster.state_machine.operations.queries import (
+    GetOperation,
+    ListOperations,
+    OperationView,
+)
 from quorate.cluster.state_machine.operations.records import OperationKind
-from quorate.gateway.access.roles import READ
-from quorate.gateway.schema.outcomes import read_headers, write_headers
-from quorate.gateway.schema.problems import Problem
+from quorate.cluster.state_machine.records.maintenance import MAINTENANCE_FROM
+from quorate.gateway.access.roles import OPERATE, READ
+from quorate.gateway.schema.outcomes import after_step, read_headers, write_headers
+from quorate.gateway.schema.problems import of_refusal
 from quorate.gateway.schema.queries import READING, Reading
-from quorate.gateway.schema.resource import OWN_QUEUES, Resource, path_id
+from quorate.gateway.schema.resource import EMPTY_BODY, OWN_QUEUES, Feature, Resource, path_id
 from quorate.gateway.schema.responses import Count, Id, Reply, one_of
+from quorate.gateway.schema.retry_safety import RetrySafety
 from quorate.gateway.server.calls import Call
 
 resource = Resource("/operations", key=path_id("operation_unknown"))
@@ -33,10 +40,25 @@ class OperationResponse(TypedDict):
     cut_short: NotRequired[
         Annotated[bool, "Set if a retry ended early because the cluster was full."]
     ]
+    cancelled: NotRequired[Annotated[bool, "Set if it ended early because it was cancelled."]]
+    held: NotRequired[Annotated[bool, "Set while it waits for the end of the maintenance mode."]]
+    by: NotRequired[Annotated[str, "The name of the token that started it."]]
+
+
+class OperationsResponse(TypedDict):
+    operations: list[OperationResponse]
 
 
 class StartedResponse(TypedDict):
     operation: Id
+
+
+@resource.get("", roles=READ, scope=OWN_QUEUES, query=READING)
+async def list_operations(call: Call, reading: Reading) -> Reply[OperationsResponse]:
+    """List the unfinished operations, the oldest first. There are 100 at most."""
+    answered = await call.service.read(ListOperations(), reading)
+    shown = [_shown(view) for view in answered.value]
+    return Reply({"operations": shown}, headers=read_headers(answered, reading))
 
 
 @resource.get("/{id}", roles=READ, scope=OWN_QUEUES, query=READING, problems=["operation_unknown"])
@@ -47,9 +69,31 @@ async def get_operation(
     answered = await call.service.read(GetOperation(operation_id), reading)
     headers = read_headers(answered, reading)
     if answered.value is None:
-        detail = f"there is no operation {operation_id}, or it finished more than an hour ago"
-        raise Problem("operation_unknown", detail, headers=headers)
+        raise of_refusal(unknown(operation_id), headers)
     return Reply(_shown(answered.value), headers=headers)
+
+
+@resource.route(
+    "POST",
+    "/{id}/cancel",
+    roles=OPERATE,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    body=EMPTY_BODY,
+    since=Feature("cancelling an operation", MAINTENANCE_FROM),
+    problems=["operation_unknown"],
+)
+async def cancel_operation(call: Call, operation_id: str) -> Reply[OperationResponse]:
+    """Stop an operation. The tasks that it has changed stay changed.
+
+    If it had finished already, the response lacks `cancelled`.
+    """
+    committed = await call.service.propose(CancelOperation(operation_id))
+    with after_step("the operation has ended"):
+        answered = await call.service.read_after(GetOperation(operation_id), committed.index)
+    if answered.value is None:
+        raise of_refusal(unknown(operation_id), write_headers(committed))
+    return Reply(_shown(answered.value), headers=write_headers(committed))
 
 
 async def started(call: Call, command: Command[Started | Refused]) -> Reply[StartedResponse]:
@@ -70,4 +114,12 @@ def _shown(view: OperationView) -> OperationResponse:
         "total": view.total,
         "finished": view.is_finished,
     }
-    return {**shown, "cut_short": True} if view.is_cut_short else shown
+    if view.is_cut_short:
+        shown["cut_short"] = True
+    if view.is_cancelled:
+        shown["cancelled"] = True
+    if view.is_held:
+        shown["held"] = True
+    if view.by is not None:
+        shown["by"] = view.by
+    return shown

@@ -288,7 +288,7 @@ class ScheduleResponse(TypedDict):
     submitted: Annotated[Count, "Number of tasks."]
     missed: Annotated[Count, "Number of scheduled runs missed because of an outage or a pause."]
     skipped: Annotated[
-        Count, "Number of scheduled runs skipped because an earlier task had not ended."
+        Count, "Number of scheduled runs skipped because of an earlier task or a refused type."
     ]
     owners: ShownOwners
 
@@ -426,7 +426,14 @@ async def resume_schedule(call: Call, name: str) -> Reply[ScheduleResponse]:
     retry=RetrySafety.IF_NAMED,
     body=members_of(RUN),
     statuses=[201, 200],
-    problems=["schedule_unknown", "id_conflict", "cluster_full", "queue_full"],
+    problems=[
+        "schedule_unknown",
+        "id_conflict",
+        "cluster_full",
+        "queue_full",
+        "in_maintenance",
+        "type_refused",
+    ],
     response_headers=LOCATION,
 )
 async def run_schedule(call: Call, name: str, body: Members) -> Reply[SubmittedTaskResponse]:

@@ -248,7 +248,7 @@ class SignalledResponse(TypedDict):
     inner_key=path_name(check_signal_name),
     body=BodyParser(SIGNAL, _signal_of, stored=DATA.name),
     statuses=[201, 200],
-    problems=["task_unknown", "task_ended", "steps_full", "cluster_full"],
+    problems=["task_unknown", "task_ended", "steps_full", "cluster_full", "in_maintenance"],
 )
 async def signal(call: Call, task_id: str, name: str, sent: _Sent) -> Reply[SignalledResponse]:
     """Send a signal to an unfinished task."""

@@ -92,6 +92,8 @@ _SUBMISSION_PROBLEMS = (
     "idempotency_conflict",
     "upgrade_pending",
     "cluster_full",
+    "in_maintenance",
+    "type_refused",
     "idempotency_full",
     "queue_full",
     "upload_unknown",

@@ -29,6 +29,7 @@ from quorate.cluster.state_machine.commands import Refusal, Refused
 CONTENT_TYPE = "application/problem+json"
 ERRORS_MAX = 50  # Maximum number of invalid fields that a response reports.
 RETRY_LATER = {"Retry-After": "1"}  # One second is roughly how long an election takes.
+_RETRY_AFTER_MAINTENANCE = {"Retry-After": "10"}  # A person has to end it.
 
 UPGRADE = {"Upgrade": "websocket", "Connection": "Upgrade"}  # RFC 9110, §15.5.22.
 
@@ -82,6 +83,8 @@ PROBLEM_TYPES: Mapping[str, ProblemType] = {
     "unsupported_media_type": ProblemType(415, "The format of the body is not supported"),
     "expectation_failed": ProblemType(417, "The Expect header is not supported"),
     "invalid": ProblemType(422, "Invalid fields in the request"),
+    # An outbox would give up a row after a 409, and a client would retry a 503.
+    "type_refused": ProblemType(423, "An operator has refused tasks of this type"),
     "upgrade_required": ProblemType(426, "This path accepts only WebSocket connections"),
     "cluster_full": ProblemType(429, "The memory or disk quota is used up"),
     "idempotency_full": ProblemType(429, "Too many idempotency keys are remembered"),
@@ -91,11 +94,13 @@ PROBLEM_TYPES: Mapping[str, ProblemType] = {
     "schedules_full": ProblemType(429, "Too many schedules"),
     "steps_full": ProblemType(429, "The task has too many steps to take a signal"),
     "limits_full": ProblemType(429, "Too many limits"),
+    "types_full": ProblemType(429, "Too many task types are refused"),
     "overloaded": ProblemType(429, "The node is overloaded"),
     "backup_failed": ProblemType(500, "The node could not write the backup"),
     "internal": ProblemType(500, "Internal error"),
     "starting": ProblemType(503, "The node is starting; the request was not executed"),
     "stopping": ProblemType(503, "The node is stopping; the request was not executed"),
+    "in_maintenance": ProblemType(503, "The cluster is in maintenance mode, and takes no new work"),
     "connections_full": ProblemType(503, "Too many clients; the request was not executed"),
     "no_quorum": ProblemType(503, "The cluster has no quorum; the request was not executed"),
     "not_caught_up": ProblemType(503, "This node has not applied the requested index yet"),
@@ -142,7 +147,9 @@ class Problem(Exception):
         self.errors = tuple(errors)
         self.headers = dict(headers or {})
         self.members = dict(members or {})
-        if code in _RETRIED_LATER:
+        if code == "in_maintenance":
+            self.headers = {**_RETRY_AFTER_MAINTENANCE, **self.headers}
+        elif code in _RETRIED_LATER:
             self.headers = {**RETRY_LATER, **self.headers}
         elif code == "upgrade_required":
             self.headers = {**UPGRADE, **self.headers}

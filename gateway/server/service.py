@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractAsyncContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from typing import Protocol, TypeVar
+from typing import Any, Protocol, TypeVar
 
 from quorate.cluster.errors import QuorateError
 from quorate.cluster.replica import Replica
@@ -32,7 +32,7 @@ from quorate.gateway.delivery.worker_push import Sessions
 from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.schema.outcomes import accepted
 from quorate.gateway.schema.positions import prefix_of
-from quorate.gateway.schema.problems import Problem, upgrade_pending
+from quorate.gateway.schema.problems import Problem, of_refusal, upgrade_pending
 from quorate.gateway.schema.queries import FRESH, Reading
 from quorate.gateway.server import time_slices
 from quorate.gateway.server.costly_answers import CostlyAnswers
@@ -204,6 +204,8 @@ class Service:
         since = COMMANDS[type(command)].since
         if since > self.rules:
             await self.check_rules(since, command.op)
+        if self.replica.machine.state.maintenance.is_restricting:
+            await self._check_restrictions(command)
         caller = renewed_caller()
         if caller is not None and caller.is_limited:
             command = await self.allowed(command)
@@ -298,6 +300,16 @@ class Service:
         caller = current_caller()
         if caller is not None and caller.is_limited:
             await scopes.check_worker(self.replica, caller, worker_id)
+
+    async def _check_restrictions(self, command: Command[Any]) -> None:
+        """Keep a submission out of the log if the state machine would refuse it for an operator."""
+        if not isinstance(command, Submit | SubmitEach):
+            return
+        machine, types = self.replica.machine, [new.spec.type for new in command.tasks]
+        if machine.state.maintenance.refuse_submission(types):
+            await self._answer(GetEventSpan(), FRESH)  # The operator may just have allowed it.
+            if refused := machine.state.maintenance.refuse_submission(types):
+                raise of_refusal(refused, {})
 
     async def _read(self, caller: Caller | None, query: Query[A], reading: Reading) -> Answered[A]:
         if caller is None or not caller.is_limited:

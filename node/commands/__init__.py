@@ -74,6 +74,8 @@ COMMANDS = {
     "backup": Home("backup", "backup", "Save a copy of all data as a file"),
     "restore": Home("backup", "restore", "Make a node's data directory from a backup"),
     "resubmit": Home("resubmit", "resubmit", "Submit the tasks of a backup that the cluster lacks"),
+    "maintenance": Home("maintenance", "maintenance", "Hold the cluster, or refuse a task type"),
+    "operations": Home("operations", "operations", "List running bulk operations, or cancel one"),
     "token": Home("token", "token", "Create access tokens for the HTTP API"),
     "cluster": Home("cluster", "cluster", "Show the nodes; add, remove, restart or upgrade them"),
 }

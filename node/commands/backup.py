@@ -22,6 +22,7 @@ from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.gateway.client.client import Client
 from quorate.gateway.schema.timestamps import written
 from quorate.node.commands.calls import number_of_tasks, with_client
+from quorate.node.commands.maintenance import prepare_maintenance
 from quorate.node.commands.options import DIRECTORY, client_options
 from quorate.node.commands.output import as_json
 from quorate.node.terminal import echo
@@ -67,7 +68,13 @@ def backup(*, file: str, data: Path | None, url: str, patience: float, wants_jso
     help="Data directory to create; if it exists, it must be empty.",
 )
 @click.option("--check", "is_check", is_flag=True, help="Only check that FILE can be restored.")
-def restore(*, file: str, data: Path | None, is_check: bool) -> int:
+@click.option(
+    "--maintenance",
+    "is_held",
+    is_flag=True,
+    help="Start the new cluster in maintenance mode, so that no timer runs and no task starts.",
+)
+def restore(*, file: str, data: Path | None, is_check: bool, is_held: bool) -> int:
     """Restore the backup FILE into a data directory, from which a new cluster can start.
 
     Start one node with this directory, and all other nodes with empty directories. If FILE is -,
@@ -75,6 +82,8 @@ def restore(*, file: str, data: Path | None, is_check: bool) -> int:
     """
     if is_check is (data is not None):
         raise click.UsageError("give either --data or --check")
+    if is_held and is_check:
+        raise click.UsageError("--maintenance requires --data")
     source = _standard(0, "rb", "standard input") if file == "-" else Path(file)
     content = read_backup(source)
     verdict = "can be restored" if content.missing_bodies else "is complete"
@@ -82,6 +91,7 @@ def restore(*, file: str, data: Path | None, is_check: bool) -> int:
     if data is not None:
         host = RealHost()
         cluster_id = host.token()
+        prepare_maintenance(content.machine, is_asked=is_held, date_ms=host.wall_ms())
         write_data(content, data, cluster_id=cluster_id, wall_ms=host.wall_ms())
         echo(
             f"{data} is ready for a node of the new cluster {cluster_id}. Start that node with"

@@ -99,12 +99,20 @@ async def operated(
     if not waits:
         echo(as_json(operation) if wants_json else operation_id)
         return 0
-    while not operation["finished"]:
-        _show_progress(operation, done)
-        await asyncio.sleep(PAUSE_SECONDS)
-        operation = await client.operation(operation_id)
+    try:
+        while not operation["finished"]:
+            _show_progress(operation, done)
+            await asyncio.sleep(PAUSE_SECONDS)
+            operation = await client.operation(operation_id)
+    except asyncio.CancelledError:  # Ctrl-C.
+        advice = f"to stop it, run: quorate operations cancel {operation_id}"
+        echo(f"\nthe operation goes on; {advice}", err=True)
+        raise
     _show_progress(operation, done)
     echo(as_json(operation) if wants_json else f"{number_of_tasks(operation['done'])} {done}")
+    if operation.get("cancelled"):
+        echo("the operation was cancelled before it had finished", err=True)
+        return 1
     if operation.get("cut_short"):
         echo("the cluster is full; run this command again when tasks have ended", err=True)
         return 1
@@ -118,4 +126,6 @@ def number_of_tasks(count: int) -> str:
 
 def _show_progress(operation: dict[str, object], done: str) -> None:
     line = f"{operation['done']:,} of {operation['total']:,} {done}"
+    if operation.get("held"):
+        line += "; waiting for the end of the maintenance mode"
     echo_progress(line, is_last=bool(operation["finished"]))

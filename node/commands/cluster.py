@@ -173,6 +173,8 @@ def _show(view: Object, *, wants_json: bool) -> None:
         ("id", "role", "raft", "http", "reachable", "match_index", "last_contact", *quota),
         least_first=("last_contact", "match_index", *quota, "raft", "http"),
     )
+    if view.get("maintenance"):
+        echo("The cluster is in maintenance mode. To end it, run: quorate maintenance off")
     for member in view["members"]:
         for other in member.get("waits_for", ()):
             echo(

@@ -27,6 +27,8 @@ from quorate.cluster.state_machine.flow_control.commands import (
 )
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance, EndMaintenance
+from quorate.cluster.state_machine.maintenance.refused_types import AcceptType, RefuseType
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import (
     Backoff,
@@ -41,7 +43,12 @@ from quorate.cluster.state_machine.new_task import (
     UniqueAmong,
 )
 from quorate.cluster.state_machine.operations.archived_tasks import ActOnFound
-from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue, RetryDead
+from quorate.cluster.state_machine.operations.commands import (
+    ActOnTasks,
+    CancelOperation,
+    PurgeQueue,
+    RetryDead,
+)
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.operations.text_matches import ReportMatches
 from quorate.cluster.state_machine.output.commands import Emit, KeepLogs
@@ -141,6 +148,11 @@ WRITTEN = {
     ): "933791950102900393c40163c4016d9192a17104c0",
     EndAwaited(): "9138",
     ReleaseChildren(): "913d",
+    BeginMaintenance("r"): "9248a172",
+    EndMaintenance(): "9149",
+    RefuseType("t", "r"): "934aa174a172",
+    AcceptType("t"): "924ba174",
+    CancelOperation("o"): "934ca16fa764656661756c74",
     SetArchive(ArchiveSettings(1, 2, 3, 4, 5)): "9239950102030405",
     SetCalendar(-100): "9217d09c",
     Submit((TASK,)): "92019197a430313930c40200ffc43b97a6726573697a65b06170706c69636174696f6e"

@@ -34,6 +34,8 @@ class EndAwaited(Command[Noted]):
 )
 def end_awaited(state: State, _command: EndAwaited) -> Noted:
     """End each step whose dependency has ended or is gone. One that is undecided waits again."""
+    if state.maintenance.mode is not None:  # The leader proposed it before the mode began.
+        return Noted(is_news=False)
     awaited = list(islice(state.archive.awaited, STEPS_MAX))
     for task_id, name, may_fail in awaited:
         del state.archive.awaited[task_id, name, may_fail]

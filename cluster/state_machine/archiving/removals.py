@@ -71,6 +71,8 @@ def _described(command: RemoveArchived) -> dict[str, Any]:
 )
 def remove_archived(state: State, command: RemoveArchived) -> Noted:
     """Change the blocks that have not changed since the leader read them."""
+    if state.maintenance.mode is not None:  # The leader proposed it before the mode began.
+        return Noted(is_news=False)
     is_news = False
     for change in command.changes:
         block = state.archive.blocks.get(change.block)

@@ -11,12 +11,13 @@ from collections.abc import Callable, Iterator, Mapping
 from types import MappingProxyType
 from typing import NamedTuple
 
-from quorate.cluster.state_machine.commands import Refusal, Refused
+from quorate.cluster.state_machine.commands import Noted, Refusal, Refused
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.model import WAITING
 from quorate.cluster.state_machine.operations import archived_tasks, filtered_actions
 from quorate.cluster.state_machine.operations.commands import (
     ActOnTasks,
+    CancelOperation,
     PurgeQueue,
     RetryDead,
     Started,
@@ -28,6 +29,7 @@ from quorate.cluster.state_machine.operations.records import (
     OperationKind,
     Operations,
 )
+from quorate.cluster.state_machine.records.maintenance import MAINTENANCE_FROM
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.registry import UPKEEP, handles
@@ -35,6 +37,7 @@ from quorate.cluster.state_machine.scope import (
     ChoosesName,
     Scope,
     UsesQueue,
+    UsesRecord,
     of_queue,
 )
 from quorate.cluster.state_machine.state import State
@@ -128,6 +131,37 @@ def act_on_tasks(state: State, command: ActOnTasks) -> Started | Refused:
             filter=wanted,
         ),
     )
+
+
+def unknown(operation_id: str) -> Refused:
+    """The refusal for an operation that does not exist."""
+    detail = f"there is no operation {operation_id}, or it finished more than an hour ago"
+    return Refused(Refusal.OPERATION_UNKNOWN, detail)
+
+
+def _of_operation(command: CancelOperation) -> Scope:
+    return (UsesRecord(GetOperation(command.operation_id), unknown(command.operation_id)),)
+
+
+@handles(
+    CancelOperation,
+    code=76,
+    since=MAINTENANCE_FROM,
+    traffic=UPKEEP,
+    scope=_of_operation,
+    describe=all_fields,
+)
+def cancel(state: State, command: CancelOperation) -> Noted | Refused:
+    """End an unfinished operation, and leave a finished one alone. Refused: OPERATION_UNKNOWN."""
+    operation = state.of(Operations).find(command.namespace, command.operation_id)
+    if operation is None:
+        return unknown(command.operation_id)
+    if operation.finished_ms is not None:
+        return Noted(is_news=False)
+    operation.is_cancelled = True
+    state.of(Operations).finish(operation, state.now.cluster_ms)
+    state.happened_to_cluster("operation_cancelled", queue=operation.queue, error=operation.id)
+    return Noted(is_news=True)
 
 
 def _start(state: State, operation: Operation) -> Started | Refused:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any, ClassVar, NamedTuple
 
-from quorate.cluster.state_machine.commands import Command, Refused
+from quorate.cluster.state_machine.commands import Command, Noted, Refused
 from quorate.cluster.state_machine.descriptions import all_fields, summarized
 from quorate.cluster.state_machine.new_task import (
     DEFAULT_NAMESPACE,
@@ -73,3 +73,12 @@ class ActOnTasks(Command[Started | Refused]):
         if self.filter.text is not None:
             wanted["text"] = f"{len(self.filter.text)} characters"
         return all_fields(self) | {"action": self.action.value, "filter": wanted}
+
+
+@dataclass(frozen=True, slots=True)
+class CancelOperation(Command[Noted | Refused]):
+    """End an operation now. The tasks that it has changed stay changed."""
+
+    op: ClassVar[str] = "cancel_operation"
+    operation_id: str
+    namespace: str = DEFAULT_NAMESPACE

@@ -21,7 +21,7 @@ from quorate.cluster.state_machine.parts import (
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.state import State
 
-_OPERATIONS = Layout(Operation, last={2: "finished_ms", 3: "by"})
+_OPERATIONS = Layout(Operation, last={2: "finished_ms", 3: "by", 4: "is_cut_short"})
 
 
 def _dump(state: State) -> Contents:
@@ -73,7 +73,11 @@ OPERATIONS = Part(
     bytes_used=None,
     timers=(
         Timer(
-            Clock.CLUSTER, bulk_operations.next_step_ms, bulk_operations.advance, Urgency.BACKGROUND
+            Clock.CLUSTER,
+            bulk_operations.next_step_ms,
+            bulk_operations.advance,
+            Urgency.BACKGROUND,
+            runs_in_maintenance=True,
         ),
         Timer(Clock.CLUSTER, bulk_operations.next_removal_ms, bulk_operations.remove_due),
     ),

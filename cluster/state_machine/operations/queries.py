@@ -1,7 +1,8 @@
-"""The query for an operation's progress, and its answer."""
+"""The queries for the progress of operations, and their answers."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -31,6 +32,9 @@ class OperationView(NamedTuple):
     total: int
     is_finished: bool
     is_cut_short: bool = False
+    is_held: bool = False
+    is_cancelled: bool = False
+    by: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +52,26 @@ def get_operation(state: State, query: GetOperation) -> OperationView | None:
     return None if operation is None else _operation(operation)
 
 
+@dataclass(frozen=True, slots=True)
+class ListOperations(Query[tuple[OperationView, ...]]):
+    """The unfinished operations, the oldest first."""
+
+    namespace: str = DEFAULT_NAMESPACE
+    sees: Callable[[str], bool] | None = None  # Which queues the caller sees; None for all.
+
+
+@answers(ListOperations, scope=no_queue, hides=Hides.RECORDS)
+def list_operations(state: State, query: ListOperations) -> tuple[OperationView, ...]:
+    """One without a queue concerns all queues, so only a caller who sees all of them gets it."""
+    sees = query.sees
+    return tuple(
+        _operation(each)
+        for each in state.of(Operations).open.values()
+        if each.namespace == query.namespace
+        if sees is None or (each.queue is not None and sees(each.queue))
+    )
+
+
 def _operation(operation: Operation) -> OperationView:
     return OperationView(
         id=operation.id,
@@ -58,4 +82,7 @@ def _operation(operation: Operation) -> OperationView:
         total=operation.total,
         is_finished=operation.finished_ms is not None,
         is_cut_short=operation.is_cut_short,
+        is_held=operation.is_held,
+        is_cancelled=operation.is_cancelled,
+        by=operation.by,
     )

@@ -61,6 +61,8 @@ class Operation:
     awaits_matches: bool = False  # Whether it has reached a task that is in neither list.
     reads_archive: bool = False  # Whether the leader searches for it: see `archived_tasks.py`.
     is_cut_short: bool = False  # Whether a retry has ended early, because the cluster was full.
+    is_held: bool = False  # Whether it waits for the end of the maintenance mode.
+    is_cancelled: bool = False
 
     @property
     def key(self) -> OperationKey:
@@ -84,8 +86,17 @@ class Operations:
 
     @property
     def current(self) -> Operation | None:
-        """The oldest unfinished operation."""
-        return next(iter(self.open.values())) if self.open else None
+        """The oldest unfinished operation that is not held."""
+        if self.open:
+            for operation in self.open.values():
+                if not operation.is_held:
+                    return operation
+        return None
+
+    def set_held(self, *, is_held: bool) -> None:
+        """Hold all unfinished operations, or let them go on."""
+        for operation in self.open.values():
+            operation.is_held = is_held
 
     def find(self, namespace: str, operation_id: str) -> Operation | None:
         """The operation, if it is unfinished or finished recently."""
@@ -102,6 +113,7 @@ class Operations:
         del self.open[operation.key]
         operation.finished_ms = now_ms
         operation.with_text = operation.without_text = ()
+        operation.awaits_matches = operation.is_held = False
         self.add(operation)
         if len(self.finished) > REMEMBERED_MAX:
             self.finished.popitem(last=False)

@@ -219,7 +219,7 @@ def run(state: State, command: RunSchedule) -> SubmittedTask | Refused:
     """Submit one task now.
 
     Refused: ID_CONFLICT when another task has the id; CLUSTER_FULL when the task would exceed the
-    memory quota.
+    memory quota; IN_MAINTENANCE; TYPE_REFUSED.
     """
     schedule = state.of(Schedules).by_key.get((command.namespace, command.name))
     if schedule is None:

@@ -58,6 +58,8 @@ BACKLOG_FROM = 4  # The first state machine version in which a schedule has a ba
 )
 def plan(state: State, command: PlanSchedules) -> Noted:
     """Store the occurrences that the leader computed, except for schedules that changed since."""
+    if state.maintenance.mode is not None:  # The leader proposed it before the mode began.
+        return Noted(is_news=False)
     is_news = False
     for each in command.plans:
         schedule = state.of(Schedules).by_key.get((each.namespace, each.name))
@@ -90,7 +92,7 @@ def take_due(state: State) -> bool:
     postponed_ms = schedule.postponed_ms
     if postponed_ms is None or state.of(Schedules).is_busy(schedule.key):
         _take_next(state, schedule, now_ms)
-    elif _submit(state, schedule, postponed_ms, now_ms):
+    elif _skip_if_refused(state, schedule) or _submit(state, schedule, postponed_ms, now_ms):
         if postponed_ms == schedule.queued_ms:
             schedule.queued_ms = None
         else:
@@ -161,17 +163,30 @@ def _take(state: State, schedule: Schedule, occurrence_ms: int, now_ms: int) -> 
     Returns False if the queue or the memory quota is full.
     """
     overlap = schedule.definition.overlap
+    if _skip_if_refused(state, schedule):  # Before it replaces a task that cannot be replaced.
+        return True
     if overlap is Overlap.ALLOW or not state.of(Schedules).is_busy(schedule.key):
         return _submit(state, schedule, occurrence_ms, now_ms)
     if overlap is Overlap.SKIP or schedule.queued_ms is not None:
-        schedule.skipped += 1
-        state.of(Schedules).skipped_ever += 1
-        happened(state, "schedule_skipped", schedule, "an earlier task has not ended")
+        _skip(state, schedule, "an earlier task has not ended")
     if overlap is Overlap.REPLACE:
         _cancel_open(state, schedule)
     if overlap is Overlap.REPLACE or (overlap is Overlap.QUEUE and schedule.queued_ms is None):
         schedule.queued_ms = occurrence_ms  # Submit the task once the earlier task has ended.
     return True
+
+
+def _skip_if_refused(state: State, schedule: Schedule) -> bool:
+    refused = state.maintenance.refuse_type(schedule.definition.spec.type)
+    if refused is not None:
+        _skip(state, schedule, refused.detail)
+    return refused is not None
+
+
+def _skip(state: State, schedule: Schedule, why: str) -> None:
+    schedule.skipped += 1
+    state.of(Schedules).skipped_ever += 1
+    happened(state, "schedule_skipped", schedule, why)
 
 
 def _cancel_open(state: State, schedule: Schedule) -> None:

@@ -272,10 +272,10 @@ def _nodes(state: State) -> Iterator[str]:
 def _matched(state: State) -> Iterator[str]:
     """A pending task waits only if a limit blocks it or no suitable worker has a free slot.
 
-    This does not apply to paused queues, to tasks that yield to a saving, or after a scheduler pass
-    that stopped early.
+    This does not apply to paused queues, to tasks that yield to a saving, after a scheduler pass
+    that stopped early, or in maintenance mode.
     """
-    if state.groups.fresh:
+    if state.groups.fresh or state.maintenance.mode is not None:
         return
     for partition in state.ready.partitions.values():
         for sub_queue in _offered(partition):
@@ -297,6 +297,7 @@ def _suspects(state: State) -> Iterator[str]:
             )
         if (
             state.units_left
+            and state.maintenance.mode is None
             and not sub_queue.partition.is_paused
             and isolation.is_admitted(state, sub_queue)
         ):

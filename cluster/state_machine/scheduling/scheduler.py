@@ -52,6 +52,9 @@ def match(state: State) -> None:
     unit of the log entry's work budget (`units_left`). The pass stops early when that budget runs
     out or after `LEASES_MAX` leases. The remaining work then stays in `fresh` for the next pass.
     """
+    if state.maintenance.mode is not None:
+        _skip_pass(state)
+        return
     fresh = state.groups.fresh
     has_savings = bool(state.groups.yielded)
     if has_savings:
@@ -87,6 +90,13 @@ def match(state: State) -> None:
             fresh.clear()
             fresh.update(dict.fromkeys(without_pools(sources) + added))
             return
+
+
+def _skip_pass(state: State) -> None:
+    """Lease nothing, and keep no work for the next pass. The end of the mode checks all workers."""
+    usage.end_opening(state)
+    state.groups.fresh.clear()
+    state.groups.yielded.clear()
 
 
 def _show_again(hidden: _Hidden, to_check: dict[SubQueue | WorkerGroup, None]) -> None:
@@ -186,6 +196,8 @@ def lease_ahead(state: State) -> None:
     groups = state.groups
     served = [(worker, dict(worker.ahead)) for worker in groups.reporting.values()]
     groups.reporting.clear()
+    if state.maintenance.mode is not None:
+        return
     token_max = state.newest_token + LEASES_MAX
     while served and not groups.fresh and state.newest_token < token_max:
         served = [

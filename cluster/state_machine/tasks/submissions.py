@@ -66,8 +66,10 @@ def submit(state: State, command: Submit) -> Submitted | Refused:
     with a different body, or the id by a hidden task; IDEMPOTENCY_FULL when too many idempotency
     keys are stored; QUEUE_FULL when a queue would get longer than its settings allow; CLUSTER_FULL
     when the new tasks exceed the memory quota; FORBIDDEN when a task names no queue, and would get
-    a hidden one; DEPENDENCY_UNKNOWN; UPLOAD_UNKNOWN.
+    a hidden one; DEPENDENCY_UNKNOWN; UPLOAD_UNKNOWN; IN_MAINTENANCE; TYPE_REFUSED.
     """
+    if state.maintenance.is_restricting and (refused := _restriction(state, command.tasks)):
+        return refused
     duplicates.require_looked_up(state, command.tasks, command.visible)
     return _submit(state, command.tasks, command.visible)
 
@@ -82,11 +84,27 @@ def submit(state: State, command: Submit) -> Submitted | Refused:
 )
 def submit_each(state: State, command: SubmitEach) -> tuple[SubmittedTask | Refused, ...]:
     """Accept or refuse each task separately, as if each had its own `Submit` command."""
-    duplicates.require_looked_up(state, command.tasks, command.visible)
-    together = _submit(state, command.tasks, command.visible)
+    if not state.maintenance.is_restricting:
+        return _submit_each(state, command.tasks, command.visible)
+    refusals = [_restriction(state, (new,)) for new in command.tasks]
+    others = [new for new, refused in zip(command.tasks, refusals, strict=True) if not refused]
+    replies = iter(_submit_each(state, tuple(others), command.visible) if others else ())
+    return tuple([refused or next(replies) for refused in refusals])
+
+
+def _restriction(state: State, news: tuple[NewTask, ...]) -> Refused | None:
+    """An operator's refusal. It comes first, so that it also keeps a task from reaching a bug."""
+    return state.maintenance.refuse_submission([new.spec.type for new in news])
+
+
+def _submit_each(
+    state: State, news: tuple[NewTask, ...], visible: Patterns
+) -> tuple[SubmittedTask | Refused, ...]:
+    duplicates.require_looked_up(state, news, visible)
+    together = _submit(state, news, visible)
     if isinstance(together, Submitted):
         return together.tasks
-    replies = [_submit(state, (new,), command.visible) for new in command.tasks]
+    replies = [_submit(state, (new,), visible) for new in news]
     return tuple([each.tasks[0] if isinstance(each, Submitted) else each for each in replies])
 
 
@@ -109,7 +127,7 @@ def set_key_retention(state: State, command: SetKeyRetention) -> Noted:
 
 def submit_own(state: State, new: NewTask) -> Submitted | Refused:
     """Like `submit`, for a task of the cluster itself, which cannot wait for a lookup."""
-    return _submit(state, (new,), None)
+    return _restriction(state, (new,)) or _submit(state, (new,), None)
 
 
 def add_unchecked(state: State, news: Sequence[NewTask]) -> list[Task]:

@@ -90,7 +90,8 @@ def add_steps(state: State, command: AddSteps) -> Accepted | Refused:
     news = _news(run.steps, command)
     if news:
         given = [command.tasks[new.task] for new in news if new.task is not None]
-        if refused := _refusal(state, task, command, news, given):
+        added = [new for new in given if new.spec.type not in state.maintenance.refused_types]
+        if refused := _refusal(state, task, command, news, added):
             return refused
         ancestors = children.lineage(state, task) if given else []
         if error := _excess(state, run.steps, news, len(ancestors)):

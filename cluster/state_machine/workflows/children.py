@@ -57,6 +57,10 @@ def check(state: State, namespace: str, given: list[NewTask], visible: Patterns)
 def add(state: State, ancestors: list[Task], wanted: list[tuple[Step, NewTask]]) -> None:
     """Add each step with its child to the first of *ancestors*. No limit of a queue applies."""
     parent = ancestors[0]
+    if state.maintenance.refused_types:
+        wanted = [
+            (step, new) for step, new in wanted if not _fail_refused(state, parent, step, new)
+        ]
     news = state.type_options.apply(_inheriting(parent, wanted))
     accepted = []
     for (step, _), new in zip(wanted, news, strict=True):
@@ -69,6 +73,16 @@ def add(state: State, ancestors: list[Task], wanted: list[tuple[Step, NewTask]])
             steps.add_ended(state, parent, step, StepStatus.FAILED, StepOutcome(None, None, error))
         steps.announce(state, parent, step)
     holds.add_children(state, parent, submissions.add_unchecked(state, accepted))
+
+
+def _fail_refused(state: State, parent: Task, step: Step, new: NewTask) -> bool:
+    """Add *step* as failed if an operator has refused its child's type. Return whether it has."""
+    if new.spec.type not in state.maintenance.refused_types:
+        return False
+    error = f"type_refused: an operator has refused tasks of the type {new.spec.type}"
+    steps.add_ended(state, parent, step, StepStatus.FAILED, StepOutcome(None, None, error))
+    steps.announce(state, parent, step)
+    return True
 
 
 def _inheriting(parent: Task, wanted: list[tuple[Step, NewTask]]) -> tuple[NewTask, ...]:

@@ -73,6 +73,8 @@ class ReleaseChildren(Command[Noted]):
 )
 def release_children(state: State, _command: ReleaseChildren) -> Noted:
     """Stop at the first child that must still be looked up."""
+    if state.maintenance.mode is not None:  # The leader proposed it before the mode began.
+        return Noted(is_news=False)
     count = 0
     while count < CHILDREN_MAX and _release_next(state):
         count += 1

@@ -30,7 +30,10 @@ _DAY_MS: Final = 86_400_000
 
 
 def submit(state: State, task: Task, notify: Notify) -> None:
-    """Submit the notification for a task that has just ended. It is never refused."""
+    """Submit the notification for a task that has just ended. Only an operator can refuse it."""
+    if refused := state.maintenance.refuse_type(notify.type):
+        state.happened("notification_refused", task, error=refused.detail)
+        return
     run, extras = transitions.run_of(state, task), task.extras or NO_EXTRAS
     members = {
         "id": task.id,

@@ -34,8 +34,10 @@ SHARE_PERCENT: Final = 90  # Of a task's limits. The rest lets its handler reach
 def signal(state: State, command: Signal) -> Signalled | Refused:
     """Store the signal, unless the task knows its id.
 
-    Refused: TASK_ENDED, TOO_LARGE, STEPS_FULL and CLUSTER_FULL.
+    Refused: TASK_ENDED, TOO_LARGE, STEPS_FULL, CLUSTER_FULL and IN_MAINTENANCE.
     """
+    if refused := state.maintenance.refuse_work():
+        return refused
     task = runs.find(state, command.namespace, command.task_id)
     if not isinstance(task, Task):
         return task

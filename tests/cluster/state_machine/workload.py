@@ -32,6 +32,8 @@ from quorate.cluster.state_machine.flow_control.commands import (
     SetQueue,
 )
 from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance, EndMaintenance
+from quorate.cluster.state_machine.maintenance.refused_types import AcceptType, RefuseType
 from quorate.cluster.state_machine.memory import disk_quota
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import (
@@ -39,6 +41,7 @@ from quorate.cluster.state_machine.new_task import (
     Backoff,
     Idempotency,
     NewTask,
+    Notify,
     Policy,
     TaskSpec,
     TypeOptions,
@@ -46,7 +49,13 @@ from quorate.cluster.state_machine.new_task import (
     UniqueAmong,
 )
 from quorate.cluster.state_machine.operations.archived_tasks import ActOnFound
-from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue, RetryDead
+from quorate.cluster.state_machine.operations.commands import (
+    ActOnTasks,
+    CancelOperation,
+    PurgeQueue,
+    RetryDead,
+)
+from quorate.cluster.state_machine.operations.queries import ListOperations
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.operations.text_matches import FindMatches, ReportMatches
 from quorate.cluster.state_machine.output.commands import Emit, KeepLogs
@@ -191,8 +200,22 @@ def rare_commands(machine: StateMachine) -> list[Command[Any]]:
         new = NewTask.of("rare", "rare", b"{}", "json", queue="rare", limits=(("rare", 1),))
         waiting = {"depends_on": ("rare",), "runs_anyway": True, "delay_ms": 60_000}
         dependant = NewTask.of("dependant", "rare", b"{}", "json", queue="rare", **waiting)
+        notify = Notify("refused", ("cancelled",))
+        notifier = NewTask.of("notifier", "rare", b"{}", "json", queue="none", notify=notify)
         return [
             BeginTerm("node1", memory_bytes_max=1 << 30),
+            BeginMaintenance(),
+            PutSchedule("rare", definition(random.Random(0), "rare")),
+            PauseSchedule("rare", None),
+            ResumeSchedule("rare"),
+            DeleteSchedule("rare"),
+            PurgeQueue("rare", "rare"),
+            CancelOperation("rare"),
+            EndMaintenance(),
+            RefuseType("refused"),
+            Submit((notifier,)),
+            Cancel("notifier"),
+            AcceptType("refused"),
             SetLimit("rare", LimitSettings(2)),
             Register("rare", "rare", ("rare",), (), (), 2, "node3"),
             Offer("rare", 1, 2, is_standing=False),
@@ -269,6 +292,7 @@ def draw(rng: random.Random, index: int, machine: StateMachine) -> Command[Any]:
         *schedule_draws(rng, index, machine),
         *flow_draws(rng, index, machine),
         *match_draws(machine),
+        *maintenance_draws(index, machine),
         *retry_draws(rng, machine, leases),
         *([(40, step_draw(rng, index, machine))] if machine.version >= 4 else ()),
     )
@@ -298,6 +322,19 @@ def archive_commands(machine: StateMachine) -> Iterator[Command[Any]]:
     yield from (WithRows(Tick(), ()), EndAwaited(), ActOnFound("act0", -1, None, ()))
     if machine.version >= 5:
         yield ReleaseChildren()
+
+
+def maintenance_draws(index: int, machine: StateMachine) -> tuple[tuple[int, Command[Any]], ...]:
+    if machine.version < 5:
+        return ()
+    stopped = machine.state.maintenance
+    operations = machine.answer(ListOperations())
+    return (
+        (2, BeginMaintenance("a bug")) if stopped.mode is None else (20, EndMaintenance()),
+        (1, RefuseType(TYPES[index % len(TYPES)])),
+        *[(8, AcceptType(type_)) for type_ in stopped.refused_types],
+        (10, CancelOperation(operations[0].id)) if operations else (1, CancelOperation("act0")),
+    )
 
 
 def match_draws(machine: StateMachine) -> tuple[tuple[int, Command[Any]], ...]:

@@ -25,7 +25,7 @@ from quorate.gateway.schema.problems import FieldError, Problem
 def test_every_refusal_of_the_machine_has_its_line_in_the_table(refusal: Refusal) -> None:
     problem = problems.of_refusal(Refused(refusal, "why"), {"Quorate-Applied-Index": "7"})
 
-    assert 400 <= problem.status < 500
+    assert 400 <= problem.status < 500 or (refusal, problem.status) == (Refusal.IN_MAINTENANCE, 503)
     assert problem.detail == "why"
     assert problem.headers["Quorate-Applied-Index"] == "7"
 

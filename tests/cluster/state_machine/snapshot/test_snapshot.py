@@ -61,7 +61,7 @@ SPEC = TaskSpec(
 def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
     """Add a new attribute to the snapshot, or to this list if the reader derives it."""
     assert set(State.__slots__) == {
-        "archive", "statistics",
+        "archive", "statistics", "maintenance",
         "looked_up",
         "bodies", "_loaded", "_reader",  # These are not replicated.
         *NUMBERS,

@@ -1,0 +1,97 @@
+"""The maintenance mode, in which the cluster does nothing by itself, and takes no new work.
+
+No timer runs (`timers.py`), no task is leased (`scheduler.py`), and the leader's planners wait
+(`replication/leader.py`). All other commands are applied as ever. So the outcomes and steps of
+running tasks are stored, and an operator can change whatever would become due.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import ClassVar
+
+from quorate.cluster.state_machine import calendar
+from quorate.cluster.state_machine.commands import Command, Noted
+from quorate.cluster.state_machine.descriptions import all_fields
+from quorate.cluster.state_machine.operations.records import Operations
+from quorate.cluster.state_machine.records.maintenance import MAINTENANCE_FROM, Stop
+from quorate.cluster.state_machine.registry import UPKEEP, handles
+from quorate.cluster.state_machine.scope import all_queues
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.tasks import leases, transitions
+
+
+@dataclass(frozen=True, slots=True)
+class BeginMaintenance(Command[Noted]):
+    """Turn the maintenance mode on."""
+
+    op: ClassVar[str] = "begin_maintenance"
+    reason: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class EndMaintenance(Command[Noted]):
+    """Turn the maintenance mode off."""
+
+    op: ClassVar[str] = "end_maintenance"
+
+
+@handles(
+    BeginMaintenance,
+    code=72,
+    since=MAINTENANCE_FROM,
+    traffic=UPKEEP,
+    scope=all_queues,
+    describe=all_fields,
+)
+def begin(state: State, command: BeginMaintenance) -> Noted:
+    """Hold the cluster, and the unfinished operations. Operations that start later do run."""
+    if state.maintenance.mode is not None:
+        return Noted(is_news=False)
+    state.maintenance.mode = stop_now(state, command.reason)
+    state.of(Operations).set_held(is_held=True)
+    state.happened_to_cluster("maintenance_began", error=command.reason)
+    return Noted(is_news=True)
+
+
+@handles(
+    EndMaintenance,
+    code=73,
+    since=MAINTENANCE_FROM,
+    traffic=UPKEEP,
+    scope=all_queues,
+    describe=all_fields,
+)
+def end(state: State, _command: EndMaintenance) -> Noted:
+    """Go on as after an outage: what is due in wall time happens now, but no lease ends."""
+    if state.maintenance.mode is None:
+        return Noted(is_news=False)
+    state.maintenance.mode = None
+    state.of(Operations).set_held(is_held=False)
+    _extend_sessions(state)
+    _restart_timeouts(state)
+    state.groups.look_again(state.groups.by_profile.values())
+    state.happened_to_cluster("maintenance_ended")
+    return Noted(is_news=True)
+
+
+def stop_now(state: State, reason: str | None) -> Stop:
+    """The record of a stop that the current command makes."""
+    return Stop(calendar.date_ms(state, state.now.wall_ms), reason, state.actor)
+
+
+def _extend_sessions(state: State) -> None:
+    """Give every worker a whole lease period. One that is overdue gets no task until it answers."""
+    now_ms = state.now.cluster_ms
+    state.grace_until_ms = max(state.grace_until_ms, now_ms + state.lease_ms)
+    for worker in state.sessions.values():
+        if worker.deadline_ms <= now_ms:
+            worker.is_silent = True
+            state.groups.set_free_slots(worker, worker.free_slots)
+
+
+def _restart_timeouts(state: State) -> None:
+    """A handler may have waited for the mode to end, or its worker for the restored cluster."""
+    for task in list(state.timeouts):
+        run = transitions.run_of(state, task)
+        leases.restart_timeout(state, task, run, max(0, run.stepped_at_ms - state.now.cluster_ms))

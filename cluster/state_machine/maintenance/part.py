@@ -1,0 +1,70 @@
+"""The maintenance mode and the refused types as a part of the state, and their query."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from quorate.cluster.state_machine.operations.records import Operations
+from quorate.cluster.state_machine.parts import Contents, Loading, Part, Row, Section, batches
+from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.records.maintenance import Stop
+from quorate.cluster.state_machine.registry import answers
+from quorate.cluster.state_machine.scope import Hides, all_queues
+from quorate.cluster.state_machine.state import State
+
+
+class MaintenanceView(NamedTuple):
+    """What is stopped. The types are sorted."""
+
+    mode: Stop | None
+    refused_types: tuple[tuple[str, Stop], ...]
+
+
+@dataclass(frozen=True, slots=True)
+class GetMaintenance(Query[MaintenanceView]):
+    """The maintenance mode and the refused types."""
+
+
+@answers(GetMaintenance, scope=all_queues, hides=Hides.NOTHING)
+def get_maintenance(state: State, _query: GetMaintenance) -> MaintenanceView:
+    """All of the records."""
+    maintenance = state.maintenance
+    return MaintenanceView(maintenance.mode, tuple(sorted(maintenance.refused_types.items())))
+
+
+def _dump_mode(state: State) -> Contents:
+    return [] if state.maintenance.mode is None else [tuple(state.maintenance.mode)]
+
+
+def _load_mode(loading: Loading, since_ms: int, reason: str | None, by: str | None) -> None:
+    loading.state.maintenance.mode = Stop(since_ms, reason, by)
+
+
+def _dump_types(state: State) -> Contents:
+    return batches((type_, *stop) for type_, stop in state.maintenance.refused_types.items())
+
+
+def _load_types(loading: Loading, *rows: Row) -> None:
+    for type_, *stop in rows:
+        loading.state.maintenance.refused_types[type_] = Stop(*stop)
+
+
+def _check(state: State) -> Iterator[str]:
+    for operation in state.of(Operations):
+        may_be_held = state.maintenance.mode is not None and operation.finished_ms is None
+        if operation.is_held and not may_be_held:
+            yield f"operation {operation.id} is held, but it has finished or the mode is off"
+
+
+MAINTENANCE = Part(
+    records=None,
+    sections=(
+        Section("maintenance", _dump_mode, _load_mode),
+        Section("refused_types", _dump_types, _load_types),
+    ),
+    free=None,
+    check=_check,
+    bytes_used=None,
+)

@@ -1,0 +1,62 @@
+"""What an operator has stopped: the whole cluster, or the submissions of some task types.
+
+`maintenance/` has the commands. The rules that are held read these records themselves.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from quorate.cluster.state_machine.commands import Refusal, Refused
+
+MAINTENANCE_FROM: Final = 5  # The first state machine version with these records.
+REFUSED_TYPES_MAX: Final = 1_000
+
+
+class Stop(NamedTuple):
+    """When, why and by whom something was stopped."""
+
+    since_ms: int  # Calendar time.
+    reason: str | None
+    by: str | None
+
+
+class Maintenance:
+    """The maintenance mode, and the refused types. Each is independent of the other."""
+
+    __slots__ = ("mode", "refused_types")
+
+    def __init__(self) -> None:
+        self.mode: Stop | None = None  # None while the mode is off.
+        self.refused_types: dict[str, Stop] = {}
+
+    def refuse_work(self) -> Refused | None:
+        """The refusal of a submission or a signal, if the mode is on."""
+        if self.mode is None:
+            return None
+        detail = f"the cluster is in maintenance mode{_why(self.mode)}: try again later"
+        return Refused(Refusal.IN_MAINTENANCE, detail)
+
+    def refuse_type(self, type_: str) -> Refused | None:
+        """The refusal of a new task of this type, if an operator has asked for that."""
+        stop = self.refused_types.get(type_)
+        if stop is None:
+            return None
+        detail = f"an operator has refused tasks of the type {type_}{_why(stop)}"
+        return Refused(Refusal.TYPE_REFUSED, detail)
+
+    def refuse_submission(self, types: list[str]) -> Refused | None:
+        """The refusal of a client's submission with tasks of these *types*, if there is one."""
+        for type_ in types:
+            if type_ in self.refused_types:
+                return self.refuse_type(type_)
+        return self.refuse_work()
+
+    @property
+    def is_restricting(self) -> bool:
+        """Whether any submission is refused."""
+        return self.mode is not None or bool(self.refused_types)
+
+
+def _why(stop: Stop) -> str:
+    return "" if stop.reason is None else f" ({stop.reason})"

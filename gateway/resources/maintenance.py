@@ -1,0 +1,134 @@
+"""`/maintenance`: the maintenance mode, and the task types that are refused.
+
+A change that has already been made succeeds, and keeps its first reason.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, TypedDict
+
+from prometheus_client.core import Metric
+
+from quorate.cluster.state_machine.commands import Command, Noted, Refused
+from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance, EndMaintenance
+from quorate.cluster.state_machine.maintenance.part import GetMaintenance, MaintenanceView
+from quorate.cluster.state_machine.maintenance.refused_types import AcceptType, RefuseType
+from quorate.cluster.state_machine.records.maintenance import MAINTENANCE_FROM, Stop
+from quorate.gateway.access.roles import ADMIN, READ
+from quorate.gateway.resources.task_options import check_type
+from quorate.gateway.schema import field_types, metrics, timestamps
+from quorate.gateway.schema.fields import Field, Members, Shape
+from quorate.gateway.schema.outcomes import after_step, read_headers, write_headers
+from quorate.gateway.schema.queries import READING, Reading
+from quorate.gateway.schema.resource import ALL_QUEUES, EMPTY_BODY, Feature, Resource, members_of
+from quorate.gateway.schema.responses import Reply, Time
+from quorate.gateway.schema.retry_safety import RetrySafety
+from quorate.gateway.server.calls import Call
+from quorate.gateway.server.service import Service
+
+resource = Resource("/maintenance", since=Feature("maintenance", MAINTENANCE_FROM))
+
+REASON = Field(
+    "reason",
+    field_types.or_null(field_types.text(characters_max=200)),
+    "Why. Every client whose submission is refused gets this text.",
+)
+TYPE = Field("type", check_type, "The task type.", is_required=True)
+
+
+class _ShownStop(TypedDict):
+    since: Time
+    reason: str | None
+    by: Annotated[str | None, "The name of the operator's token."]
+
+
+class _RefusedType(_ShownStop):
+    type: str
+
+
+class MaintenanceResponse(TypedDict):
+    mode: Annotated[_ShownStop | None, "Null while the maintenance mode is off."]
+    refused_types: list[_RefusedType]
+
+
+@resource.get("", roles=READ, scope=ALL_QUEUES, query=READING)
+async def get_maintenance(call: Call, reading: Reading) -> Reply[MaintenanceResponse]:
+    """Get the maintenance mode and the refused task types."""
+    answered = await call.service.read(GetMaintenance(), reading)
+    return Reply(_shown(answered.value), headers=read_headers(answered, reading))
+
+
+@resource.route(
+    "POST",
+    "/begin",
+    roles=ADMIN,
+    scope=ALL_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    body=members_of(Shape("MaintenanceReason", REASON)),
+)
+async def begin_maintenance(call: Call, body: Members) -> Reply[MaintenanceResponse]:
+    """Turn the maintenance mode on: hold timers, leases, upkeep and submissions."""
+    return await _changed(call, BeginMaintenance(body.get(REASON, None)))
+
+
+@resource.route(
+    "POST", "/end", roles=ADMIN, scope=ALL_QUEUES, retry=RetrySafety.ALWAYS, body=EMPTY_BODY
+)
+async def end_maintenance(call: Call) -> Reply[MaintenanceResponse]:
+    """Turn the maintenance mode off. Refused types stay refused."""
+    return await _changed(call, EndMaintenance())
+
+
+@resource.route(
+    "POST",
+    "/refuse",
+    roles=ADMIN,
+    scope=ALL_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    body=members_of(Shape("TypeRefusal", TYPE, REASON)),
+    problems=["types_full"],
+)
+async def refuse_type(call: Call, body: Members) -> Reply[MaintenanceResponse]:
+    """Refuse new tasks of a type, with or without the maintenance mode."""
+    return await _changed(call, RefuseType(body[TYPE], body.get(REASON, None)))
+
+
+@resource.route(
+    "POST",
+    "/accept",
+    roles=ADMIN,
+    scope=ALL_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    body=members_of(Shape("TypeAcceptance", TYPE)),
+)
+async def accept_type(call: Call, body: Members) -> Reply[MaintenanceResponse]:
+    """Accept new tasks of a refused type again."""
+    return await _changed(call, AcceptType(body[TYPE]))
+
+
+@resource.metrics
+def _metrics(service: Service) -> list[Metric]:
+    maintenance = service.replica.machine.state.maintenance
+    is_on, refused = maintenance.mode is not None, len(maintenance.refused_types)
+    return [
+        metrics.gauge("maintenance", "1 while the cluster is in maintenance mode.", is_on),
+        metrics.gauge("refused_types", "Task types that an operator has refused.", refused),
+    ]
+
+
+async def _changed(call: Call, command: Command[Noted | Refused]) -> Reply[MaintenanceResponse]:
+    committed = await call.service.propose(command)
+    with after_step("the change was made"):
+        answered = await call.service.read_after(GetMaintenance(), committed.index)
+    return Reply(_shown(answered.value), headers=write_headers(committed))
+
+
+def _shown(view: MaintenanceView) -> MaintenanceResponse:
+    return {
+        "mode": None if view.mode is None else _stop(view.mode),
+        "refused_types": [{"type": type_, **_stop(stop)} for type_, stop in view.refused_types],
+    }
+
+
+def _stop(stop: Stop) -> _ShownStop:
+    return {"since": timestamps.written(stop.since_ms), "reason": stop.reason, "by": stop.by}

@@ -1,0 +1,50 @@
+"""`quorate operations`: list the bulk operations that have not finished, and cancel one."""
+
+from __future__ import annotations
+
+import click
+
+from quorate.gateway.client.client import Client
+from quorate.node.commands.calls import ListGroup, hand_down, number_of_tasks, with_client
+from quorate.node.commands.options import client_options
+from quorate.node.commands.output import as_json, print_table
+from quorate.node.terminal import echo
+
+COLUMNS = ("id", "kind", "queue", "type", "done", "total", "held", "by")
+
+
+@click.group(cls=ListGroup)
+@client_options
+@click.pass_context
+def operations(context: click.Context, *, url: str, patience: float, wants_json: bool) -> int:
+    """List the unfinished purges, and the retries, cancellations and deletions by a filter."""
+    if hand_down(context, url=url, patience=patience, wants_json=wants_json):
+        return 0
+
+    async def work(client: Client) -> int:
+        found = await client.operations()
+        rows = found if wants_json else [{"held": False, "by": None, **each} for each in found]
+        print_table(rows, COLUMNS, wants_json=wants_json)
+        return 0
+
+    return with_client(url, patience, work)
+
+
+@operations.command(short_help="Stop the operation with this ID.")
+@click.argument("operation_id", metavar="ID")
+@client_options
+def cancel(*, operation_id: str, url: str, patience: float, wants_json: bool) -> int:
+    """Stop the operation with this ID. The tasks that it has changed stay changed.
+
+    The exit status is 1 if it had finished already.
+    """
+
+    async def work(client: Client) -> int:
+        operation = await client.cancel_operation(operation_id)
+        is_cancelled = operation.get("cancelled", False)
+        ending = "was cancelled" if is_cancelled else "had finished already"
+        said = f"{operation_id} {ending}; it has changed {number_of_tasks(operation['done'])}"
+        echo(as_json(operation) if wants_json else said)
+        return 0 if is_cancelled else 1
+
+    return with_client(url, patience, work)
