@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from contextlib import nullcontext
 from dataclasses import replace
 from functools import partial
 
@@ -11,7 +12,7 @@ from aiohttp import web
 from quorate.cluster.errors import QuorateError
 from quorate.cluster.state_machine.uploads.queries import Chunk, GetChunk
 from quorate.gateway.resources.tasks import TASK_ID
-from quorate.gateway.resources.uploads import READERS, STEP, read_chunk
+from quorate.gateway.resources.uploads import READERS, STEP, read_large, read_unless_large
 from quorate.gateway.schema import queries
 from quorate.gateway.schema.fields import Shape
 from quorate.gateway.schema.outcomes import read_headers
@@ -56,8 +57,11 @@ async def _answer(request: web.Request, service: Service, shape: Shape) -> web.S
     members = shape.parse(HttpCall(service, request).query)
     task_id, reading = TASK_ID.read(request.match_info["id"]), queries.reading_of(members)
     query = GetChunk(task_id, 0, shape is _OF_RESULT, members.get(STEP, None))
-    with service.transfers.responses.taken():
-        answered = await read_chunk(service, query, reading, is_stream=True)
+    answered = await read_unless_large(service, query, reading)
+    sends_large = answered.value.is_skipped and request.method != "HEAD"
+    with service.transfers.responses.taken() if sends_large else nullcontext():
+        if sends_large:
+            answered = await read_large(service, query, is_stream=True)
         response = web.StreamResponse(headers=read_headers(answered, reading))
         response.content_type = _media_for(request, answered.value)
         await response.prepare(request)
@@ -93,7 +97,7 @@ async def _send(
             return b""
         if number:
             wanted = replace(query, number=number)
-            chunk = (await read_chunk(service, wanted, queries.STALE, is_stream=True)).value
+            chunk = (await read_large(service, wanted, is_stream=True)).value
         if service.is_stopping or chunk.digest != first.digest:
             raise ConnectionResetError("the node is stopping, or the value was replaced")
         return chunk.content or b""

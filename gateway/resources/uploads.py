@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Annotated, TypedDict, cast
 
 from prometheus_client.core import Metric
@@ -114,7 +115,9 @@ async def drop_upload(call: Call, body: Members) -> Reply[SuccessResponse]:
 async def task_chunk(call: Call, task_id: str, query: Members) -> Reply[ChunkResponse]:
     """Get one chunk of a task's data or result."""
     wanted = GetChunk(task_id, query[WANTED], query[OF], query.get(STEP, None))
-    answered = await read_chunk(call.service, wanted, queries.reading_of(query), is_stream=False)
+    answered = await read_unless_large(call.service, wanted, queries.reading_of(query))
+    if answered.value.is_skipped:
+        answered = await read_large(call.service, wanted, is_stream=False)
     chunk = answered.value
     shown: ChunkResponse = {
         "content": chunk.content,
@@ -126,18 +129,26 @@ async def task_chunk(call: Call, task_id: str, query: Members) -> Reply[ChunkRes
     return Reply(shown, headers=read_headers(answered))
 
 
-async def read_chunk(
-    service: Service, query: GetChunk, reading: Reading, *, is_stream: bool
-) -> Answered[Chunk]:
-    """Read a chunk when it is its turn.
+async def read_unless_large(service: Service, query: GetChunk, reading: Reading) -> Answered[Chunk]:
+    """Read a value like any other record. Of a large one, get all but the content.
 
     Raises:
         Problem: 404 if there is no such task, result or chunk.
     """
-    # A reader that waits for the leader or for an index must not hold up the others.
-    await service.replica.wait_readable(*reading, service.timeout_seconds)
+    return _existing(query, await service.read(replace(query, skips_large=True), reading))
+
+
+async def read_large(service: Service, query: GetChunk, *, is_stream: bool) -> Answered[Chunk]:
+    """Read a chunk that `read_unless_large` has skipped, or a later one, when it is its turn.
+
+    Raises:
+        Problem: as `read_unless_large`, or `overloaded`.
+    """
     async with service.transfers.reading.turn(is_stream=is_stream):
-        answered = await service.read(query, queries.STALE)
+        return _existing(query, await service.read(query, queries.STALE))
+
+
+def _existing(query: GetChunk, answered: Answered[Chunk | None]) -> Answered[Chunk]:
     chunk = known(answered.value, "task", query.task_id, {})
     if chunk.content is None:
         step = "" if query.step is None else f"step {query.step!r} of "

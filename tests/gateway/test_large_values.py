@@ -1,5 +1,6 @@
 """Data and results over 1 MiB, over HTTP and with the client."""
 
+import asyncio
 import io
 import json
 
@@ -152,3 +153,37 @@ async def test_a_request_that_breaks_off_frees_its_place_and_its_upload(replica,
     await runner.cleanup()
 
     assert (meanwhile, afterwards) == (429, 201)
+
+
+@pytest.mark.parametrize("data", [42, "x" * 300_000], ids=["tiny", "the size of two chunks"])
+async def test_values_that_are_not_large_take_no_place(http, data):
+    _, task = await post(http, "/tasks", {"type": "t", "data": data})
+    path = f"/tasks/{task['id']}/data"
+
+    values = await asyncio.gather(*[get(http, path) for _ in range(2 * transfers.STREAMS_MAX)])
+
+    assert values.count(data) == len(values)
+
+
+async def test_only_the_content_of_a_large_value_needs_a_place(replica, http, monkeypatch):
+    _, small = await post(http, "/tasks", {"type": "t", "data": 42})
+    _, large = await post(http, "/tasks", {"type": "t", "data": LARGE})
+    monkeypatch.setattr(transfers, "STREAMS_MAX", 0)
+    monkeypatch.setattr(transfers, "WAITING_MAX", 0)
+    runner = await serve_replica(replica)
+    url = f"http://127.0.0.1:{runner.addresses[0][1]}"
+
+    async with aiohttp.ClientSession(url) as full, Client(url) as client:
+        chunk = await client.call("task_chunk", {"id": small["id"], "of": "data", "number": 0})
+        statuses = [
+            (await full.request(method, f"/tasks/{task_id}/{value}")).status
+            for method, task_id, value in (
+                ("GET", large["id"], "data"),
+                ("HEAD", large["id"], "data"),
+                ("GET", large["id"], "result"),
+                ("GET", new_id(), "data"),
+            )
+        ]
+    await runner.cleanup()
+
+    assert (chunk["content"], statuses) == (b"42", [429, 200, 404, 404])

@@ -26,6 +26,7 @@ class Chunk(NamedTuple):
     size: int
     digest: bytes  # It tells a reader whether the body was replaced between two chunks.
     content_type: str | None
+    is_skipped: bool  # If true, the chunk exists, but `content` is empty: see `skips_large`.
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,6 +38,7 @@ class GetChunk(Query[Chunk | None]):
     is_result: bool = False
     step: str | None = None  # Read the result of this step, and not that of the task.
     namespace: str = DEFAULT_NAMESPACE
+    skips_large: bool = False  # Do not read a chunk of a large body.
 
 
 @answers(GetChunk, scope=no_queue, hides=Hides.ANSWER)
@@ -47,13 +49,18 @@ def get_chunk(state: State, query: GetChunk) -> Chunk | None:
         return None
     body = _body_of(task, query)
     chunks = payloads.chunks_of(body.result)
+    content, is_skipped = None, False
+    if query.number < len(chunks):
+        is_skipped = query.skips_large and payloads.is_large(body.result)
+        content = b"" if is_skipped else state.read(chunks[query.number])
     return Chunk(
         task.spec.queue,
-        state.read(chunks[query.number]) if query.number < len(chunks) else None,
+        content,
         len(chunks),
         payloads.size_of(body.result),
         payloads.digest_of_chunks(chunks),
         body.content_type,
+        is_skipped,
     )
 
 

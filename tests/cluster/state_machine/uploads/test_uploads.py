@@ -44,7 +44,7 @@ def complete(driver, ticket):
 
 
 def read(driver, task_id="a", **which):
-    count = driver.machine.answer(GetChunk(task_id, 0, **which)).chunks
+    count = driver.machine.answer(GetChunk(task_id, 0, skips_large=True, **which)).chunks
     return tuple(driver.machine.answer(GetChunk(task_id, n, **which)).content for n in range(count))
 
 
