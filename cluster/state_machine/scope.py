@@ -71,6 +71,7 @@ class AddsTasksLater(NamedTuple):
     """The token must be valid for the queue that tasks of this *spec* would get now.
 
     That queue is written into the command, so that the tasks cannot follow their type elsewhere.
+    So are the type's `notify` and `meta`.
     """
 
     spec: TaskSpec

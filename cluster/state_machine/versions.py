@@ -95,6 +95,7 @@ Version 5:
 - A retry from a step can discard the signals that arrived after it (`later_signals.py`).
 - An operator can hold the cluster in maintenance mode, refuse a task type (`maintenance/`), and
   cancel an operation (`bulk_operations.cancel`).
+- A task is refused if its type's `notify` or `meta` is hidden from its submitter (`Submit`).
 """
 
 from __future__ import annotations

@@ -108,6 +108,12 @@ def is_for_all_queues() -> bool:
     return caller is None or not caller.is_limited
 
 
+def may_name(queue: str | None) -> bool:
+    """Whether a response may tell the caller of *queue*. None names no queue."""
+    caller = current_caller()
+    return caller is None or queue is None or caller.may_use(queue)
+
+
 def check_all_queues() -> None:
     """Refuse a caller whose token is valid for some queues only.
 

@@ -5,10 +5,10 @@
   and requests for them get the same answer as for an unknown id. A caller sees a worker only if the
   token is valid for all queues of the worker.
 - Requests that count or change many tasks must name a queue.
-- If a task names no queue, the queue of its type is checked and written into the command. So the
-  task cannot follow its type into another queue later. The same holds for the type in `notify`.
-  That needs an up-to-date state. Submissions save this read: the state machine checks their queues
-  again (`Submit.visible`).
+- A task is checked with the options that it gets from its type. Its queue, `notify` and `meta` are
+  then written into the command, so that the task cannot follow its type elsewhere later. The same
+  holds for the queue of the type in `notify`. That needs an up-to-date state. Submissions save this
+  read: the state machine checks what they get from their types again (`Submit.visible`).
 
 Each command and query declares what it touches (`cluster/state_machine/scope.py`).
 """
@@ -31,7 +31,14 @@ from quorate.cluster.state_machine.new_task import (
     replaceable_values,
 )
 from quorate.cluster.state_machine.queries import Query
-from quorate.cluster.state_machine.records.type_options import QUEUE_LEFT_OUT
+from quorate.cluster.state_machine.records.type_options import (
+    HIDDEN_OPTIONS_FROM,
+    META_LEFT_OUT,
+    NOTIFY_LEFT_OUT,
+    QUEUE_LEFT_OUT,
+    OptionsByType,
+    hidden_option_error,
+)
 from quorate.cluster.state_machine.scheduling.queries import GetWorker
 from quorate.cluster.state_machine.scope import (
     AddsTasks,
@@ -47,7 +54,6 @@ from quorate.cluster.state_machine.scope import (
 )
 from quorate.cluster.state_machine.searches.queries import GetStatus
 from quorate.cluster.state_machine.tasks.commands import Submit, SubmitEach
-from quorate.cluster.state_machine.tasks.duplicates import SCOPES_FROM
 from quorate.cluster.state_machine.workflows.commands import AddSteps
 from quorate.gateway.access.callers import Caller
 from quorate.gateway.access.listings import Read, visible_counts, visible_page
@@ -57,16 +63,26 @@ from quorate.gateway.schema.queries import Reading
 A = TypeVar("A")
 R = TypeVar("R")
 
+_CHECKED_OPTIONS = QUEUE_LEFT_OUT | NOTIFY_LEFT_OUT | META_LEFT_OUT
+
 
 def is_allowed_as_given(replica: Replica, caller: Caller, command: Command[Any]) -> bool:
     """Whether *command* is a submission that needs no `allowed`, however old the local state is."""
-    if not isinstance(command, Submit | SubmitEach) or replica.machine.version < SCOPES_FROM:
+    machine = replica.machine
+    if not isinstance(command, Submit | SubmitEach) or machine.version < HIDDEN_OPTIONS_FROM:
         return False
-    queue_of = replica.machine.state.type_options.queue_of
+    types = machine.state.type_options
     return all(
-        spec.notify is None and caller.may_use(queue_of(spec))
+        spec.notify is None
+        and caller.may_use(types.queue_of(spec))
+        and (_notify_of_type(types, spec) is None or types.is_in_own_queue(spec))
         for spec in _specs_by_id(command.tasks).values()
     )
+
+
+def _notify_of_type(types: OptionsByType, spec: TaskSpec) -> Notify | None:
+    options = types.get(spec.namespace, spec.type)
+    return None if options is None else options.notify
 
 
 def _specs_by_id(tasks: tuple[NewTask, ...]) -> dict[int, TaskSpec]:
@@ -74,13 +90,13 @@ def _specs_by_id(tasks: tuple[NewTask, ...]) -> dict[int, TaskSpec]:
 
 
 def needs_fresh_state(command: Command[Any]) -> bool:
-    """Whether the queue of *command* can change, so that `allowed` needs an up-to-date state."""
+    """Whether what *command* touches can change, so that `allowed` needs an up-to-date state."""
     return any(map(_can_move, COMMANDS[type(command)].scope(command)))
 
 
 def _can_move(item: ScopeItem) -> bool:
     if isinstance(item, AddsTasks):
-        return any(new.spec.left_out & QUEUE_LEFT_OUT or new.spec.notify for new in item.tasks)
+        return any(new.spec.left_out & _CHECKED_OPTIONS or new.spec.notify for new in item.tasks)
     return isinstance(item, AddsTasksLater | UsesRecord)
 
 
@@ -94,67 +110,78 @@ async def allowed(replica: Replica, caller: Caller, command: Command[R]) -> Comm
     """
     limited: Any = command
     for item in COMMANDS[type(command)].scope(command):
+        types = replica.machine.state.type_options
         if isinstance(item, AddsTasks):
             # A child is never submitted twice, and inherits options that it has left out.
-            settle = _with_queues if isinstance(command, AddSteps) else _with_all_options
+            settle = _with_checked_options if isinstance(command, AddSteps) else _with_all_options
             given = _specs_by_id(item.tasks)
-            specs = {key: settle(replica, caller, spec) for key, spec in given.items()}
+            specs = {key: settle(types, caller, spec) for key, spec in given.items()}
             if specs != given:
                 tasks = [new._replace(spec=specs[id(new.spec)]) for new in item.tasks]
                 limited = replace(limited, tasks=tuple(tasks))
         elif isinstance(item, AddsTasksLater):
-            limited = item.with_spec(_with_queues(replica, caller, item.spec))
+            limited = item.with_spec(_with_checked_options(types, caller, item.spec))
         else:
             await _check(replica, caller, item)
     return cast("Command[R]", limited)
 
 
-def _with_queues(replica: Replica, caller: Caller, spec: TaskSpec) -> TaskSpec:
-    """Return *spec* with its queue and that of its notification, or refuse it."""
+def _with_checked_options(types: OptionsByType, caller: Caller, spec: TaskSpec) -> TaskSpec:
+    """Return *spec* with its queue, `notify` and `meta`, or refuse it."""
+    checked = _with_all_options(types, caller, spec)
     return spec._replace(
-        queue=_allowed_queue(replica, caller, spec),
-        left_out=spec.left_out & ~QUEUE_LEFT_OUT,
-        notify=spec.notify and _allowed_notify(replica, caller, spec.notify),
+        queue=checked.queue,
+        notify=checked.notify,
+        meta=checked.meta,
+        left_out=spec.left_out & ~_CHECKED_OPTIONS,
     )
 
 
-def _with_all_options(replica: Replica, caller: Caller, spec: TaskSpec) -> TaskSpec:
-    """Like `_with_queues`, but apply all options of the type, as the state machine would.
+def _with_all_options(types: OptionsByType, caller: Caller, spec: TaskSpec) -> TaskSpec:
+    """Return *spec* with all options of its type, as the state machine would, or refuse it.
 
-    That keeps the submitted values, by which a repeated submission is recognized.
+    It keeps the submitted values, by which a repeated submission is recognized.
     """
-    _allowed_queue(replica, caller, spec)
-    if spec.notify is None and not spec.left_out & QUEUE_LEFT_OUT:
-        return spec
-    (applied,) = replica.machine.state.type_options.apply((NewTask("", b"", spec),))
-    if spec.notify is None:
-        return applied.spec._replace(left_out=0)
-    notify = _allowed_notify(replica, caller, spec.notify)
-    return applied.spec._replace(left_out=0, notify=notify, submitted=replaceable_values(spec))
+    _check_queue(types, caller, spec)
+    if option := types.hidden_option(spec, caller.queues):
+        raise Problem("forbidden", hidden_option_error(spec, option))
+    (applied,) = types.apply((NewTask("", b"", spec),))
+    settled = applied.spec._replace(left_out=0)
+    if settled.notify is None:
+        return settled
+    if settled.notify == _notify_of_type(types, spec) and types.is_in_own_queue(spec):
+        return settled  # Only a token for all queues can have set it.
+    notify = _allowed_notify(types, caller, settled.notify)
+    return settled._replace(notify=notify, submitted=replaceable_values(spec))
 
 
-def _allowed_notify(replica: Replica, caller: Caller, notify: Notify) -> Notify:
+def _allowed_notify(types: OptionsByType, caller: Caller, notify: Notify) -> Notify:
+    """Return *notify* with its queue, or refuse it."""
     if not notify.on:
         return notify
+    queue = types.queue_of_notification(DEFAULT_NAMESPACE, notify)
+    spec = TaskSpec(notify.type, "", left_out=META_LEFT_OUT)
     if notify.queue is not None:
-        caller.check_queue(notify.queue)
-        return notify
-    spec = TaskSpec(notify.type, "", left_out=QUEUE_LEFT_OUT)
-    queue = replica.machine.state.type_options.queue_of(spec)
-    advice = _without_queue(spec) if queue == spec.queue else ""
-    caller.check_hidden(queue, f"the queue of the type {notify.type} in `notify`{advice}")
+        caller.check_queue(queue)
+    else:
+        advice = _without_queue(spec) if queue == spec.queue else ""
+        caller.check_hidden(queue, f"the queue of the type {notify.type} in `notify`{advice}")
+    if types.hidden_option(spec._replace(queue=queue), caller.queues):
+        raise Problem(
+            "forbidden",
+            f"the `meta` of the type {notify.type} in `notify` concerns a queue for which the "
+            "token is not valid: use another type",
+        )
     return notify._replace(queue=queue)
 
 
-def _allowed_queue(replica: Replica, caller: Caller, spec: TaskSpec) -> str:
-    """Return the queue of a new task, or refuse it."""
-    queue = replica.machine.state.type_options.queue_of(spec)
+def _check_queue(types: OptionsByType, caller: Caller, spec: TaskSpec) -> None:
+    queue = types.queue_of(spec)
     if queue == spec.queue:
         is_named = not spec.left_out & QUEUE_LEFT_OUT
         caller.check_queue(queue, advice="" if is_named else _without_queue(spec))
     else:
         caller.check_hidden(queue, f"the queue of the type {spec.type}")
-    return queue
 
 
 def _without_queue(spec: TaskSpec) -> str:

@@ -27,6 +27,7 @@ from quorate.cluster.state_machine.new_task import (
     UniqueAmong,
 )
 from quorate.cluster.state_machine.step_values import DEPENDENCIES_MAX, STEPS_FROM
+from quorate.gateway.access.permits import may_name
 from quorate.gateway.schema import field_types
 from quorate.gateway.schema.field_types import Check, Invalid, integer, number, text, thousandths
 from quorate.gateway.schema.fields import Field, Shape
@@ -220,7 +221,7 @@ def _check_notify() -> Check[Notify]:
 def _show_notify(notify: Notify | None) -> dict[str, object] | None:
     if notify is None:
         return None
-    queue = {"queue": notify.queue} if notify.queue else {}
+    queue = {"queue": notify.queue} if notify.queue and may_name(notify.queue) else {}
     return {"type": notify.type, "on": list(notify.on), **queue}
 
 
@@ -368,6 +369,8 @@ _DEPENDENT = tuple((option.name, option.needs) for option in _RETURNED if option
 def returned(task: StoredOptions) -> dict[str, object]:
     """The options of a task as responses show them. One that does not apply is None."""
     shown = _returned_of_spec(task.spec).copy()
+    if task.spec.notify is not None:  # It depends on the caller, so it must not come from a cache.
+        shown["notify"] = _show_notify(task.spec.notify)
     if task.extras is not None:
         for option in _RETURNED_EXTRAS:
             if (value := task.extras[option.place]) != option.unset:

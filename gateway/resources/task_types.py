@@ -10,7 +10,7 @@ from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.scheduling.queries import GetTypeOptions
 from quorate.cluster.state_machine.scheduling.workers import OPTIONS_KEPT_FROM
 from quorate.cluster.state_machine.step_values import STEPS_FROM
-from quorate.gateway.access.permits import current_caller
+from quorate.gateway.access.permits import current_caller, may_name
 from quorate.gateway.access.roles import OPERATE, Role
 from quorate.gateway.resources.submissions import type_options_of
 from quorate.gateway.resources.task_options import OPTIONS_OF_TYPE, check_type
@@ -90,10 +90,9 @@ def not_in_effect(call: Call, options: tuple[TypeOptions, ...]) -> list[str]:
     Options that name a hidden queue always count as such, so that a guess reveals no queue.
     """
     types = tuple(each.type for each in options)
-    caller = current_caller()
     stored = {
         each
         for each in call.service.replica.machine.answer(GetTypeOptions(types))
-        if caller is None or each.queue is None or caller.may_use(each.queue)
+        if may_name(each.queue) and (each.notify is None or may_name(each.notify.queue))
     }
     return [each.type for each in options if each not in stored]

@@ -11,6 +11,7 @@ import asyncio
 import traceback
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextvars import copy_context
 from typing import ParamSpec, TypeVar
 
 P = ParamSpec("P")
@@ -22,7 +23,7 @@ _thread = ThreadPoolExecutor(max_workers=1, thread_name_prefix="gateway-offload"
 
 
 async def run_on_thread(do: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
-    """Run *do* on the thread, after earlier work, and return its result."""
+    """Run *do* on the thread, after earlier work and in this context, and return its result."""
 
     def run() -> T:
         try:
@@ -31,7 +32,7 @@ async def run_on_thread(do: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -
             _free_locals(error)
             raise
 
-    return await asyncio.get_running_loop().run_in_executor(_thread, run)
+    return await asyncio.get_running_loop().run_in_executor(_thread, copy_context().run, run)
 
 
 def free_gradually(body: object, error: BaseException | None = None) -> None:

@@ -11,20 +11,26 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from quorate.cluster.state_machine.new_task import (
+    DEFAULT_QUEUE,
     LEFT_OUT_BITS,
     POLICY,
     NewTask,
+    Notify,
     Policy,
     TaskSpec,
     TypeOptions,
     replaceable_values,
 )
+from quorate.cluster.state_machine.queue_patterns import Patterns, matches
 from quorate.cluster.state_machine.records import sizes
 
 # The memory limit for the options of all types together. If it is exceeded, the oldest options are
 # removed.
 BYTES_MAX = 8 << 20
 QUEUE_LEFT_OUT: Final = LEFT_OUT_BITS["queue"]
+NOTIFY_LEFT_OUT: Final = LEFT_OUT_BITS["notify"]
+META_LEFT_OUT: Final = LEFT_OUT_BITS["meta"]
+HIDDEN_OPTIONS_FROM: Final = 5  # The first state machine version that checks `hidden_option`.
 
 # For each option of a type: its bit, whether `Policy` stores it, and its index in that record.
 _PLACES: Final = [
@@ -94,6 +100,35 @@ class OptionsByType:
             return spec.queue
         return options.queue
 
+    def queue_of_notification(self, namespace: str, notify: Notify) -> str:
+        """The queue that the notification would get if it were submitted now."""
+        options = self._by_type.get((namespace, notify.type))
+        return notify.queue or (None if options is None else options.queue) or DEFAULT_QUEUE
+
+    def is_in_own_queue(self, spec: TaskSpec) -> bool:
+        """Whether a task of this *spec* would get the same queue if it named none."""
+        options = self._by_type.get((spec.namespace, spec.type))
+        own = None if options is None else options.queue
+        return self.queue_of(spec) == (own or DEFAULT_QUEUE)
+
+    def hidden_option(self, spec: TaskSpec, visible: Patterns) -> str | None:
+        """The option that a submitter with the queues *visible* must not take from the type.
+
+        In its own queue, a type does what its options say. In any other, it must not notify a
+        hidden queue, and it keeps its `meta` to itself if its options name a hidden queue.
+        """
+        options = self._by_type.get((spec.namespace, spec.type))
+        if options is None or not (options.notify or options.meta) or self.is_in_own_queue(spec):
+            return None
+        is_foreign = options.queue is not None and not matches(visible, options.queue)
+        notify = options.notify
+        if notify is not None and notify.on:
+            is_hidden = not matches(visible, self.queue_of_notification(spec.namespace, notify))
+            if is_hidden and spec.left_out & NOTIFY_LEFT_OUT:
+                return "notify"
+            is_foreign = is_foreign or is_hidden
+        return "meta" if is_foreign and options.meta and spec.left_out & META_LEFT_OUT else None
+
     def _applied(self, spec: TaskSpec) -> TaskSpec:
         newest = self._newest
         if newest is not None and newest[0] is spec:
@@ -102,6 +137,14 @@ class OptionsByType:
         applied = spec if options is None else _with_options(spec, options)
         self._newest = spec, applied
         return applied
+
+
+def hidden_option_error(spec: TaskSpec, option: str) -> str:
+    """Why a task is refused for its `hidden_option`. The text names no queue."""
+    return (
+        f"the `{option}` of the type {spec.type} concerns a queue for which the token is not "
+        f"valid: submit the task to the type's queue, or give it its own `{option}`"
+    )
 
 
 def _with_options(spec: TaskSpec, options: TypeOptions) -> TaskSpec:

@@ -17,6 +17,7 @@ from quorate.cluster.state_machine.new_task import (
     Extras,
     Idempotency,
     NewTask,
+    TaskSpec,
     UniqueAmong,
     spec_as_submitted,
 )
@@ -25,7 +26,11 @@ from quorate.cluster.state_machine.records import keys, sizes
 from quorate.cluster.state_machine.records.idempotency import KEY_RETENTION_FROM, KEYS_MAX
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, blank_task
-from quorate.cluster.state_machine.records.type_options import QUEUE_LEFT_OUT
+from quorate.cluster.state_machine.records.type_options import (
+    HIDDEN_OPTIONS_FROM,
+    QUEUE_LEFT_OUT,
+    hidden_option_error,
+)
 from quorate.cluster.state_machine.records.unique_tasks import UniqueKey, unique_key
 from quorate.cluster.state_machine.registry import SUBMISSION, UPKEEP, handles
 from quorate.cluster.state_machine.scheduling import scheduler
@@ -65,8 +70,8 @@ def submit(state: State, command: Submit) -> Submitted | Refused:
     Refused: ID_CONFLICT and IDEMPOTENCY_CONFLICT when an id or idempotency key was already used
     with a different body, or the id by a hidden task; IDEMPOTENCY_FULL when too many idempotency
     keys are stored; QUEUE_FULL when a queue would get longer than its settings allow; CLUSTER_FULL
-    when the new tasks exceed the memory quota; FORBIDDEN when a task names no queue, and would get
-    a hidden one; DEPENDENCY_UNKNOWN; UPLOAD_UNKNOWN; IN_MAINTENANCE; TYPE_REFUSED.
+    when the new tasks exceed the memory quota; FORBIDDEN when a task would get a hidden queue or
+    option from its type; DEPENDENCY_UNKNOWN; UPLOAD_UNKNOWN; IN_MAINTENANCE; TYPE_REFUSED.
     """
     if state.maintenance.is_restricting and (refused := _restriction(state, command.tasks)):
         return refused
@@ -156,8 +161,7 @@ def _submit(state: State, news: tuple[NewTask, ...], visible: Patterns) -> Submi
     if visible is not None:
         specs = [new.spec for new in (news[:1] if _have_one_spec(news) else news)]
         for spec in specs:
-            if spec.left_out & QUEUE_LEFT_OUT and not matches(visible, spec.queue):
-                detail = f"the token is not valid for the queue of the type {spec.type}"
+            if detail := _forbidden(state, spec, visible):
                 return Refused(Refusal.FORBIDDEN, detail)
         # The tasks of one command must find each other, whatever the patterns say.
         visible += tuple(dict.fromkeys([spec.queue for spec in specs]))
@@ -190,6 +194,16 @@ def _submit(state: State, news: tuple[NewTask, ...], visible: Patterns) -> Submi
             for task_id, task, is_known in results
         ]
     return _new(Submitted, (tuple(replies),))
+
+
+def _forbidden(state: State, spec: TaskSpec, visible: Patterns) -> str | None:
+    """Why the submitter may not have what *spec* has got from its type."""
+    if spec.left_out & QUEUE_LEFT_OUT and not matches(visible, spec.queue):
+        return f"the token is not valid for the queue of the type {spec.type}"
+    if state.machine_version < HIDDEN_OPTIONS_FROM:
+        return None
+    option = state.type_options.hidden_option(spec, visible)
+    return None if option is None else hidden_option_error(spec, option)
 
 
 def _find_new(state: State, tasks: tuple[NewTask, ...], visible: Patterns) -> list[bool] | Refused:

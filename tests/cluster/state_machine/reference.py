@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from quorate.cluster.state_machine.commands import Noted, Refusal, Ticked
 from quorate.cluster.state_machine.model import HeldLease
+from quorate.cluster.state_machine.new_task import LEFT_OUT_BITS
 from quorate.cluster.state_machine.operations.commands import Started
 from quorate.cluster.state_machine.scheduling.commands import (
     Draining,
@@ -70,6 +71,8 @@ class Reference(Rules):
         unnamed = {self.queue_of(new) for new in command.tasks if new.spec.left_out & 1}
         if command.visible and not unnamed.issubset(command.visible):
             return Refusal.FORBIDDEN
+        if command.visible and any(self.takes_hidden(n, command.visible) for n in command.tasks):
+            return Refusal.FORBIDDEN
         visible = command.visible and [*command.visible, *map(self.queue_of, command.tasks)]
         refusal = self.refusal_of(command.tasks, visible)
         if refusal is not None:
@@ -94,6 +97,20 @@ class Reference(Rules):
 
     def queue_of(self, new):
         return kind_of(new, self.options.get(new.spec.type)).queue
+
+    def takes_hidden(self, new, visible):
+        """Whether a task outside its type's queue gets a `notify` or `meta` of other queues."""
+        options = self.options.get(new.spec.type)
+        if self.version < 5 or not options or self.queue_of(new) == (options.queue or "default"):
+            return False
+        is_told = False
+        if (notify := options.notify) and notify.on:
+            told = self.options.get(notify.type)
+            is_told = (notify.queue or (told and told.queue) or "default") not in visible
+        is_foreign = is_told or options.queue not in (None, *visible)
+        return (is_told and new.spec.left_out & LEFT_OUT_BITS["notify"]) or (
+            is_foreign and options.meta and new.spec.left_out & LEFT_OUT_BITS["meta"]
+        )
 
     def uses_of(self, key, visible):
         """The earlier uses of an idempotency key that a submitter may see."""

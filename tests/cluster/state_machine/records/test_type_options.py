@@ -4,9 +4,11 @@ import pytest
 
 from quorate.cluster.state_machine.commands import Noted, RaiseVersion, Refusal
 from quorate.cluster.state_machine.new_task import (
+    LEFT_OUT_BITS,
     Backoff,
     Idempotency,
     NewTask,
+    Notify,
     Policy,
     TypeOptions,
 )
@@ -212,3 +214,33 @@ def test_no_task_follows_its_type_into_a_queue_that_the_submitter_may_not_see(
     assert driver.find("a") is None
     driver.do(Submit(tasks, visible=("ma*", f"{hidden[:2]}*")))
     assert driver.task("a").queue == hidden
+
+
+@pytest.mark.parametrize(
+    ("options", "own", "visible", "hidden"),
+    [
+        ({"notify": Notify("hook")}, None, ("shop",), "notify"),
+        ({"notify": Notify("hook")}, None, ("shop", "default"), None),
+        ({"notify": Notify("hook"), "queue": "shop"}, None, ("shop",), None),
+        ({"notify": Notify("hook", ())}, None, ("shop",), None),
+        ({"notify": Notify("hook")}, "notify", ("shop",), None),
+        ({"notify": Notify("hook"), "meta": (("a", "b"),)}, "notify", ("shop",), "meta"),
+        ({"queue": "money", "meta": (("a", "b"),)}, None, ("shop",), "meta"),
+        ({"queue": "money", "meta": (("a", "b"),)}, "meta", ("shop",), None),
+        ({"meta": (("a", "b"),)}, None, ("shop",), None),
+    ],
+)
+@pytest.mark.parametrize("version", [4, 5])
+def test_no_task_takes_an_option_that_is_hidden_from_its_submitter(
+    driver, version, options, own, visible, hidden
+):
+    driver.do(RaiseVersion(version))
+    set_options(driver, TypeOptions("pay", **options))
+    left_out = sum(bit for name, bit in LEFT_OUT_BITS.items() if name not in ("queue", own))
+
+    (reply,) = driver.do(SubmitEach(pay(left_out=left_out, queue="shop").tasks, visible))
+
+    if hidden and version >= 5:
+        assert (reply.refusal, f"`{hidden}`" in reply.detail) == (Refusal.FORBIDDEN, True)
+    else:
+        assert reply.task_id == "a"
