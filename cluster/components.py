@@ -36,9 +36,17 @@ def open_sequencer(
         backlog=open_backlog(settings),
         clock=clock,
         lease_ms=round(settings.lease_seconds * 1000),
-        memory_bytes_max=settings.memory_bytes_max,
+        memory_bytes_max=lambda: _memory_quota(settings, machine),
         dispatch=dispatch,
     )
+
+
+def _memory_quota(settings: ReplicaSettings, machine: StateMachine) -> int | None:
+    """What a new leader proposes. A measurement never lowers the quota, which removes tasks."""
+    own = settings.memory_bytes_max
+    if own is None or not settings.is_memory_measured:
+        return own
+    return max(own, machine.memory_bytes_max or 0)
 
 
 def open_backlog(settings: ReplicaSettings) -> Backlog:

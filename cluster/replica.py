@@ -111,7 +111,7 @@ class Replica:
         self.reads = BodyReads(machine, self.bodies.load, lambda: self.bodies.lost)
         self._planners = self._open_planners()
         self._proposals = self._open_proposals(host)
-        self._disk_quotas = DiskQuotas(driver, machine, self._proposals, settings.disk_bytes_max)
+        self._disk_quotas = DiskQuotas(driver, machine, self._proposals, settings)
         self._leadership: tuple[int, str | None, PeerConnection | None] = (-1, None, None)
         self.leader_listeners: list[Callable[[], None]] = []  # They must not raise.
         self._was_serving = False

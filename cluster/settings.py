@@ -49,6 +49,10 @@ class ReplicaSettings:
     memory_bytes_max: int | None = None
     # How much disk space this node may use. The smallest quota of all members applies.
     disk_bytes_max: int | None = None
+    # Whether the node has derived these two from its host. Only a size that an operator has given
+    # may lower the cluster's quota, because that removes tasks on all nodes.
+    is_memory_measured: bool = False
+    is_disk_measured: bool = False
     # How long idempotency keys are remembered. The leader's value applies.
     idempotency_seconds: float = REMEMBERED_MS / 1000
     # The size of one log file. The log is deleted in whole files.

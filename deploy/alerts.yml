@@ -91,6 +91,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The files of {{ $labels.instance }} take {{ $value | humanizePercentage }} of its disk quota"
+      - alert: QuorateNodeTooSmall
+        expr: >-
+          quorate_disk_max_bytes / quorate_cluster_disk_max_bytes < 0.95
+          or quorate_memory_max_bytes / quorate_state_max_bytes < 0.95
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has room for only {{ $value | humanizePercentage }} of the cluster's quota"
       - alert: QuorateTasksEvicted
         expr: max(increase(quorate_tasks_evicted_total[10m])) > 0
         labels: {severity: warning}

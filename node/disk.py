@@ -1,7 +1,7 @@
 """Finds how much disk space a node may use: `--disk-bytes-max`, in bytes or as a percentage.
 
-A percentage refers to the space that was free at the first start. That is remembered, so that the
-quota does not shrink, and evict tasks, because another program fills the disk during a restart.
+A percentage refers to the most space that was free at any start. That is remembered, so that the
+quota does not shrink because another program fills the disk during a restart.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _RESIZED = 0.05
 
 @dataclass(frozen=True, slots=True)
 class Percent:
-    """A part of the space that was free at the first start."""
+    """A part of the most space that was free at any start."""
 
     number: float
 
@@ -74,7 +74,8 @@ def with_quota(settings: ReplicaSettings, limit: DiskLimit = DEFAULT) -> Replica
         StorageError: the data directory cannot be used.
     """
     if isinstance(limit, Percent):
-        share = int(_first_free_bytes(settings.data) * limit.number / 100)
+        share = int(_most_free_bytes(settings.data) * limit.number / 100)
+        settings = replace(settings, is_disk_measured=True)
         limit = min(max(share, DISK_BYTES_MIN), DISK_BYTES_MAX)
     if limit >= 2 * RESERVED_BYTES:
         return replace(settings, disk_bytes_max=limit)
@@ -88,8 +89,8 @@ def with_quota(settings: ReplicaSettings, limit: DiskLimit = DEFAULT) -> Replica
     )
 
 
-def _first_free_bytes(data: Path) -> int:
-    """The space that was free at the first start on this disk, including the node's own files."""
+def _most_free_bytes(data: Path) -> int:
+    """The most space that was free at any start on this disk, including the node's own files."""
     with contextlib.closing(Directory(data)) as directory:
         try:
             disk = shutil.disk_usage(data)
@@ -100,9 +101,9 @@ def _first_free_bytes(data: Path) -> int:
         if not disk.total:  # Some network file systems report no sizes.
             return DISK_BYTES_MAX
         if remembered:
-            first_total, first_free = map(int, remembered.split())
-            if abs(disk.total - first_total) <= _RESIZED * first_total:
-                return first_free
+            total, most_free = map(int, remembered.split())
+            if abs(disk.total - total) <= _RESIZED * total and free <= most_free:
+                return most_free
         with contextlib.suppress(OSError):  # If the disk is full, the next start measures again.
             (data / _FILE).write_bytes(with_checksum(b"%d %d" % (disk.total, free)))
         return free

@@ -7,6 +7,13 @@ from collections.abc import Iterator
 from pathlib import Path, PurePosixPath
 
 DEFAULT_BYTES_CAP = 4 << 30  # Enough for about seven million tasks.
+NODES_VARIABLE = "QUORATE_NODES_ON_HOST"  # `quorate up` sets it for its nodes.
+
+
+def nodes_on_host() -> int:
+    """Return how many nodes share this host's memory."""
+    written = os.environ.get(NODES_VARIABLE, "")
+    return max(1, int(written)) if written.isdecimal() else 1
 
 
 def memory_bytes_default(*, nodes: int = 1) -> int:

@@ -2,54 +2,114 @@
 
 Every member proposes its own quota, and the leader removes those of former members. So a quota
 still applies while its node is down, whichever node leads.
+
+A lower quota removes tasks on all nodes, and a measurement can be low by accident, for example
+beside an old copy of the data. So a node never proposes a measured quota that would do that.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
+from collections.abc import Callable
 from typing import Any
 
 from quorate.cluster.errors import NotCommitted
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.replication.proposals import Proposals
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS
+from quorate.cluster.settings import ReplicaSettings
+from quorate.cluster.state_machine.commands import Command, Tick
 from quorate.cluster.state_machine.disk.part import SetDiskQuota
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.records.disk_use import DISK_QUOTA_FROM
+from quorate.cluster.state_machine.memory import disk_quota
+from quorate.cluster.state_machine.records.disk_use import DISK_QUOTA_FROM, RESERVED_BYTES, room_of
+from quorate.cluster.state_machine.state import State
+
+logger = logging.getLogger(__name__)
+
+# A cluster counts as empty while its tasks would fill at most one in this many bytes of the room.
+EMPTY_PARTS = 64
+# Measurements of equal disks differ a little. `QuorateNodeTooSmall` has the same tolerance.
+_TOLERATED_SHARE = 0.95
+
+
+def harmless_quota(state: State, node: str, measured: int) -> int:
+    """The quota that *node* may propose: *measured*, or more if that could remove tasks."""
+    quotas, used = state.disk.quotas, disk_quota.used(state)
+    if node not in quotas and used <= room_of(measured) // EMPTY_PARTS:
+        return measured
+    if quotas:
+        return max(measured, min(quotas.values()))
+    # A restored or upgraded cluster has tasks, but no quota. They fill three quarters of this one.
+    return max(measured, 2 * used + min(RESERVED_BYTES, 2 * used))
 
 
 class DiskQuotas:
     """Proposes one correction at a time, until the state is right."""
 
     def __init__(
-        self, driver: Driver, machine: StateMachine, proposals: Proposals, bytes_max: int | None
+        self, driver: Driver, machine: StateMachine, proposals: Proposals, settings: ReplicaSettings
     ) -> None:
         self._engine = driver.engine
         self._machine = machine
         self._proposals = proposals
-        self._bytes_max = bytes_max
+        self._settings = settings
         self._is_proposing = False
+        self._has_warned = False
 
     def look(self) -> None:
         """Propose a correction if one is needed. Called often, on all nodes."""
         if self._is_proposing or self._machine.version < DISK_QUOTA_FROM:
             return
         command = self._correction()
-        if command is None or self._engine.leader is None:
-            return
-        with contextlib.suppress(NotCommitted):
-            self._proposals.add(command, PROPOSE_TIMEOUT_SECONDS).add_done_callback(self._ended)
-            self._is_proposing = True
+        if command is None:
+            self._warn_if_too_small()
+        elif self._settings.is_disk_measured:
+            # A node that replays the log sees the past, in which the cluster may have been empty.
+            # Its state is current once it has applied a command of its own.
+            self._propose(Tick(), then=self._correct)
+        else:
+            self._propose(command)
+
+    def _correct(self) -> None:
+        if (command := self._correction()) is not None:
+            self._propose(command)
 
     def _correction(self) -> SetDiskQuota | None:
-        engine, quotas = self._engine, self._machine.state.disk.quotas
+        engine, state = self._engine, self._machine.state
         members = [member.id for member in engine.configuration.members]
-        if engine.node_id in members and quotas.get(engine.node_id) != self._bytes_max:
-            return SetDiskQuota(engine.node_id, self._bytes_max)
-        former = [node for node in quotas if node not in members]
+        own = self._settings.disk_bytes_max
+        if own is not None and self._settings.is_disk_measured:
+            own = harmless_quota(state, engine.node_id, own)
+        if engine.node_id in members and state.disk.quotas.get(engine.node_id) != own:
+            return SetDiskQuota(engine.node_id, own)
+        former = [node for node in state.disk.quotas if node not in members]
         return SetDiskQuota(former[0], None) if former and engine.is_serving else None
 
-    def _ended(self, proposal: asyncio.Future[Any]) -> None:
-        proposal.exception()  # After a failure, the next look proposes it again.
-        self._is_proposing = False
+    def _propose(self, command: Command[Any], then: Callable[[], None] = lambda: None) -> None:
+        def ended(proposal: asyncio.Future[Any]) -> None:
+            self._is_proposing = False
+            if proposal.exception() is None:  # After a failure, the next look starts again.
+                then()
+
+        if self._engine.leader is None:
+            return
+        with contextlib.suppress(NotCommitted):
+            self._proposals.add(command, PROPOSE_TIMEOUT_SECONDS).add_done_callback(ended)
+            self._is_proposing = True
+
+    def _warn_if_too_small(self) -> None:
+        own = self._settings.disk_bytes_max
+        stated = self._machine.state.disk.quotas.get(self._engine.node_id)
+        if self._has_warned or own is None or stated is None or own >= _TOLERATED_SHARE * stated:
+            return
+        self._has_warned = True
+        logger.warning(
+            "this node has measured a disk quota of %d bytes, but the cluster keeps its quota of "
+            "%d, so this disk may fill up. Free some space and restart the node, or give "
+            "--disk-bytes-max as a size, which may remove finished tasks on all nodes",
+            own,
+            stated,
+        )

@@ -101,7 +101,7 @@ class Sequencer:
         backlog: Backlog,
         clock: MajorityClock,
         lease_ms: int,
-        memory_bytes_max: int | None,
+        memory_bytes_max: Callable[[], int | None],
         dispatch: Callable[[], None],
     ) -> None:
         self._driver = driver
@@ -161,7 +161,7 @@ class Sequencer:
             self._engine.node_id,
             lease_ms=self._lease_ms,
             heartbeat_ms=self._lease_ms // HEARTBEATS_PER_LEASE,
-            memory_bytes_max=self._memory_bytes_max,
+            memory_bytes_max=self._memory_bytes_max(),
         )
         self._forget()
         self.add(NOBODY, 0, [codec.pack_command(begin)])

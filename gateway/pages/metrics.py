@@ -17,6 +17,7 @@ from prometheus_client.registry import Collector
 
 from quorate.cluster.histogram import Distribution
 from quorate.cluster.replication.status import ClusterStatus, Role, Usage
+from quorate.cluster.settings import ReplicaSettings
 from quorate.gateway.access.roles import READ
 from quorate.gateway.resources.catalogue import RESOURCES
 from quorate.gateway.schema.metrics import counter, counters, gauge, gauges
@@ -103,7 +104,7 @@ def _node_metrics(service: Service) -> Iterator[Metric]:
             service.backups.interval_seconds,
         )
     yield from _member_metrics(status)
-    yield from _disk_space_metrics(usage, service.replica.settings.disk_bytes_max)
+    yield from _disk_space_metrics(usage, service.replica.settings)
     yield from _disk_fault_metrics(status, usage)
     yield _histogram(
         "log_sync_duration_seconds",
@@ -112,10 +113,16 @@ def _node_metrics(service: Service) -> Iterator[Metric]:
     )
 
 
-def _disk_space_metrics(usage: Usage, disk_bytes_max: int | None) -> Iterator[Metric]:
+def _disk_space_metrics(usage: Usage, settings: ReplicaSettings) -> Iterator[Metric]:
     for name, description, value in (
         ("disk_bytes", "Size of this node's files.", usage.disk_bytes),
-        ("disk_max_bytes", "Disk quota of this node.", disk_bytes_max),
+        ("disk_max_bytes", "Disk quota of this node.", settings.disk_bytes_max),
+        (
+            "cluster_disk_max_bytes",
+            "Disk quota that the cluster applies.",
+            min(usage.disk_quotas.values(), default=None),
+        ),
+        ("memory_max_bytes", "Memory quota that suits this node.", settings.memory_bytes_max),
         ("stored_bytes", "Estimated disk space used by all tasks.", usage.stored_bytes),
         ("stored_max_bytes", "Disk space that all tasks may use.", usage.stored_bytes_max),
         (

@@ -42,7 +42,7 @@ from quorate.node.coordinator import NodeSettings, run_node
 from quorate.node.disk import DiskLimit
 from quorate.node.http_security import node_security
 from quorate.node.logs import configure_logging
-from quorate.node.memory import memory_bytes_default
+from quorate.node.memory import memory_bytes_default, nodes_on_host
 from quorate.node.runtime import run
 
 YEAR_SECONDS = 365 * 86_400
@@ -211,7 +211,8 @@ def _settings(
             secret=secret,
             tls=tls,
             **tuning,
-            memory_bytes_max=memory_bytes_max or memory_bytes_default(),
+            memory_bytes_max=memory_bytes_max or memory_bytes_default(nodes=nodes_on_host()),
+            is_memory_measured=memory_bytes_max is None,
         ),
         http=http_address,
         defaults=SubmitDefaults.from_environment(os.environ),

@@ -158,8 +158,7 @@ def disk_option(user: str) -> Callable[[F], F]:
         metavar="SIZE",
         default=f"{disk.DEFAULT.number}%",
         show_default=True,
-        help=f"Disk space for {user}: a size such as 10GB, or a percentage of what is free at the"
-        " first start.",
+        help=f"Disk space for {user}: a size such as 10GB, or a percentage of the free space.",
     )
 
 

@@ -23,7 +23,7 @@ from quorate.gateway.client.failover import Object
 from quorate.node import disk
 from quorate.node.local.child_process import QUORATE, Child
 from quorate.node.local.ports import HOST, PassedOver, passed_over, reserve_places
-from quorate.node.memory import memory_bytes_default
+from quorate.node.memory import NODES_VARIABLE
 
 HTTP_PORT = 5000
 RAFT_PORT = 7600
@@ -102,7 +102,7 @@ class LocalSettings:
     keep_logs: bool = False  # See `quorate worker --keep-logs`.
     lease_seconds: float = 15.0
     election_seconds: float = ELECTION_SECONDS
-    # Each node's memory quota. If None, `memory_bytes_default` computes it.
+    # Each node's memory quota. If None, each takes its part of the default.
     memory_bytes_max: int | None = None
     disk_limit: disk.DiskLimit = disk.DEFAULT  # For all nodes together.
     reports: Path | None = None  # See `quorate node --reports`.
@@ -115,8 +115,11 @@ class LocalCluster:
     def __init__(self, settings: LocalSettings, listener: OutputListener | None = None) -> None:
         self.settings = settings
         self.listener = listener or Silent()
-        # This is no flag, because `programs` may name a release that does not know it.
-        self._variables = {disk.VARIABLE: str(disk.divided(settings.disk_limit, settings.nodes))}
+        # These are no flags, because `programs` may name a release that does not know them.
+        self._variables = {
+            disk.VARIABLE: str(disk.divided(settings.disk_limit, settings.nodes)),
+            NODES_VARIABLE: str(settings.nodes),
+        }
         reservations = ExitStack()
         self._free_ports = weakref.finalize(self, reservations.close)
         self.places = reserve_places(
@@ -212,9 +215,7 @@ class LocalCluster:
             for node, there in self.places.items()
         )
         http = f"{HOST}:{place.http_port}"
-        memory_bytes_max = self.settings.memory_bytes_max or memory_bytes_default(
-            nodes=self.settings.nodes
-        )
+        memory_bytes_max = self.settings.memory_bytes_max
         return await self._start(
             name,
             "node",
@@ -222,7 +223,7 @@ class LocalCluster:
             *("--data", str(self.settings.data / name)),
             *("--lease-seconds", str(self.settings.lease_seconds)),
             *("--election-seconds", str(self.settings.election_seconds)),
-            *("--memory-bytes-max", str(memory_bytes_max)),
+            *(("--memory-bytes-max", str(memory_bytes_max)) if memory_bytes_max else ()),
             *(("--reports", str(self.settings.reports)) if self.settings.reports else ()),
         )
 

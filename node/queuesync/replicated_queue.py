@@ -113,6 +113,7 @@ def open_replicated(
             secret=secret,
             lease_seconds=LEASE_SECONDS,
             memory_bytes_max=memory_bytes_default(),
+            is_memory_measured=True,
         )
     )
 

@@ -43,3 +43,39 @@ async def test_a_follower_changes_its_quota_with_a_restart(nodes):
     await nodes.start("node3")
 
     await agree_on(nodes, QUOTAS | {"node3": 5 << 30})
+
+
+async def test_a_new_cluster_takes_the_smallest_of_the_measured_quotas(cluster):
+    nodes = await cluster(3, start=(), is_disk_measured=True)
+
+    for node, quota in QUOTAS.items():
+        nodes.options["disk_bytes_max"] = quota
+        await nodes.start(node)
+
+    await agree_on(nodes, QUOTAS)
+
+
+@pytest.mark.parametrize(("is_measured", "applied"), [(True, 1 << 30), (False, 1 << 25)])
+async def test_only_an_operator_lowers_the_disk_quota(nodes, is_measured, applied):
+    await nodes.stop("node2")
+    nodes.options |= {"disk_bytes_max": 1 << 25, "is_disk_measured": is_measured}
+
+    await nodes.start("node2")
+
+    await agree_on(nodes, QUOTAS | {"node2": applied})
+
+
+@pytest.mark.parametrize(
+    ("given", "is_measured", "applied"),
+    [(1 << 20, True, 1 << 22), (1 << 20, False, 1 << 20), (1 << 24, True, 1 << 24)],
+)
+async def test_only_an_operator_lowers_the_memory_quota(cluster, given, is_measured, applied):
+    nodes = await cluster(1, memory_bytes_max=1 << 22, is_memory_measured=True)
+    await nodes.leader().propose(Tick())
+    await nodes.stop("node1")
+    nodes.options |= {"memory_bytes_max": given, "is_memory_measured": is_measured}
+
+    await nodes.start("node1")
+    await nodes.replicas["node1"].propose(Tick())
+
+    assert nodes.leader().usage().state_bytes_max == applied

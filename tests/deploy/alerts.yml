@@ -25,6 +25,7 @@ tests:
       - {series: 'quorate_unfinished_stored_max_bytes{instance="a"}', values: "100x90"}
       - {series: 'quorate_disk_bytes{instance="a"}', values: "90x90"}
       - {series: 'quorate_disk_max_bytes{instance="a"}', values: "100x90"}
+      - {series: 'quorate_cluster_disk_max_bytes{instance="a"}', values: "103x90"}
       - {series: 'quorate_idempotency_keys{instance="a"}', values: "60x90"}
       - {series: 'quorate_idempotency_keys_max{instance="a"}', values: "100x90"}
       - {series: 'quorate_idempotency_key_bytes{instance="a"}', values: "40x90"}
@@ -74,6 +75,7 @@ tests:
       - {series: 'quorate_unfinished_stored_max_bytes{instance="a"}', values: "100x30"}
       - {series: 'quorate_disk_bytes{instance="a"}', values: "110x30"}
       - {series: 'quorate_disk_max_bytes{instance="a"}', values: "100x30"}
+      - {series: 'quorate_cluster_disk_max_bytes{instance="a"}', values: "140x30"}
       - {series: 'quorate_idempotency_keys{instance="a"}', values: "80x30"}
       - {series: 'quorate_idempotency_keys_max{instance="a"}', values: "100x30"}
       - {series: 'quorate_idempotency_key_bytes{instance="a"}', values: "60x30"}
@@ -122,6 +124,7 @@ tests:
           - {labels: '{alertname="QuorateMemoryNearlyFull"}', value: 1}
           - {labels: '{alertname="QuorateDiskNearlyFull"}', value: 1}
           - {labels: '{alertname="QuorateDiskOverQuota"}', value: 1}
+          - {labels: '{alertname="QuorateNodeTooSmall"}', value: 1}
           - {labels: '{alertname="QuorateTasksEvicted"}', value: 1}
           - {labels: '{alertname="QuorateManyIdempotencyKeys"}', value: 1}
           - {labels: '{alertname="QuorateRequestsRefused"}', value: 1}

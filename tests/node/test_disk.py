@@ -31,6 +31,18 @@ def test_the_default_is_four_fifths_of_what_was_free_at_the_first_start(start):
     assert start(20 * GB).disk_bytes_max == 20 * GB
 
 
+def test_space_that_was_freed_counts_from_the_next_start_on(start):
+    start(free=GB)
+
+    assert start().disk_bytes_max == 8 * GB
+    assert start(free=GB).disk_bytes_max == 8 * GB
+
+
+def test_a_percentage_is_a_measurement_and_a_size_is_not(start):
+    assert start(Percent(10)).is_disk_measured
+    assert not start(GB).is_disk_measured
+
+
 def test_a_resized_disk_is_measured_again(start):
     start()
 

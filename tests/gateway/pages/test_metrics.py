@@ -264,6 +264,8 @@ async def test_the_documentation_names_every_number_and_no_other(
         "quorate_state_bytes_max",
         "quorate_state_max_bytes",
         "quorate_disk_max_bytes",
+        "quorate_cluster_disk_max_bytes",
+        "quorate_memory_max_bytes",
         "quorate_stored_max_bytes",
         "quorate_unfinished_stored_max_bytes",
         "quorate_backup_age_seconds",
