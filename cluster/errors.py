@@ -3,7 +3,8 @@
 QuorateError
 ├── NotCommitted            the command was not and will not be applied; safe to repeat
 │   ├── NoQuorum            no leader could be reached in time
-│   └── Overloaded          too many requests are in progress
+│   ├── Overloaded          too many requests are in progress
+│   └── CommandTooLarge     the command does not fit into a log entry
 ├── ChangeRefused           the change of members or leader was rejected
 │   └── MemberUnknown       no member has this id
 ├── OutcomeUnknown          the command may have been applied; a repeat must have the same ids
@@ -50,6 +51,10 @@ class NoQuorum(NotCommitted):
 
 class Overloaded(NotCommitted):
     """Too many requests are in progress. It is safe to repeat the command later."""
+
+
+class CommandTooLarge(NotCommitted):
+    """The command does not fit into a log entry. Repeating it does not help."""
 
 
 class ChangeRefused(QuorateError):

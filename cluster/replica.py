@@ -30,7 +30,7 @@ from quorate.cluster.replication.log_reader import ENTRIES_MAX, RawPage, cut_out
 from quorate.cluster.replication.membership_changes import MembershipChanges
 from quorate.cluster.replication.proposals import Proposal, Proposals
 from quorate.cluster.replication.read_index import AppliedWaiters, ReadIndex
-from quorate.cluster.replication.reading_planner import ReadingPlanner, all_work
+from quorate.cluster.replication.reading_planner import ReadingPlanner
 from quorate.cluster.replication.schedule_planner import SchedulePlanner
 from quorate.cluster.replication.status import ClusterStatus, Usage, View, usage
 from quorate.cluster.replication.upgrade import check_version
@@ -106,6 +106,7 @@ class Replica:
             clock=self._clock,
             dispatch=self._dispatch_soon,
         )
+        self.upkeep_failures = self._sequencer.failures
         self._upkeep = self._open_upkeep()
         self.bodies = self._snapshots.bodies
         self.reads = BodyReads(machine, self.bodies.load, lambda: self.bodies.lost)
@@ -487,8 +488,8 @@ class Replica:
     def _check_regularly(self) -> None:
         self._next_checks_at = self._loop.time() + _CHECK_SECONDS
         self._snapshots.consider()
-        self._upgrade.look()
-        self._disk_quotas.look()
+        self.upkeep_failures.attempt("comparing the members' versions", self._upgrade.look)
+        self.upkeep_failures.attempt("setting disk quotas", self._disk_quotas.look)
         if self._was_serving:
             self._upkeep.look()
         else:
@@ -568,13 +569,7 @@ class Replica:
         machine, sequencer = self.machine, self._sequencer
         return (
             SchedulePlanner(machine, sequencer=sequencer, clock=self._clock),
-            ReadingPlanner(
-                machine,
-                all_work(lambda: self.bodies.lost),
-                sequencer=sequencer,
-                reads=self.reads,
-                on_failure=self.failed,
-            ),
+            ReadingPlanner(machine, sequencer=sequencer, reads=self.reads),
         )
 
     def _snapshot_installed(self, place: SnapshotPoint) -> None:

@@ -43,6 +43,11 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} lacks the data of tasks, and cannot fetch it"
+      - alert: QuorateUpkeepFails
+        expr: increase(quorate_upkeep_failures_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} fails at work that it does by itself; see its log"
       - alert: QuorateDiskDamaged
         expr: increase(quorate_damaged_files_total[1h]) > 0
         labels: {severity: warning}

@@ -16,6 +16,7 @@ class RecentBodies(Bodies):
         super().__init__()
         self.waiting = self._contents  # The unwritten bodies, the oldest first.
         self.waiting_bytes = 0
+        self.added_bytes = 0  # Of all bodies since the node started.
         self.on_added: Callable[[], None] = lambda: None
         self._cache: OrderedDict[Stored, bytes] = OrderedDict()
         self._cache_bytes_left = cache_bytes
@@ -24,6 +25,7 @@ class RecentBodies(Bodies):
         if stored not in self.waiting:
             self.waiting[stored] = content
             self.waiting_bytes += stored.size
+            self.added_bytes += stored.size
             self.on_added()
 
     def get(self, stored: Stored) -> bytes | None:

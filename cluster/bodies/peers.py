@@ -13,11 +13,15 @@ from quorate.cluster.raft.driver import Driver
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.packing import REFERENCE, pack_reference
 from quorate.cluster.state_machine.payloads import STORED_FROM, Stored
-from quorate.cluster.transport.wire import Channel
+from quorate.cluster.transport.wire import FRAME_BYTES_MAX, Channel
 
 # Heartbeats share the connection, so little is requested at a time.
 REQUEST_BYTES = 512 * 1024
 REQUESTS_MAX = 4
+# Version 4 of the rules can make blocks of the archive that take seconds to send.
+LARGE_BYTES = 4 * 1024 * 1024  # The time limit is extended for a body above this size,
+BYTES_PER_SECOND_MIN = 4 * 1024 * 1024  # as a link of this speed needs it.
+_OVERSIZED_FROM = 5  # A node with older rules closes the connection at a frame that is too large.
 
 Run = Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]]
 
@@ -95,8 +99,9 @@ class Peers:
             return None
         keys = [self._request(peer, some) for some in pack.batches(bodies, REQUEST_BYTES)]
         answers = [self._asked[key] for key in keys]
+        large = pack.size_of(stored for stored in bodies if stored.size > LARGE_BYTES)
         try:
-            await asyncio.wait(answers, timeout=timeout_seconds)
+            await asyncio.wait(answers, timeout=timeout_seconds + large / BYTES_PER_SECOND_MIN)
         finally:
             for key in keys:
                 self._asked.pop(key, None)
@@ -120,6 +125,9 @@ class Peers:
         asker = self._driver.mesh.connections.get(peer)
         if any(stored.number > self._machine.newest_body for stored in bodies):
             bodies = []  # They may be in this node's log. An empty answer counts as silence.
+        is_old = asker and asker.greeting and asker.greeting.machine_version < _OVERSIZED_FROM
+        if is_old and pack.size_of(bodies) > FRAME_BYTES_MAX - REQUEST_BYTES:
+            bodies = []
         found = await self._read(bodies)
         # A restarted peer uses the same numbers again.
         if self._driver.mesh.connections.get(peer) is asker:

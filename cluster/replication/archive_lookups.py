@@ -13,6 +13,7 @@ from quorate.cluster import codec
 from quorate.cluster.bodies.peers import Run
 from quorate.cluster.errors import NoQuorum, Overloaded, QuorateError
 from quorate.cluster.replication.body_reads import BodyReads
+from quorate.cluster.replication.leader import pack_checked
 from quorate.cluster.replication.proposals import Proposal
 from quorate.cluster.results import Committed
 from quorate.cluster.state_machine.archive.commands import ReadRows, WithRows
@@ -48,6 +49,7 @@ class ArchiveLookups:
         try:
             async with asyncio.timeout_at(proposal.deadline), self._turns:
                 command = await self._with_rows(proposal, committed.reply)
+            packed = b"" if isinstance(command, Refused) else pack_checked(command)
         except TimeoutError:
             count = len(committed.reply.names)
             advice = "try again later, or with fewer tasks"
@@ -62,7 +64,6 @@ class ArchiveLookups:
             if isinstance(command, Refused):
                 proposal.future.set_result(Committed(command, committed.index, committed.term))
             else:
-                packed = codec.pack_command(command)
                 self._propose(Proposal(packed, proposal.future, proposal.deadline))
 
     async def _with_rows(self, proposal: Proposal, needs: NotLookedUp) -> WithRows[Any] | Refused:

@@ -26,9 +26,10 @@ from typing import Any, NamedTuple, Protocol
 from quorate.cluster import codec
 from quorate.cluster.clock import MajorityClock
 from quorate.cluster.crash_points import reach
-from quorate.cluster.errors import Overloaded, UnsupportedVersion
+from quorate.cluster.errors import CommandTooLarge, Overloaded, UnsupportedVersion
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.replication.admission import Backlog
+from quorate.cluster.replication.upkeep_failures import UpkeepFailures
 from quorate.cluster.state_machine.commands import Command, Tick
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.machine import Deadline, StateMachine
@@ -41,6 +42,10 @@ NOBODY = ""  # The `origin` of commands that the leader generates itself, such a
 HEARTBEATS_PER_LEASE = 3  # This lets a worker's session survive two lost heartbeats.
 COMMITTED_REMEMBERED_MAX = 10_000  # How many commit latencies are kept. They take about 1 MB.
 ENTRY_BYTES = 4 * 1024 * 1024  # Above this size, waiting commands are split into several entries.
+# The limit for one command, and so for a batch or an entry. Together with the entries that may wait
+# for the same follower, it fits into a frame.
+COMMAND_BYTES_MAX = 48 * 1024 * 1024
+_TIMERS = "running timers"
 _CLOCK_POLL_SECONDS = 0.002  # How often a new leader checks for the other members' clock readings.
 _CALENDAR = 4  # The batch number of commands that set the calendar. No `Duty` has this number.
 
@@ -80,6 +85,21 @@ class Planner(Protocol):
         """Drop all work, because leadership has changed or the node stops."""
 
 
+def pack_checked(command: Command[Any]) -> bytes:
+    """Pack a command for the log.
+
+    Raises:
+        CommandTooLarge: it does not fit into an entry.
+    """
+    packed = codec.pack_command(command)
+    if len(packed) > COMMAND_BYTES_MAX:
+        raise CommandTooLarge(
+            f"the command {command.op} has {len(packed):,} bytes in the log, "
+            f"and the limit is {COMMAND_BYTES_MAX:,}"
+        )
+    return packed
+
+
 class ForwardedBatch(NamedTuple):
     """A batch of commands that another node has forwarded to the leader."""
 
@@ -108,6 +128,7 @@ class Sequencer:
         self._engine = driver.engine
         self._machine = machine
         self.backlog = backlog  # Commands that this leader accepted and has not applied.
+        self.failures = UpkeepFailures()
         self._clock = clock
         self._lease_ms = lease_ms
         self._memory_bytes_max = memory_bytes_max
@@ -185,8 +206,10 @@ class Sequencer:
             self._timer.cancel()
 
     def add(self, origin: str, number: int, commands: list[bytes]) -> None:
-        """Accept a batch of commands. The caller has checked the backlog."""
-        self.backlog.add(len(commands), sum(map(len, commands)))
+        """Accept a batch of commands. The caller has checked the backlog and their size."""
+        size = sum(map(len, commands))
+        assert size <= COMMAND_BYTES_MAX, f"a batch of {size} bytes must not reach the log"
+        self.backlog.add(len(commands), size)
         self._intake.append((origin, number, commands))
 
     def take(self, batch: ForwardedBatch) -> None:
@@ -213,7 +236,7 @@ class Sequencer:
             return  # Ignore a duplicate that was resent over a new connection.
         elif not engine.is_serving:
             self._held.append(batch)
-        elif self._is_too_much(commands):
+        elif self._is_too_much(commands) or sum(map(len, batch.commands)) > COMMAND_BYTES_MAX:
             self._refuse(batch, is_overloaded=True)
         else:
             if self._taken_term != batch.term:
@@ -258,10 +281,12 @@ class Sequencer:
 
     def plan_tick(self) -> None:
         """Set the timer to the state machine's next deadline, in either cluster or wall time."""
-        if self.is_busy(Duty.TIMERS) or self._planned_index == self._machine.applied_index:
-            return
-        self._planned_index = self._machine.applied_index
+        if not self.is_busy(Duty.TIMERS) and self._planned_index != self._machine.applied_index:
+            self.failures.attempt(_TIMERS, self._plan_tick)
+
+    def _plan_tick(self) -> None:
         deadline = self._machine.next_deadline()
+        self._planned_index = self._machine.applied_index
         if deadline == self._planned and self._timer is not None:
             return
         self.stop()
@@ -292,12 +317,15 @@ class Sequencer:
     def decide(self, duty: Duty, command: Command[Any]) -> bool:
         """Propose a command for *duty*, unless it `is_busy`.
 
-        Returns whether it was proposed.
+        Returns whether it was proposed. Call it within `failures.attempt`.
+
+        Raises:
+            CommandTooLarge: it does not fit into an entry.
         """
         if not self._engine.is_serving or self.is_busy(duty):
             return False
+        self.add(NOBODY, int(duty), [pack_checked(command)])
         self._busy.add(duty)
-        self.add(NOBODY, int(duty), [codec.pack_command(command)])
         self._dispatch()
         return True
 
@@ -335,7 +363,7 @@ class Sequencer:
     def _tick(self) -> None:
         self._timer, self._planned_index = None, -1
         reach("sequencer.before_tick_proposed")
-        self.decide(Duty.TIMERS, Tick())
+        self.failures.attempt(_TIMERS, lambda: self.decide(Duty.TIMERS, Tick()))
 
     def _forget(self) -> None:
         """Drop accepted commands that are not appended, and reset the backlog."""

@@ -24,12 +24,11 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
-from quorate.cluster import codec
 from quorate.cluster.crash_points import reach
 from quorate.cluster.errors import NoQuorum, OutcomeUnknown, Overloaded, WireError
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.replication.admission import Backlog
-from quorate.cluster.replication.leader import ForwardedBatch, Sequencer
+from quorate.cluster.replication.leader import ForwardedBatch, Sequencer, pack_checked
 from quorate.cluster.results import Committed
 from quorate.cluster.state_machine.commands import Command, NotLookedUp
 from quorate.cluster.state_machine.handlers import COMMANDS
@@ -113,7 +112,7 @@ class Proposals:
             raise NoQuorum("this node is stopping: use another node")
         traffic = COMMANDS[type(command)].traffic
         self.check_backlog(traffic)
-        packed = codec.pack_command(command)
+        packed = pack_checked(command)
         proposal = Proposal(packed, self._loop.create_future(), self._loop.time() + timeout_seconds)
         self.enqueue(proposal, traffic)
         return proposal.future

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Container
+from collections.abc import Callable, Collection
+from functools import partial
 from typing import Any, NamedTuple
 
 from quorate.cluster.errors import BodyUnavailable
@@ -26,41 +27,63 @@ PAUSE_SECONDS = 1.0  # After a step that could not read what it needed.
 class ReadingWork(NamedTuple):
     """One kind of such work. The answer to its query is the command to propose."""
 
+    name: str  # For the log.
     duty: Duty
     is_due: Callable[[State], object]
     query: Callable[[], Query[Command[Any] | None]]
 
 
-def all_work(lost: Callable[[], Container[Stored]]) -> tuple[ReadingWork, ...]:
-    """All kinds. *lost* gives the bodies that no member has."""
+def all_work(
+    lost: Callable[[], Collection[Stored]], is_paused: Callable[[int], bool]
+) -> tuple[ReadingWork, ...]:
+    """All kinds. *lost* gives the bodies that no member has. *is_paused* takes a block's number."""
     return (
-        ReadingWork(Duty.MATCHES, text_matches.waiting, text_matches.FindMatches),
-        ReadingWork(Duty.ARCHIVE_ACTIONS, archived_tasks.waiting, archived_tasks.PlanAction),
-        ReadingWork(Duty.ARCHIVE_REMOVALS, removals.is_due, lambda: removals.PlanRemovals(lost())),
-        ReadingWork(Duty.ARCHIVE_DEPENDENCIES, lambda state: state.archive.awaited, PlanAwaited),
-        ReadingWork(Duty.ARCHIVE_CHILDREN, kept_children.needs_rows, kept_children.PlanReleases),
+        ReadingWork(
+            "searching data for a bulk action",
+            Duty.MATCHES,
+            text_matches.waiting,
+            text_matches.FindMatches,
+        ),
+        ReadingWork(
+            "searching the archive for a bulk action",
+            Duty.ARCHIVE_ACTIONS,
+            archived_tasks.waiting,
+            archived_tasks.PlanAction,
+        ),
+        ReadingWork(
+            "removing archived tasks",
+            Duty.ARCHIVE_REMOVALS,
+            removals.is_due,
+            lambda: removals.PlanRemovals(lost(), is_paused),
+        ),
+        ReadingWork(
+            "looking up archived dependencies",
+            Duty.ARCHIVE_DEPENDENCIES,
+            lambda state: state.archive.awaited,
+            PlanAwaited,
+        ),
+        ReadingWork(
+            "releasing archived children",
+            Duty.ARCHIVE_CHILDREN,
+            kept_children.needs_rows,
+            kept_children.PlanReleases,
+        ),
     )
 
 
 class ReadingPlanner:
     """Runs one step of each kind at a time (`leader.Planner`)."""
 
-    def __init__(
-        self,
-        machine: StateMachine,
-        work: tuple[ReadingWork, ...],
-        *,
-        sequencer: Sequencer,
-        reads: BodyReads,
-        on_failure: Callable[[BaseException], None],
-    ) -> None:
+    def __init__(self, machine: StateMachine, *, sequencer: Sequencer, reads: BodyReads) -> None:
         self._machine = machine
-        self._work = work
         self._sequencer = sequencer
+        self._failures = failures = sequencer.failures
         self._reads = reads
-        self._on_failure = on_failure
+        self._work = all_work(reads.lost, lambda block: failures.is_paused(_changing(block)))
+        self._loop = asyncio.get_running_loop()
         self._steps: dict[Duty, asyncio.Task[None]] = {}
         self._looked_at = -1  # The applied index at the last look.
+        self._looks_again_at = 0.0  # Even if no entry is applied until then.
 
     def begin(self) -> None:
         """Look again: the state says where the work goes on."""
@@ -68,19 +91,29 @@ class ReadingPlanner:
 
     def look(self) -> None:
         """Start a step for the work that waits for one."""
-        if self._looked_at == self._machine.applied_index:
+        now = self._loop.time()
+        if self._looked_at == self._machine.applied_index and now < self._looks_again_at:
             return
-        self._looked_at = self._machine.applied_index
+        self._looked_at, self._looks_again_at = self._machine.applied_index, now + PAUSE_SECONDS
         for work in self._work:
-            is_busy = work.duty in self._steps or self._sequencer.is_busy(work.duty)
-            if not is_busy and work.is_due(self._machine.state):
-                self._steps[work.duty] = asyncio.create_task(self._step(work))
+            if work.duty in self._steps or self._sequencer.is_busy(work.duty):
+                continue
+            if self._failures.attempt(work.name, partial(work.is_due, self._machine.state)):
+                self._steps[work.duty] = asyncio.create_task(self._try_step(work))
                 self._steps[work.duty].add_done_callback(self._ended)
 
     def stop(self) -> None:
         """Cancel the steps."""
         for step in self._steps.values():
             step.cancel()
+
+    async def _try_step(self, work: ReadingWork) -> None:
+        try:
+            await self._step(work)
+        except removals.BlockFailed as error:
+            self._failures.note(_changing(error.block), error)
+        except Exception as error:  # noqa: BLE001 - `note` logs it with its traceback.
+            self._failures.note(work.name, error)
 
     async def _step(self, work: ReadingWork) -> None:
         try:
@@ -96,5 +129,7 @@ class ReadingPlanner:
     def _ended(self, step: asyncio.Task[None]) -> None:
         self._steps = {duty: each for duty, each in self._steps.items() if each is not step}
         self._looked_at = -1
-        if not step.cancelled() and (error := step.exception()) is not None:
-            self._on_failure(error)
+
+
+def _changing(block: int) -> str:
+    return f"changing block {block} of the archive"

@@ -14,6 +14,7 @@ import asyncio
 import logging
 from collections import deque
 from collections.abc import Iterator
+from functools import partial
 
 from quorate.cluster.clock import MajorityClock
 from quorate.cluster.replication.leader import Duty, Sequencer
@@ -40,6 +41,7 @@ _STEP_SECONDS = 0.005  # How long the planner works at a time, and how long it t
 # When the planner has no other work, each step rechecks this many schedules against this host's
 # time zone data.
 _COMPARED_MAX = 10
+_PLANNING = "planning schedules"
 
 # Identifies the state of a schedule: its `number`, which changes with its timing, and the time up
 # to which its due times have been processed.
@@ -58,9 +60,10 @@ class SchedulePlanner:
         self._clock = clock
         self._loop = asyncio.get_running_loop()
         self._next_step: asyncio.TimerHandle | None = None
-        self._working: dict[_Version, _Work] = {}
+        self._failures = sequencer.failures
+        self._working: dict[_Version, tuple[str, _Work]] = {}  # Each with the schedule's name.
         self._plans: dict[_Version, Plan] = {}  # Finished plans that are not proposed yet.
-        # Schedules that this leader failed to plan. Each error is logged only once.
+        # Schedules whose timing this host cannot compute. Each error is logged only once.
         self._failed: set[_Version] = set()
         # The last schedule that was rechecked against this host's time zone data. None once all
         # schedules have been rechecked.
@@ -90,14 +93,18 @@ class SchedulePlanner:
 
     def _step(self) -> None:
         self._next_step = None
+        self._failures.attempt(_PLANNING, self._work)
+
+    def _work(self) -> None:
         # Start no new work while plans are in flight, because it would repeat them.
         if not self._sequencer.is_busy(Duty.SCHEDULES):
             self._begin_work()
         until = self._loop.time() + _STEP_SECONDS
         while self._working and self._loop.time() <= until:
-            version, work = next(iter(self._working.items()))
+            version, (name, work) = next(iter(self._working.items()))
             del self._working[version]
-            self._advance(version, work, until)
+            advance = partial(self._advance, version, name, work, until)
+            self._failures.attempt(f"planning the schedule {name}", advance)
         plans = tuple(self._plans.values())
         if plans and self._sequencer.decide(Duty.SCHEDULES, PlanSchedules(plans)):
             self._plans.clear()
@@ -109,16 +116,16 @@ class SchedulePlanner:
         for schedule in self._machine.answer(ListUnplanned(_SCHEDULES_MAX)):
             version = schedule.number, schedule.after_ms
             if not any(version in each for each in (self._working, self._plans, self._failed)):
-                self._working[version] = _named(schedule, _plan(schedule, now_ms))
+                self._working[version] = schedule.name, _plan(schedule, now_ms)
         if self._working or self._plans or self._compares_next is None:
             return
         page = self._machine.answer(ListZoned(_COMPARED_MAX, self._compares_next))
         self._compares_next = page.next
         for schedule in page.schedules:
-            work = _named(schedule, _compare(schedule, now_ms))
+            work = schedule.name, _compare(schedule, now_ms)
             self._working[schedule.number, schedule.after_ms] = work
 
-    def _advance(self, version: _Version, work: _Work, until: float) -> None:
+    def _advance(self, version: _Version, name: str, work: _Work, until: float) -> None:
         """Compute due times for one schedule, stopping early at the deadline *until*."""
         try:
             for plan in work:
@@ -130,18 +137,10 @@ class SchedulePlanner:
             else:
                 return
         except ValueError as error:
-            logger.error("this node cannot plan the schedule %s", error)  # noqa: TRY400
+            logger.error("this node cannot plan the schedule %s: %s", name, error)  # noqa: TRY400
             self._failed.add(version)
             return
-        self._working[version] = work  # Move this schedule to the back of the queue.
-
-
-def _named(schedule: Unplanned, work: _Work) -> _Work:
-    """Run *work*, and add the schedule's name to any `ValueError` that it raises."""
-    try:
-        yield from work
-    except ValueError as error:
-        raise ValueError(f"{schedule.name}: {error}") from error
+        self._working[version] = name, work  # Move this schedule to the back of the queue.
 
 
 def _plan(schedule: Unplanned, now_ms: int) -> _Work:

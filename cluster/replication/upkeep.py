@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from quorate.cluster.clock import FAR_OFF_MS, MajorityClock
@@ -81,21 +83,33 @@ class Upkeep:
         if now < self._looks_next:
             return
         self._looks_next = now + _LOOK_SECONDS
-        self._sequencer.follow_clock()
-        self._transfer_if_clock_is_wrong(now)
+        attempt = self._sequencer.failures.attempt
+        attempt("following the clocks", self._sequencer.follow_clock)
+        attempt("checking this host's clock", partial(self._transfer_if_clock_is_wrong, now))
+        attempt("watching the nodes", self._watch_nodes)
+        decisions: dict[str, Callable[[], Command[Any] | None]] = {
+            "upgrading the rules": self._upgrade.decision,
+            "suspending silent nodes": partial(self._suspension, now),
+            "setting the retention of keys": self._key_retention,
+            "configuring the archive": self._archive_settings,
+            "recording the time": partial(self._tick_if_quiet, now),
+        }
+        for work, decision in decisions.items():
+            if attempt(work, partial(self._propose, decision)):
+                return
+
+    def _propose(self, decision: Callable[[], Command[Any] | None]) -> bool:
+        """Return whether *decision* has a command. It is dropped if the last is not applied yet."""
+        command = decision()
+        if command is not None:
+            self._sequencer.decide(Duty.UPKEEP, command)
+        return command is not None
+
+    def _watch_nodes(self) -> None:
         for node, connection in self._driver.mesh.connections.items():
             self._heard[node] = max(self._heard.get(node, 0.0), connection.heard_at)
         for node in self._machine.worker_nodes:
             self._engine.note_clients(node)
-        decision = (
-            self._upgrade.decision()
-            or self._suspension(now)
-            or self._key_retention()
-            or self._archive_settings()
-            or self._tick_if_quiet(now)
-        )
-        if decision is not None:
-            self._sequencer.decide(Duty.UPKEEP, decision)
 
     def _transfer_if_clock_is_wrong(self, now: float) -> None:
         """Transfer leadership to a member with a correct clock if this host's clock is far off."""

@@ -89,7 +89,6 @@ class Snapshots:
         self._loop = asyncio.get_running_loop()
         self._taken_at_bytes = 0
         self._taken_at_index = machine.applied_index
-        self._stored_then = stored_bytes(machine.state)  # When the last snapshot began.
         self._number_then, self._taken_at = machine.state.newest_number, self._loop.time()
         self._last_size = 0
         self._taking: asyncio.Task[None] | None = None
@@ -113,6 +112,7 @@ class Snapshots:
             log_thread=log_thread,
             run=self.run,
         )
+        self._deleted_then = self._deleted_bytes()  # When the last snapshot began.
         self._open_components()
 
     def _open_components(self) -> None:
@@ -192,6 +192,10 @@ class Snapshots:
         self._pace.hurry()
         return self._taking
 
+    def _deleted_bytes(self) -> int:
+        """Grows by the size of each deleted body, even of one that was in no entry or snapshot."""
+        return self.bodies.memory.added_bytes - stored_bytes(self._machine.state)
+
     def _growth(self) -> float:
         """Log growth since the last snapshot began, as a fraction of the snapshot threshold.
 
@@ -205,7 +209,7 @@ class Snapshots:
         if self._loop.time() > self._taken_at + BATCHES_SECONDS:
             tasks = self._machine.state.newest_number - self._number_then
             entries = max(entries, min(ENTRIES_A_TASK * tasks, entries_max + 1))  # Never overdue.
-        deleted = self._stored_then - stored_bytes(self._machine.state)
+        deleted = self._deleted_bytes() - self._deleted_then
         return max(
             deleted / max(settings.snapshot_bytes, size, DELETED_PACKS * settings.pack_bytes),
             grown / max(settings.snapshot_bytes, size * LOG_GROWTH, 1),
@@ -217,7 +221,7 @@ class Snapshots:
 
     def _start(self) -> None:
         self._number_then, self._taken_at = self._machine.state.newest_number, self._loop.time()
-        self._stored_then = stored_bytes(self._machine.state)
+        self._deleted_then = self._deleted_bytes()
         self._taken_at_bytes = self._log.bytes_appended
         self._taken_at_index = self._engine.applied_index
         self._pace = Pace()
@@ -410,7 +414,7 @@ class Snapshots:
             self._engine.installed(*place)
             self._taken_at_index = place.log_index
             self._number_then = self._machine.state.newest_number
-            self._stored_then = stored_bytes(self._machine.state)
+            self._deleted_then = self._deleted_bytes()
             reach("snapshot.installed")
             self._on_installed(place)
             logger.info("installed a snapshot at %d", place.log_index)

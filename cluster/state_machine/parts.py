@@ -12,6 +12,7 @@ from enum import Enum, auto
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from quorate.cluster.state_machine.new_task import TaskSpec
+from quorate.cluster.state_machine.packing import Packer
 from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
 
@@ -185,6 +186,11 @@ class Loading:
             self._notes[of] = of()
         notes: R = self._notes[of]
         return notes
+
+
+def packed_size(row: Row) -> int:
+    """The bytes of *row* in a section."""
+    return len(Packer().pack(row))
 
 
 def batches(

@@ -96,6 +96,9 @@ Version 5:
 - An operator can hold the cluster in maintenance mode, refuse a task type (`maintenance/`), and
   cancel an operation (`bulk_operations.cancel`).
 - A task is refused if its type's `notify` or `meta` is hidden from its submitter (`Submit`).
+- A block of the archive ends at an encoded size, and sealing waits while the disk quota is exceeded
+  (`archiving/sealing.py`). Larger blocks give up rows to be rewritten (`archiving/removals.py`).
+- A snapshot has the options that tasks share only once (`tasks/part.py`).
 """
 
 from __future__ import annotations

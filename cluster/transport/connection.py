@@ -17,7 +17,7 @@ from quorate.cluster.errors import QuorateError, WireError
 from quorate.cluster.raft.peer_clock import MEASURED_VERSION, Measured, PeerClock
 from quorate.cluster.transport.auth import Security
 from quorate.cluster.transport.wire import (
-    FRAME_BYTES_MAX,
+    OVERSIZED_BYTES_MAX,
     Channel,
     FrameReader,
     Greeting,
@@ -262,7 +262,7 @@ class PeerConnection(asyncio.Protocol):
         if not self._owner.is_needed(self):
             self._is_refused = True
             return
-        self._reader.bytes_max = FRAME_BYTES_MAX
+        self._reader.bytes_max = OVERSIZED_BYTES_MAX
         self.peer = self.greeting.node_id
         self._owner.greeted(self)
 

@@ -18,7 +18,10 @@ import msgspec
 from quorate.cluster.errors import UnsupportedVersion, WireError
 
 WIRE_VERSION = 1
-FRAME_BYTES_MAX = 64 * 1024 * 1024
+FRAME_BYTES_MAX = 64 * 1024 * 1024  # Every release accepts this, and current rules need no more.
+# Version 4 of the rules can make larger blocks of the archive, and Quorate 0.3.0 could put four of
+# them into one log entry. These must still reach the other members.
+OVERSIZED_BYTES_MAX = 1024 * 1024 * 1024
 GREETING_BYTES_MAX = 4 * 1024  # Limits the memory that an unauthenticated peer can consume.
 _LENGTH = struct.Struct(">I")
 
@@ -63,8 +66,8 @@ class Greeting(NamedTuple):
 def pack_frame(channel: Channel, content: Any) -> bytes:
     """Pack one frame."""
     body = msgspec.msgpack.encode((int(channel), content))
-    if len(body) > FRAME_BYTES_MAX:
-        raise WireError(f"a frame of {len(body)} bytes exceeds the limit of {FRAME_BYTES_MAX}")
+    if len(body) > OVERSIZED_BYTES_MAX:
+        raise WireError(f"a frame of {len(body)} bytes exceeds the limit of {OVERSIZED_BYTES_MAX}")
     return b"".join((_LENGTH.pack(len(body)), body))
 
 

@@ -34,6 +34,7 @@ async def scrape(request: web.Request, service: Service) -> web.StreamResponse:
     """Get this node's metrics for Prometheus."""
     families = [
         *_node_metrics(service),
+        _upkeep_metric(service),
         *(await _state_metrics(service) if service.readiness.has_caught_up else ()),
         *_gateway_metrics(service),
     ]
@@ -111,6 +112,11 @@ def _node_metrics(service: Service) -> Iterator[Metric]:
         "Duration of fdatasync on the log.",
         service.replica.sync_seconds,
     )
+
+
+def _upkeep_metric(service: Service) -> Metric:
+    description = "Errors in work that this node does by itself, which it tries again later."
+    return counter("upkeep_failures", description, service.replica.upkeep_failures.count)
 
 
 def _disk_space_metrics(usage: Usage, settings: ReplicaSettings) -> Iterator[Metric]:

@@ -16,6 +16,7 @@ from aiohttp import web
 from quorate.cluster.errors import (
     BodyUnavailable,
     ChangeRefused,
+    CommandTooLarge,
     EntriesGone,
     MemberUnknown,
     NotCaughtUp,
@@ -208,6 +209,8 @@ def of_error(error: QuorateError) -> Problem:
     """
     if isinstance(error, Overloaded):
         return Problem("overloaded", str(error))
+    if isinstance(error, CommandTooLarge):
+        return Problem("too_large", str(error))
     if isinstance(error, NotCommitted):
         return Problem("no_quorum", str(error))
     if isinstance(error, OutcomeUnknown):

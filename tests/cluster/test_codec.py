@@ -10,7 +10,11 @@ from quorate.cluster.state_machine.archive.blocks import Written
 from quorate.cluster.state_machine.archive.commands import WithRows
 from quorate.cluster.state_machine.archiving.awaited import EndAwaited
 from quorate.cluster.state_machine.archiving.part import SetArchive
-from quorate.cluster.state_machine.archiving.removals import BlockChange, RemoveArchived
+from quorate.cluster.state_machine.archiving.removals import (
+    BlockChange,
+    RemoveArchived,
+    RestoreRows,
+)
 from quorate.cluster.state_machine.commands import (
     NoteChange,
     RaiseVersion,
@@ -153,6 +157,7 @@ WRITTEN = {
     RefuseType("t", "r"): "934aa174a172",
     AcceptType("t"): "924ba174",
     CancelOperation("o"): "934ca16fa764656661756c74",
+    RestoreRows(): "913e",
     SetArchive(ArchiveSettings(1, 2, 3, 4, 5)): "9239950102030405",
     SetCalendar(-100): "9217d09c",
     Submit((TASK,)): "92019197a430313930c40200ffc43b97a6726573697a65b06170706c69636174696f6e"

@@ -64,6 +64,7 @@ tests:
       - {series: 'quorate_awaited_members{instance="a"}', values: "1x30"}
       - {series: 'quorate_lost_backups{instance="a"}', values: "1x30"}
       - {series: 'quorate_missing_bodies{instance="a"}', values: "1x30"}
+      - {series: 'quorate_upkeep_failures_total{instance="a"}', values: "0+1x30"}
       - {series: 'quorate_damaged_files_total{instance="a"}', values: "0x10 1x20"}
       - {series: 'quorate_log_sync_duration_seconds_sum{instance="a"}', values: "0+60x30"}
       - {series: 'quorate_log_sync_duration_seconds_count{instance="a"}', values: "0+600x30"}
@@ -116,6 +117,7 @@ tests:
           - {labels: '{alertname="QuorateNodeDoesNotVote"}', value: 1}
           - {labels: '{alertname="QuorateTasksLost"}', value: 1}
           - {labels: '{alertname="QuorateBodiesMissing"}', value: 1}
+          - {labels: '{alertname="QuorateUpkeepFails"}', value: 1}
           - {labels: '{alertname="QuorateDiskDamaged"}', value: 1}
           - {labels: '{alertname="QuorateClockWrong"}', value: 1}
           - {labels: '{alertname="QuorateDiskSlow"}', value: 1}

@@ -6,10 +6,11 @@ from pathlib import Path
 
 import pytest
 
+from tests.cluster.conftest import cluster
 from tests.crash.conftest import make_nodes, report, seed
 from tests.upgrade.released import RELEASES, NotInHistory, unpack
 
-__all__ = ["make_nodes", "release", "released_root", "report", "seed"]
+__all__ = ["cluster", "make_nodes", "release", "released_root", "report", "seed"]
 
 
 def releases(*, in_gate: int) -> list[object]:

@@ -1,29 +1,48 @@
 """Removes archived tasks whose retention is over or that must make room, and rewrites blocks.
 
 The summaries say when this is due. The leader then reads the blocks, and proposes which rows go.
+
+A rewritten block travels in the command. Version 4 of the rules can make *oversized* blocks, which
+are too large for that. Under those rules, such a block is rewritten only when enough of it has
+expired or is evicted. Under later rules, its rows move back into memory until the rest fits.
 """
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable
+from collections.abc import Callable, Container, Iterable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
-from itertools import islice, takewhile
+from itertools import takewhile
 from typing import Any, ClassVar, Final, NamedTuple
 
-from quorate.cluster.state_machine.archive import blocks, rows, summaries
+from quorate.cluster.state_machine.archive import blocks, lookups, rows, summaries
 from quorate.cluster.state_machine.archive.blocks import Columns, Written
+from quorate.cluster.state_machine.archive.commands import WithRows
 from quorate.cluster.state_machine.commands import Command, Noted
+from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.memory import disk_quota, quota
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import Query
-from quorate.cluster.state_machine.records.archive import ARCHIVE_FROM, DEAD, KEYS, NEVER, Block
+from quorate.cluster.state_machine.records.archive import (
+    ARCHIVE_FROM,
+    BOUNDED_FROM,
+    DEAD,
+    KEYS,
+    NEVER,
+    Block,
+    Found,
+)
 from quorate.cluster.state_machine.registry import UPKEEP, answers, handles
 from quorate.cluster.state_machine.scope import Hides, all_queues
 from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.tasks import restoring
 
 ROUND_MS: Final = 1_000  # The tasks that expire within this time are removed together, at its end.
-BLOCKS_MAX: Final = 4  # For one command.
+# For one command. It has a larger block or row alone.
+BLOCKS_MAX: Final = 4
+BYTES_MAX: Final = 4 << 20
+REWRITTEN_BYTES_MAX: Final = 32 << 20  # A block whose rows have more is oversized.
 # An eviction frees one in this many bytes of the disk beyond the need, because it costs a rewrite.
 SPARE_PARTS: Final = 256
 
@@ -108,10 +127,31 @@ def _change(state: State, block: Block, change: BlockChange, why: str | None) ->
             block.sizes, block.rewrite_ms = dict(change.rewritten.sizes), NEVER
 
 
+@dataclass(frozen=True, slots=True)
+class RestoreRows(Command[Noted]):
+    """Move the tasks whose rows come with this command back into memory."""
+
+    op: ClassVar[str] = "restore_rows"
+
+
+@handles(
+    RestoreRows, code=62, since=BOUNDED_FROM, traffic=UPKEEP, scope=all_queues, describe=all_fields
+)
+def restore_rows(state: State, _command: RestoreRows) -> Noted:
+    """Skip the rows that have left their block since the leader read them."""
+    names = [name for name in state.looked_up if lookups.carried(state, name)]
+    for name in names:
+        restoring.restore(state, rows.unpack(lookups.carried(state, name)[-1][2]))
+    return Noted(is_news=bool(names))
+
+
 def next_ms(state: State) -> int | None:
     """The wall time that the state must reach before the leader has work."""
-    block = state.archive.due.first
-    return None if block is None or _has_expired(state, block) else _due_ms(block)
+    due = state.archive.due
+    block = due.first
+    if block is not None and _has_expired(state, block):  # It may have to wait for long.
+        block = next(due.after((state.now.wall_ms // ROUND_MS * ROUND_MS, NEVER)), None)
+    return None if block is None else _due_ms(block)
 
 
 def is_due(state: State) -> bool:
@@ -126,43 +166,63 @@ def is_due(state: State) -> bool:
     )
 
 
+class BlockFailed(Exception):
+    """`PlanRemovals` has failed at one block. It can go on with the others."""
+
+    def __init__(self, block: int) -> None:
+        super().__init__(f"cannot plan the changes of block {block}")
+        self.block = block
+
+
 @dataclass(frozen=True, slots=True)
-class PlanRemovals(Query[RemoveArchived | None]):
+class PlanRemovals(Query[Command[Noted] | None]):
     """The next removals that are due. A block that cannot be read waits, unless it is *lost*."""
 
     skips_lost_bodies: ClassVar[bool] = True
     lost: Container[Stored] = ()
+    is_paused: Callable[[int], bool] = ().__contains__  # Whether to leave out this block.
 
 
 @answers(PlanRemovals, scope=all_queues, hides=Hides.NOTHING)
-def plan_removals(state: State, query: PlanRemovals) -> RemoveArchived | None:
-    """Expired and deleted rows go before any other is evicted."""
+def plan_removals(state: State, query: PlanRemovals) -> Command[Noted] | None:
+    """Expired and deleted rows go before any other is evicted. Raises `BlockFailed`."""
     archive, history = state.archive, disk_quota.evicted_archive(state)
     due: Iterable[Block] = takewhile(lambda block: _has_expired(state, block), archive.due)
-    changes, why = _expire(state, query, due, rewrites=history is not None), None
-    if not changes and history is not None:
-        changes = _expire(state, query, archive.to_rewrite.values(), rewrites=True)
-    if not changes and history is not None:
+    command = _expire(state, query, due, rewrites=history is not None)
+    if command is None and history is not None:
+        command = _expire(state, query, archive.to_rewrite.values(), rewrites=True)
+    if command is None and history is not None:
         need = disk_quota.excess(state) + state.disk.room // SPARE_PARTS
-        changes, why = _evict(state, query, history[0], history[1], need), disk_quota.EVICTED
-    if not changes and quota.is_archive_too_large(state):
+        command = _removal(_evict(state, query, *history, need), disk_quota.EVICTED)
+    if command is None and quota.is_archive_too_large(state):
         is_dead = all(section in (KEYS, DEAD) for section in archive.sections)
-        changes, why = _evict(state, query, is_dead, None, NEVER), quota.EVICTED
+        command = _removal(_evict(state, query, is_dead, None, NEVER), quota.EVICTED)
+    return command
+
+
+def _removal(changes: list[BlockChange], why: str | None) -> RemoveArchived | None:
     return RemoveArchived(tuple(changes), why) if changes else None
 
 
 def _expire(
     state: State, query: PlanRemovals, due: Iterable[Block], *, rewrites: bool
-) -> list[BlockChange]:
+) -> Command[Noted] | None:
     now_ms, changes = state.now.wall_ms, []
-    for block in islice(due, BLOCKS_MAX):
-        if block.body in query.lost:
-            changes.append(BlockChange(block.number, block.count, None))
-        elif (columns := blocks.read(state, block)).rows:
-            expired = [at for at in _left(block, columns) if columns.expiries[at] <= now_ms]
-            is_rewritten = rewrites or block.rewrite_ms <= now_ms
-            changes.append(_planned(block, columns, expired, rewrites=is_rewritten))
-    return changes
+    # An oversized block that only needs a rewrite waits for newer rules, or for room in memory.
+    may_restore = state.machine_version >= BOUNDED_FROM and not quota.is_memory_short(state)
+    ready = (b for b in due if may_restore or b.expires_ms <= now_ms or not _is_oversized(b))
+    for block in _for_one_command(ready, query, BLOCKS_MAX):
+        with _blaming(block):
+            if block.body in query.lost:
+                changes.append(BlockChange(block.number, block.count, None))
+            elif (columns := blocks.read(state, block)).rows:
+                left = _left(block, columns)
+                expired = [at for at in left if columns.expiries[at] <= now_ms]
+                is_rewritten = rewrites or block.rewrite_ms <= now_ms
+                if is_rewritten and may_restore and not (expired or _fit(columns, left)):
+                    return _restoring(state, block, columns)
+                changes.append(_planned(block, columns, expired, rewrites=is_rewritten))
+    return _removal(changes, None)
 
 
 def _evict(
@@ -180,17 +240,62 @@ def _evict(
         if queue is None or queue in block.sizes
     )
     changes = []
-    for block in islice(oldest, 1 if queue is None else BLOCKS_MAX):
+    for block in _for_one_command(oldest, query, 1 if queue is None else BLOCKS_MAX):
         if block.body in query.lost:
             return [BlockChange(block.number, block.count, None)]
-        columns, evicted = blocks.read(state, block), []
-        for at in _left(block, columns):
-            if need > 0 and queue in (None, rows.label_of(columns.rows[at])[1].queue):
-                evicted.append(at)
-                need -= columns.sizes[at]
-        if evicted:
-            changes.append(_planned(block, columns, evicted, rewrites=True))
+        with _blaming(block):
+            columns = blocks.read(state, block)
+            evicted = _evicted(state, block, columns, queue, need)
+            if evicted:
+                need -= sum([columns.sizes[at] for at in evicted])
+                changes.append(_planned(block, columns, evicted, rewrites=True))
     return changes
+
+
+def _evicted(
+    state: State, block: Block, columns: Columns, queue: str | None, need: int
+) -> list[int]:
+    """The first rows of *queue* that have *need* bytes, and more if the rest could not be freed."""
+    left, evicted = _left(block, columns), []
+    surplus = 0
+    if need > 0 and (state.machine_version < BOUNDED_FROM or quota.is_memory_short(state)):
+        surplus = sum([len(columns.rows[at]) for at in left]) - REWRITTEN_BYTES_MAX
+    for at in left:
+        if max(need, surplus) > 0 and queue in (None, rows.label_of(columns.rows[at])[1].queue):
+            evicted.append(at)
+            need, surplus = need - columns.sizes[at], surplus - len(columns.rows[at])
+    if surplus > 0:
+        raise ValueError(f"the tasks of queues other than {queue} make it too large to rewrite")
+    return evicted
+
+
+def _for_one_command(due: Iterable[Block], query: PlanRemovals, count: int) -> Iterator[Block]:
+    """The first blocks that are not paused. A rewritten block is never larger than it was."""
+    size = 0
+    for taken, block in enumerate(each for each in due if not query.is_paused(each.number)):
+        size += block.body.size + (0 if block.manifest is None else block.manifest.body.size)
+        if taken == count or (taken and size > BYTES_MAX):
+            return
+        yield block
+
+
+@contextmanager
+def _blaming(block: Block) -> Iterator[None]:
+    try:
+        yield
+    except Exception as error:
+        raise BlockFailed(block.number) from error
+
+
+def _restoring(state: State, block: Block, columns: Columns) -> Command[Noted]:
+    found, size = [], 0
+    for at in _left(block, columns):
+        if size < BYTES_MAX:
+            row = columns.rows[at]
+            place = block.number, at, row
+            found.append(Found(rows.label_of(row)[0], state.archive.newest_block, (place,)))
+            size += len(row)
+    return WithRows(RestoreRows(), tuple(found))
 
 
 def _planned(block: Block, columns: Columns, going: list[int], *, rewrites: bool) -> BlockChange:
@@ -201,12 +306,21 @@ def _planned(block: Block, columns: Columns, going: list[int], *, rewrites: bool
         groups.setdefault((task_class, schedule), []).append((at, task_id))
         del left[at]
     rewritten = None
-    if rewrites and left:
+    if rewrites and left and _fit(columns, left):
         kept = [rows.unpack(row) if at in left else None for at, row in enumerate(columns.rows)]
         rewritten = blocks.write(kept)
     removed = tuple([(*group, tuple(tasks)) for group, tasks in groups.items()])
     expires_ms = min([NEVER, *[columns.expiries[at] for at in left]])
     return BlockChange(block.number, block.count, removed, expires_ms, rewritten)
+
+
+def _fit(columns: Columns, positions: Iterable[int]) -> bool:
+    """Whether a block with these rows can be rewritten."""
+    return sum([len(columns.rows[at]) for at in positions]) <= REWRITTEN_BYTES_MAX
+
+
+def _is_oversized(block: Block) -> bool:
+    return block.body.size > REWRITTEN_BYTES_MAX
 
 
 def _left(block: Block, columns: Columns) -> list[int]:

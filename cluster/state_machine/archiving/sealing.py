@@ -2,6 +2,9 @@
 
 Tasks are *staged* in the order in which they ended, each for the section of its retention. When a
 section has enough of them, they are *sealed*: written as a block, indexed, and dropped from memory.
+
+A row repeats what its task shares with others in memory, such as the `meta` of its type. So the
+memory of the staged tasks only says when to seal. The size of their rows says where a block ends.
 """
 
 from __future__ import annotations
@@ -11,11 +14,13 @@ from typing import Final
 
 from quorate.cluster.state_machine import calendar, payloads
 from quorate.cluster.state_machine.archive import blocks, rows, summaries, terms
-from quorate.cluster.state_machine.memory import quota
+from quorate.cluster.state_machine.memory import disk_quota, quota
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
+from quorate.cluster.state_machine.packing import Packer
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.archive import (
     ARCHIVE_FROM,
+    BOUNDED_FROM,
     DEAD,
     KEYS,
     NEVER,
@@ -34,6 +39,7 @@ from quorate.cluster.state_machine.tasks import transitions
 
 TASK_BYTES_MAX: Final = 3 << 20  # A larger record would take too long to read, and stays in memory.
 ROW_BYTES: Final = 1_500  # A block of larger tasks has fewer rows.
+BLOCK_PARTS: Final = 2  # A block ends with the row that takes it to this many times its usual size.
 # Ended tasks leave early if they and the archive's summaries take one in this many bytes of the
 # quota. So the memory stays level while the history grows.
 HISTORY_PARTS: Final = 4
@@ -106,7 +112,20 @@ def _is_enabled(state: State) -> bool:
         0 < settings.block_rows * sizes.KEY_BYTES <= state.bytes_used
         and state.machine_version >= ARCHIVE_FROM
         and state.memory_bytes_max >= 16 * settings.buckets * settings.page_postings
+        and not _waits_for_eviction(state)
     )
+
+
+def _waits_for_eviction(state: State) -> bool:
+    """Rows can take far more disk space than their tasks did, so they must not outrun eviction.
+
+    But dead letters must not be evicted from a full memory while the archive has other tasks.
+    """
+    if state.machine_version < BOUNDED_FROM or disk_quota.used(state) <= state.disk.room:
+        return False
+    has_only_dead = state.namespace(DEFAULT_NAMESPACE).ended.first is None
+    has_other_history = not all(is_dead for is_dead, _ in state.archive.sizes)
+    return not (has_only_dead and has_other_history and quota.is_memory_short(state))
 
 
 def _advance(state: State) -> bool:
@@ -208,14 +227,24 @@ def _fullest(state: State) -> int | None:
 
 
 def _seal(state: State, section: int) -> None:
-    tasks = []
-    for task_id, sort_key in state.archive.staged.pop(section).sort_keys.items():
+    """Make a block of the first staged tasks. Those for which it has no room stay staged."""
+    archive, tasks, rest = state.archive, [], Staged()
+    room = BLOCK_PARTS * archive.settings.block_rows * ROW_BYTES
+    for task_id, sort_key in archive.staged.pop(section).sort_keys.items():
         task = state.task(DEFAULT_NAMESPACE, task_id)
-        if task is not None and task.sort_key == sort_key and task.status.is_final:
-            tasks.append(task)
-            _note_last_run(state, task)
-            transitions.leave_memory(state, task)
-            _store_large_bodies(state, task)
+        if task is None or task.sort_key != sort_key or not task.status.is_final:
+            continue
+        if room <= 0:
+            archive.staged[section] = rest
+            rest.sort_keys[task_id] = sort_key
+            rest.size += max(sizes.task_bytes(task), ROW_BYTES)
+            continue
+        tasks.append(task)
+        _note_last_run(state, task)
+        transitions.leave_memory(state, task)
+        _store_large_bodies(state, task)
+        if state.machine_version >= BOUNDED_FROM:
+            room -= len(rows.pack(Packer(), task, rows.pack_spec(task.spec.plain)))
     if tasks:
         block = _block_of(state, section, tasks)
         summaries.add(state, block)

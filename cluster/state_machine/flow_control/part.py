@@ -16,6 +16,7 @@ from quorate.cluster.state_machine.parts import (
     Row,
     Section,
     batches,
+    packed_size,
 )
 from quorate.cluster.state_machine.records.limit_registry import FlowControl, Limit, tenant_limiter
 from quorate.cluster.state_machine.records.limiters import Limiter
@@ -178,7 +179,9 @@ LIMITS = Part(
             is_before_tasks=True,
         ),
         NamespaceSection(
-            "queues", lambda state, namespace: batches(_queues(state, namespace)), _load_queues
+            "queues",
+            lambda state, namespace: batches(_queues(state, namespace), packed_size),
+            _load_queues,
         ),
         NamespaceSection(
             "tenant_rates",

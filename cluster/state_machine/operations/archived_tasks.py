@@ -31,6 +31,7 @@ from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import restoring
 
 BYTES_MAX: Final = 400_000  # Of the tasks that one command changes: about 400 small ones.
+ROWS_BYTES_MAX: Final = 4 << 20  # Of their rows, which repeat what tasks share in memory.
 
 
 def may_match(state: State, operation: Operation) -> bool:
@@ -112,19 +113,24 @@ def plan_action(state: State, _query: PlanAction) -> Command[Noted] | None:
     action, wanted = _action(operation), _wanted(state, operation)
     search = Search(state, operation.namespace, wanted, among=action.applies_to_archived)
     tasks: list[Task] = []
-    end, examined, size = None, 0, 0
+    end, examined, size, carried = None, 0, 0, 0
     for look in with_text(_looks(search, operation), wanted.text, state.read):
         if look.task is not None and is_meant(action, look.task, operation.end):
             tasks.append(look.task)
             size += sizes.task_bytes(look.task)
+            carried += _carried_bytes(search.rows.get(look.task.number))
         examined += look.examined + look.surcharge
-        if examined >= EXAMINED_MAX or size >= BYTES_MAX:
+        if examined >= EXAMINED_MAX or size >= BYTES_MAX or carried >= ROWS_BYTES_MAX:
             end = look.cursor
             break
     named = tuple([(task.id, task.number) for task in tasks])
     newest = state.archive.newest_block
     found = [search.rows.get(task.number) or Found(task.id, newest, ()) for task in tasks]
     return WithRows(ActOnFound(operation.id, operation.cursor, end, named), tuple(found))
+
+
+def _carried_bytes(found: Found | None) -> int:
+    return 0 if found is None else sum([len(row) for _, _, row in found.rows])
 
 
 def _looks(search: Search, operation: Operation) -> Iterator[Look]:

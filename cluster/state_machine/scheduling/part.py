@@ -77,9 +77,14 @@ class _WithoutSession(dict[int, Worker]):
     """The loaded workers whose session has not been read yet, by number."""
 
 
+def _worker_bytes(worker: Worker) -> int:
+    """About the size of the fields that may be large."""
+    return 50 * len(worker.leases) + 255 * len(worker.ahead) + sum(map(len, worker.types))
+
+
 def _dump_workers(state: State, namespace: Namespace) -> Contents:
     # A token and a UUID take about 50 bytes.
-    for some in batches(namespace.roster, lambda worker: 50 * len(worker.leases)):
+    for some in batches(namespace.roster, _worker_bytes):
         yield _WORKERS.columns(state, some, leases=lambda leases: tuple(leases.items()))
 
 

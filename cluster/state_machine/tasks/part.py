@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from functools import partial
 from operator import attrgetter
 from typing import Any
@@ -27,8 +27,10 @@ from quorate.cluster.state_machine.parts import (
     Timer,
     Urgency,
     batches,
+    packed_size,
 )
 from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.archive import BOUNDED_FROM
 from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.overrun_records import Overrun
 from quorate.cluster.state_machine.records.streams import stream_of_values, values_of_stream
@@ -44,6 +46,7 @@ from quorate.cluster.state_machine.tasks import deadlines, overruns, restoring
 from quorate.cluster.state_machine.tasks.invariants import check
 
 KEYS_A_STEP = 1_000
+SPECS_BYTES_MAX = 4 << 20  # A section ends with the task whose spec takes its specs to this size.
 
 _TASKS = Layout(
     Task,
@@ -61,16 +64,42 @@ _OVERRUNS = Layout(Overrun, last={})
 
 
 def _dump_tasks(state: State, namespace: Namespace) -> Contents:
-    """The task columns, the indexes of the tasks that have a run, and the run columns."""
-    for tasks in batches(namespace.listing, _task_bytes):
+    """The task columns, the indexes of the tasks that have a run, and the run columns.
+
+    A spec that an earlier section has is replaced by its number, in the order of first use.
+    """
+    numbers: dict[SharedSpec, int] = {}
+
+    def of_spec(spec: SharedSpec) -> Row | int:
+        return numbers[spec] if spec in numbers else values_of_spec(spec.plain)
+
+    for tasks in _sections(namespace, numbers):
         columns = _TASKS.columns(
-            state, tasks, spec=_values_of_spec, extras=values_of_extras, created=attrgetter("plain")
+            state, tasks, spec=of_spec, extras=values_of_extras, created=attrgetter("plain")
         )
+        if state.machine_version >= BOUNDED_FROM:
+            for task in tasks:
+                numbers.setdefault(task.spec, len(numbers))
         runs = {at: task.run for at, task in enumerate(tasks) if task.run is not None}
         run_columns = _RUNS.columns(
             state, list(runs.values()), output=values_of_stream, logs=values_of_stream
         )
         yield columns, bytes(runs), run_columns
+
+
+def _sections(namespace: Namespace, written: Container[SharedSpec]) -> Iterator[Sequence[Task]]:
+    """Split the tasks by their own sizes, and then by those of the specs that are not *written*."""
+    for tasks in batches(namespace.listing, _task_bytes):
+        start = size = 0
+        seen: dict[SharedSpec, None] = {}
+        for at, task in enumerate(tasks):
+            if size >= SPECS_BYTES_MAX:
+                yield tasks[start:at]
+                start, size, seen = at, 0, {}
+            if task.spec not in seen and task.spec not in written:
+                seen[task.spec] = None
+                size += packed_size(values_of_spec(task.spec.plain))
+        yield tasks[start:]
 
 
 def _task_bytes(task: Task) -> int:
@@ -88,10 +117,6 @@ def _task_bytes(task: Task) -> int:
     return size
 
 
-def _values_of_spec(spec: SharedSpec) -> Row:
-    return values_of_spec(spec.plain)
-
-
 def _load_tasks(
     loading: Loading, columns: Sequence[Any], started: bytes, run_columns: Sequence[Any]
 ) -> None:
@@ -100,7 +125,7 @@ def _load_tasks(
         loading,
         columns,
         len(columns[0]),  # Ids are unique, so their column is never collapsed into one value.
-        spec=partial(_spec, state),
+        spec=partial(loading.notes(_Specs).find, loading),
         extras=_extras,
         created=partial(loading.notes(_Stamps).find, state),
         status=TaskStatus,
@@ -117,9 +142,19 @@ def _load_tasks(
         restoring.put_in(state, loading.namespace_record, task)
 
 
-def _spec(state: State, values: Row) -> SharedSpec:
-    plain = TaskSpec.of_plain(values)
-    return state.specs.find(plain) or state.open_spec(plain)
+class _Specs:
+    """Finds the `SharedSpec` for its values, or for its number within the namespace."""
+
+    def __init__(self) -> None:
+        self._numbered: dict[str, list[SharedSpec]] = {}
+
+    def find(self, loading: Loading, values: Row | int) -> SharedSpec:
+        numbered = self._numbered.setdefault(loading.namespace, [])
+        if isinstance(values, int):
+            return numbered[values]
+        plain = TaskSpec.of_plain(values)
+        numbered.append(loading.state.specs.find(plain) or loading.state.open_spec(plain))
+        return numbered[-1]
 
 
 def _extras(values: tuple[Any, ...] | None) -> Extras | None:
@@ -148,11 +183,17 @@ def _loaded(loading: Loading) -> None:
             raise ValueError(f"namespace {name} has {len(namespace.tasks)} tasks, expected {there}")
 
 
+def values_of_past(state: State, spec: TaskSpec) -> Row:
+    """The values of the spec in a record that may outlast its task. No rule reads its `meta`."""
+    return values_of_spec(spec if state.machine_version < BOUNDED_FROM else spec._replace(meta=()))
+
+
 def _dump_overruns(state: State, namespace: Namespace) -> Contents:
     own = [
         each for each in state.flow.overruns.by_deadline if each.spec.namespace_record is namespace
     ]
-    return batches(_OVERRUNS.rows(state, own, spec=_values_of_spec))
+    rows = _OVERRUNS.rows(state, own, spec=lambda spec: values_of_past(state, spec.plain))
+    return batches(rows, packed_size)
 
 
 def _load_overruns(loading: Loading, *rows: Row) -> None:

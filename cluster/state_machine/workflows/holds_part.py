@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
+from functools import partial
 
 from quorate.cluster.state_machine.layouts import Layout
-from quorate.cluster.state_machine.new_task import TaskSpec, values_of_spec
+from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.parts import (
     Contents,
     Loading,
@@ -15,20 +16,22 @@ from quorate.cluster.state_machine.parts import (
     Row,
     Section,
     batches,
+    packed_size,
 )
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.hold_records import Hold
 from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import holds
+from quorate.cluster.state_machine.tasks.part import values_of_past
 
 _HOLDS = Layout(Hold, last={})
 
 
 def _dump(state: State, namespace: Namespace) -> Contents:
     every = state.workflows.holds.by_number.values()
-    for own in batches(each for each in every if state.namespace(each.spec.namespace) is namespace):
-        yield _HOLDS.rows(state, own, spec=values_of_spec)
+    own = (each for each in every if state.namespace(each.spec.namespace) is namespace)
+    return batches(_HOLDS.rows(state, own, spec=partial(values_of_past, state)), packed_size)
 
 
 def _load(loading: Loading, *rows: Row) -> None:

@@ -72,8 +72,8 @@ async def test_a_member_that_was_away_catches_up(group: MakeGroup) -> None:
 async def test_much_that_waits_for_a_slow_disk_reaches_the_others_in_the_end(
     group: MakeGroup, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr(wire, "OVERSIZED_BYTES_MAX", wire.FRAME_BYTES_MAX // 1024)
     for owner, name in (
-        (wire, "FRAME_BYTES_MAX"),
         (driver, "WRITE_BUFFER_BYTES_MAX"),
         (log_replication, "BATCH_BYTES"),
     ):

@@ -14,6 +14,7 @@ from quorate.cluster.state_machine.archiving.part import SetArchive
 from quorate.cluster.state_machine.archiving.removals import (
     PlanRemovals,
     RemoveArchived,
+    RestoreRows,
 )
 from quorate.cluster.state_machine.calendar import DATES_FROM
 from quorate.cluster.state_machine.commands import (
@@ -321,7 +322,7 @@ def archive_commands(machine: StateMachine) -> Iterator[Command[Any]]:
     yield machine.answer(PlanRemovals()) or RemoveArchived((), None)
     yield from (WithRows(Tick(), ()), EndAwaited(), ActOnFound("act0", -1, None, ()))
     if machine.version >= 5:
-        yield ReleaseChildren()
+        yield from (ReleaseChildren(), RestoreRows())
 
 
 def maintenance_draws(index: int, machine: StateMachine) -> tuple[tuple[int, Command[Any]], ...]:

@@ -20,15 +20,17 @@ def with_rows(machine, command, needs):
 
 def planned(machine, lost=()):
     """The commands that a leader would propose now."""
-    due = [work for work in all_work(lambda: lost) if work.is_due(machine.state)]
+    due = [
+        work for work in all_work(lambda: lost, lambda _block: False) if work.is_due(machine.state)
+    ]
     return [machine.answer(work.query()) for work in due]
 
 
 class Archiving(Driver):
-    def __init__(self, settings=TINY):
+    def __init__(self, settings=TINY, *, rules=4):
         super().__init__()
         self.seen = []  # All events.
-        self.entry(RaiseVersion(4), SetArchive(settings))
+        self.entry(RaiseVersion(rules), SetArchive(settings))
 
     @property
     def archive(self):
@@ -56,7 +58,7 @@ class Archiving(Driver):
             is_due = (cluster_ms is not None and cluster_ms <= self.cluster_ms) or (
                 wall_ms is not None and wall_ms <= self.wall_ms
             )
-            commands = planned(self.machine)
+            commands = list(filter(None, planned(self.machine)))
             if not (commands or is_due):
                 return
             self.entry(*commands)
