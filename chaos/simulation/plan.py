@@ -107,6 +107,9 @@ class Plan:
     key_seconds: float = 86_400.0
     # Whether there are idle workers, workers have tags of their own, and tasks name many limits.
     is_crowded: bool = False
+    maximizers: int = 0  # Clients that draw all sizes up to their limits.
+    # The limits of frames, entries and commands are divided by this, so that a run reaches them.
+    shrinks: int = 1
 
     @property
     def archive(self) -> ArchiveSettings:

@@ -29,6 +29,7 @@ from quorate.chaos.simulation.clients.deployer import Deployer
 from quorate.chaos.simulation.clients.historian import Historian
 from quorate.chaos.simulation.clients.idle_fleet import IdleFleet
 from quorate.chaos.simulation.clients.limit_admin import LimitAdmin
+from quorate.chaos.simulation.clients.maximizer import Maximizer
 from quorate.chaos.simulation.clients.output import Emitter, Follower
 from quorate.chaos.simulation.clients.queue_admin import Steward
 from quorate.chaos.simulation.clients.schedule_admin import ScheduleAdmin
@@ -52,10 +53,14 @@ from quorate.chaos.simulation.invariants.workflows import Change, changes_of, ju
 from quorate.chaos.simulation.plan import Plan
 from quorate.cluster import codec
 from quorate.cluster.bodies import manifests, store
-from quorate.cluster.raft import log_replication
+from quorate.cluster.raft import driver, log_replication
+from quorate.cluster.replication import archive_lookups, leader
 from quorate.cluster.settings import PACK_BYTES
 from quorate.cluster.state_machine import packing
+from quorate.cluster.state_machine.archiving import removals
 from quorate.cluster.state_machine.new_task import NewTask
+from quorate.cluster.state_machine.operations import archived_tasks
+from quorate.cluster.state_machine.tasks import part
 from quorate.cluster.state_machine.tasks.commands import Submit
 
 # After all faults are healed, a membership change in progress must finish within this time.
@@ -74,6 +79,18 @@ PASSED = {
     "snapshot transfers": "snapshot.transfer_begins",
     "snapshots installed": "snapshot.machine_replaced",
 }
+# The product's limits that `Plan.shrinks` divides.
+_SHRUNK = (
+    (archive_lookups, "ROWS_BYTES_MAX"),
+    (archived_tasks, "ROWS_BYTES_MAX"),
+    (driver, "WRITE_BUFFER_BYTES_MAX"),
+    (leader, "COMMAND_BYTES_MAX"),
+    (leader, "ENTRY_BYTES"),
+    (log_replication, "BATCH_BYTES"),
+    (part, "SPECS_BYTES_MAX"),
+    (removals, "BYTES_MAX"),
+    (removals, "REWRITTEN_BYTES_MAX"),
+)
 ACKNOWLEDGED_MIN = 10  # A run with fewer acknowledged writes is inconclusive.
 
 
@@ -335,6 +352,7 @@ class Simulation:
             (TaggedFleet, int(plan.is_crowded)),
             (Historian, int(plan.block_rows > 0)),
             (Archivist, int(plan.body_bytes > 0)),
+            (Maximizer, plan.maximizers),
         )
         for kind, count in kinds:
             for number in range(1, count + 1):
@@ -351,6 +369,7 @@ class Simulation:
         client.has_sagas = plan.has_sagas
         client.body_bytes = plan.body_bytes
         client.is_crowded = plan.is_crowded
+        client.has_long_errors = plan.maximizers > 0
         if kind is IdleFleet:
             client.lease_seconds = plan.lease_seconds
         if kind in (Broadcaster, IdleFleet):
@@ -376,6 +395,7 @@ class Simulation:
             self.world.run(min(moment, look_at))
             if self.world.now >= look_at:
                 self.judge.look()
+                self.cluster.sizes.look()
                 for node in self.cluster.nodes if self.plan.body_bytes else ():
                     self.cluster.bodies.look(node, self.world.now)
 
@@ -446,6 +466,7 @@ def _tuned(plan: Plan) -> Iterator[None]:
         (store, "BEHIND_BYTES", store.BEHIND_BYTES * plan.pack_bytes // PACK_BYTES),
         (store, "UNWRITTEN_BYTES_MAX", store.UNWRITTEN_BYTES_MAX * plan.pack_bytes // PACK_BYTES),
         *((module, "RANGE_BITS", plan.range_bits) for module in (packing, manifests, codec)),
+        *((module, name, getattr(module, name) // plan.shrinks) for module, name in _SHRUNK),
     )
     with ExitStack() as stack:
         for module, name, value in limits:

@@ -65,6 +65,7 @@ class Client(Caller):
     has_sagas = False  # See `Plan`.
     body_bytes = 0  # See `Plan`.
     is_crowded = False  # See `Plan`.
+    has_long_errors = False  # Whether errors are as large as bodies.
 
     def __init__(
         self,
@@ -309,6 +310,6 @@ def tag_of(command: Command[Any]) -> str | None:
         case Complete():
             return label_of(command.result).decode().rstrip()
         case Fail():
-            return command.error
+            return label_of(command.error.encode()).decode()
         case _:
             return None

@@ -41,6 +41,7 @@ DEPLOYED = 0.1
 LONG_SECONDS = 70.0  # How long a long task runs: longer than a worker is reserved for one task.
 EARLY_SECONDS = 20.0  # For this long after its start, a long task crashes if it has company.
 OVERRUN_SECONDS = 6.0  # How long a handler runs that ignores its timeout.
+EXCEPTION_BYTES_MAX = 32 << 10  # As in the API.
 IN_PROCESSES = 0.15  # The share of sessions that claim to run their handlers in child processes.
 
 
@@ -197,9 +198,9 @@ class Worker(Client):
                 lambda tag: Fail(
                     lease.task_id,
                     lease.token,
-                    tag,
+                    self.body(tag).decode() if self.has_long_errors else tag,
                     started=started,
-                    exception=self.body(tag) if knows_all else None,
+                    exception=self.body(tag)[:EXCEPTION_BYTES_MAX] if knows_all else None,
                 )
             )
         else:

@@ -15,6 +15,7 @@ from quorate.chaos.simulation.faults.disk_copies import (
 from quorate.chaos.simulation.faults.distant_follower import return_from_afar
 from quorate.chaos.simulation.faults.fault import Argument
 from quorate.chaos.simulation.faults.late_damage import damage_then_replace, damage_then_restart
+from quorate.chaos.simulation.faults.upkeep import fail_upkeep
 from quorate.chaos.simulation.hosts.network import Link
 from quorate.cluster.state_machine.versions import NEWEST_VERSION
 
@@ -293,6 +294,6 @@ KINDS: dict[str, Callable[..., None]] = {
         fill_disk, mend_disks, flip_bit, wipe, skew, skew_all, crash, add_member, remove_member,
         replace_member, change_leader, put_back_copy, put_back_copy_and_restart, start_copy,
         damage_then_replace, damage_then_restart, return_from_afar,
-        correct_clock, sleep_all, upgrade, damage_packs, refuse_packs,
+        correct_clock, sleep_all, upgrade, damage_packs, refuse_packs, fail_upkeep,
     )
 }  # fmt: skip

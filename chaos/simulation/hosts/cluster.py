@@ -18,6 +18,7 @@ from quorate.chaos.simulation.hosts.network import Link, Network
 from quorate.chaos.simulation.hosts.node import RAFT_PORT, NodeHost, SimulatedNode
 from quorate.chaos.simulation.invariants.bodies import BodyPromises
 from quorate.chaos.simulation.invariants.raft import Judge, engine_of
+from quorate.chaos.simulation.invariants.sizes import SizePromises
 from quorate.chaos.simulation.plan import Plan
 
 SUPERVISOR_SECONDS = (0.2, 1.5)  # The delay before a node that exited is restarted.
@@ -36,6 +37,7 @@ class Cluster:
         )
         self.judge = Judge(world, self.network)
         self.bodies = BodyPromises(self.judge, plan)
+        self.sizes = SizePromises(self.judge, self.network, plan)
         self.crashes = Crashes(world)
         self._numbers = count(1)
         names = [self._next_name() for _ in range(plan.nodes)]
@@ -83,9 +85,13 @@ class Cluster:
         )
         if plan.block_rows:
             node.configure(archive=plan.archive, idempotency_seconds=plan.key_seconds)
-        if plan.body_bytes:
-            node.host.disk.on_change = lambda: self.bodies.disk_changed(node)
+        node.host.disk.on_change = lambda: self._disk_changed(node)
         return node
+
+    def _disk_changed(self, node: SimulatedNode) -> None:
+        self.sizes.disk_changed(node)
+        if self.plan.body_bytes:
+            self.bodies.disk_changed(node)
 
     def _next_name(self) -> str:
         return f"node{next(self._numbers)}"

@@ -20,8 +20,10 @@ from quorate.cluster.host import Host
 from quorate.cluster.raft.engine import Engine
 from quorate.cluster.raft.membership import Configuration, unpack
 from quorate.cluster.replica import Replica
+from quorate.cluster.replication.leader import Duty
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.snapshots.recovery import Recovered
+from quorate.cluster.state_machine.commands import Command
 
 RAFT_PORT = 7000
 SCRUB_SECONDS = 5.0
@@ -58,6 +60,10 @@ class Witness(Protocol):
         """An exception in *node* was not handled."""
 
 
+class InjectedError(Exception):
+    """What the leader's upkeep raises during the fault `fail_upkeep`."""
+
+
 class WatchedReplica(Replica):
     """The product's replica, extended to report each tick and applied entry to a `Witness`."""
 
@@ -82,6 +88,17 @@ class WatchedReplica(Replica):
     def slow_disk_transfers(self) -> int:
         """The same as in `status`, which takes too long to call after every tick."""
         return self._driver.disk_speed.times_outpaced
+
+    def fail_upkeep(self, seconds: float) -> None:
+        """For this long, the leader's work on the archive raises instead of proposing."""
+        decide, until = self._sequencer.decide, self._loop.time() + seconds
+
+        def failing(duty: Duty, command: Command[Any]) -> bool:
+            if duty.name.startswith("ARCHIVE") and self._loop.time() < until:
+                raise InjectedError(duty.name)
+            return decide(duty, command)
+
+        self._sequencer.decide = failing  # type: ignore[method-assign]
 
     def apply(self, index: int, term: int, command: bytes | None) -> None:
         super().apply(index, term, command)

@@ -81,6 +81,7 @@ class Stream:
         network = self._network
         link = network.link(self.source, self.target)
         if type(item) is bytes:
+            network.largest_write = max(network.largest_write, len(item))
             if link.split and len(item) > 1 and network.dice.random() < link.split:
                 cut = network.dice.randrange(1, len(item))
                 self._put(item[:cut], cut, link.bytes_per_second)

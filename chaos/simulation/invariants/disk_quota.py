@@ -37,7 +37,8 @@ _EIGHTHS: dict[type, int] = {
     KeepLogs: 4, Fail: 4, Submit: 6, AddSteps: 7, Restart: 7, Signal: 7, Emit: 7, Report: 8,
     AddChunk: 6,
 }  # fmt: skip
-_RECORD_BYTES_MAX = 10_000  # More than a simulated task needs beside its data.
+_RECORD_BYTES_MAX = 10_000  # More than a task needs beside its data and its texts.
+_CHARACTER_BYTES_MAX = 24  # With its share of a string's overhead, and in two snapshots.
 
 
 class _Seen(NamedTuple):
@@ -70,6 +71,8 @@ class _Scan:
         history = self.other_history + sum(each.size for each in self.ended.values())
         self.unended = self.used - history + state.archive.key_bytes
         self.used += state.archive.task_bytes + state.archive.key_bytes
+        # How many characters a task may get from the options of its type.
+        self.options = max((len(repr(each)) for each in state.type_options.items()), default=0)
         self.undoing = {
             task.id
             for task in state.all_tasks()
@@ -143,6 +146,8 @@ def _admission(
     left = max(0, room // 8 * (8 if may_undo else _EIGHTHS[type(command)]) - before.unended)
     if isinstance(command, Submit) and _is_full(reply) and before.used <= room:
         need = sum(len(new.payload) + _RECORD_BYTES_MAX for new in command.tasks)
+        texts = sum(len(repr((new.spec, new.extras))) + before.options for new in command.tasks)
+        need += _CHARACTER_BYTES_MAX * texts
         if need <= left:
             yield "history goes before a submission is refused", reply.detail
     if (grown := _growth(before, after, command)) > left:

@@ -13,11 +13,12 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from quorate.chaos.checkers.evidence import Entry
 from quorate.chaos.simulation.hosts.clock import World
 from quorate.chaos.simulation.hosts.network import Network
+from quorate.chaos.simulation.hosts.node import InjectedError, SimulatedNode
 from quorate.chaos.simulation.invariants.cluster_time import HostClocks, Reading
 from quorate.chaos.simulation.invariants.leader_stability import Calm
 from quorate.chaos.simulation.invariants.membership import Members
@@ -31,9 +32,6 @@ from quorate.cluster.state_machine import invariants
 from quorate.cluster.state_machine.memory import disk_quota
 from quorate.cluster.state_machine.operations.records import Operations
 from quorate.cluster.state_machine.statistics.queries import GetStatistics
-
-if TYPE_CHECKING:
-    from quorate.chaos.simulation.hosts.node import SimulatedNode
 
 
 class _Seen(NamedTuple):
@@ -217,6 +215,9 @@ class Judge:
         engine = engine_of(node)
         if engine is None:
             return
+        error = node.replica.upkeep_failures.newest if node.replica else None
+        if error is not None and not isinstance(error, InjectedError):
+            self.broken("upkeep raises no error", f"{node.name}: {error.__cause__ or error!r}")
         last = engine.log[-1][1]
         if engine.commit_index > last:
             self.broken(

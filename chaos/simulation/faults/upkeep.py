@@ -1,0 +1,24 @@
+"""A fault in the leader's own work: for a while, it raises instead of proposing its commands."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from quorate.chaos.simulation.faults.fault import LEADER, Argument, Fault
+from quorate.chaos.simulation.hosts.clock import Dice
+
+if TYPE_CHECKING:
+    from quorate.chaos.simulation.hosts.cluster import Cluster
+
+
+def fail_for_a_while(at: float, _names: list[str], roll: Dice) -> Iterator[Fault]:
+    """Generate the fault."""
+    yield Fault(at, "fail_upkeep", (LEADER, roll.uniform(0.5, 2.5)))
+
+
+def fail_upkeep(cluster: Cluster, name: Argument, seconds: Argument) -> None:
+    """Inject the fault."""
+    replica = cluster.named(str(name)).replica
+    if replica is not None:
+        replica.fail_upkeep(float(seconds))

@@ -1,0 +1,70 @@
+"""Checks that no frame, log entry or disk is exceeded.
+
+It measures the bytes that nodes send and store, and takes no limit or parser from the product.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterator
+from itertools import islice
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from quorate.chaos.simulation.hosts.network import Network
+    from quorate.chaos.simulation.hosts.node import SimulatedNode
+    from quorate.chaos.simulation.invariants.raft import Judge
+    from quorate.chaos.simulation.plan import Plan
+
+FRAME = "no frame exceeds the limit"
+ENTRY = "no log entry exceeds the limit"
+DISK = "no node exceeds its disk quota"
+
+FRAME_BYTES_MAX = 64 << 20
+ENTRY_BYTES_MAX = 49 << 20
+_BOUNDED_FROM = 5  # Older rules make blocks of any size, which nodes send and store as they are.
+_LENGTH = struct.Struct("<I4x")  # What precedes each frame of a snapshot.
+_MAGIC_BYTES = 4
+
+
+class SizePromises:
+    """The limits are divided by `Plan.shrinks`, like those of the product."""
+
+    def __init__(self, judge: Judge, network: Network, plan: Plan) -> None:
+        self._judge = judge
+        self._network = network
+        self._plan = plan
+        self._entries = 0  # How many of the judge's entries it has measured.
+        self._frame_bytes_max = FRAME_BYTES_MAX // plan.shrinks
+        if plan.shrinks > 1 and plan.is_upgraded and plan.former_version < _BOUNDED_FROM:
+            self._frame_bytes_max = FRAME_BYTES_MAX
+
+    def look(self) -> None:
+        """Check all that was sent or committed since the last look."""
+        if self._network.largest_write > self._frame_bytes_max:
+            self._judge.broken(FRAME, f"a node has sent {self._network.largest_write:,} bytes")
+        for index, applied in islice(self._judge.ledger.items(), self._entries, None):
+            self._entries += 1
+            if (size := len(applied.command or b"")) > ENTRY_BYTES_MAX // self._plan.shrinks:
+                self._judge.broken(ENTRY, f"entry {index} has {size:,} bytes")
+
+    def disk_changed(self, node: SimulatedNode) -> None:
+        """Check the files of *node*. Only plans that shrink the log can keep a small quota."""
+        disk = node.host.disk
+        used = sum(len(file.content) for file in disk.files.values())
+        if self._plan.shrinks > 1 and used > max(self._plan.disk_quotas, default=used):
+            self._judge.broken(DISK, f"{node.name} has {used:,} bytes of files")
+        for name, file in disk.files.items():
+            if name.endswith(".snapshot") and not disk.damage:
+                size = max(_frame_sizes(file.content), default=0)
+                if size > self._frame_bytes_max:
+                    self._judge.broken(FRAME, f"{name} of {node.name} has one of {size:,} bytes")
+
+
+def _frame_sizes(snapshot: bytearray) -> Iterator[int]:
+    at = _MAGIC_BYTES
+    while at + _LENGTH.size <= len(snapshot):
+        (size,) = _LENGTH.unpack_from(snapshot, at)
+        at += _LENGTH.size + size
+        if at <= len(snapshot):
+            yield size
