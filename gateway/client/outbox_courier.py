@@ -32,7 +32,8 @@ _DELAYS_MAX = 100_000  # For how many rows a courier remembers the kind of their
 # token of this process, which may be in the middle of a rotation, or lack a role that others have.
 _FINAL_STATUSES = frozenset({400, 409, 413, 422})
 _UPGRADE_PENDING = "upgrade_pending"  # A 409 that passes.
-_OF_QUEUE = frozenset({"queue_full", "forbidden"})  # They hold for all tasks of one queue.
+# These hold for all tasks of one type and queue.
+_OF_QUEUE = frozenset({"queue_full", "forbidden", "type_refused"})
 _OF_CLUSTER = frozenset({"unauthorized", "cluster_full", "idempotency_full"})
 
 log = logging.getLogger("quorate.outbox")

@@ -223,6 +223,24 @@ def test_a_full_queue_delays_only_its_own_rows(outbox, engine, client):
     assert (orders(client), outbox.refused()) == ([1, 2, 3], [])
 
 
+@pytest.mark.slow
+def test_rows_wait_for_the_end_of_maintenance_and_for_their_type(outbox, engine, client):
+    client.begin_maintenance()
+    client.refuse_type("held")
+
+    commit(outbox, engine, confirm.submission(1), Submission("held", 2))
+    until(lambda: any("maintenance mode" in (row.reason or "") for row in outbox.waiting()))
+    client.end_maintenance()
+    until(lambda: len(outbox.waiting()) == 1)
+    client.accept_type("held")
+
+    assert outbox.flush()
+    assert (sorted(each["type"] for each in client.tasks()), outbox.refused()) == (
+        ["confirm", "held"],
+        [],
+    )
+
+
 def test_a_refused_row_is_kept_with_its_reason_and_can_be_retried(outbox, engine, client):
     taken = client.submit("other", 0, id=new_id()).id
 

@@ -216,6 +216,11 @@ class WorkerGroups:
         for group in found:
             self.fresh[group] = None
 
+    def look_later(self, groups: Iterable[WorkerGroup]) -> None:
+        """Like `look_again`, but cause no pass before the one that ends the log entry."""
+        for group in sorted(groups, key=_by_profile):
+            self.yielded[group] = None
+
     def set_free_slots(self, worker: Worker, free_slots: int) -> None:
         """Set a worker's free slots and update its position in its group.
 

@@ -45,6 +45,7 @@ CAUGHT_UP_MAX: Mapping[CatchUp, int] = MappingProxyType(
 UNITS = 8
 # The first state machine version in which a schedule's events have the queue of its task's type.
 TYPE_QUEUES_FROM = 4
+OVERLAPPED = "an earlier task has not ended"  # The usual reason for `schedule_skipped`.
 BACKLOG_FROM = 4  # The first state machine version in which a schedule has a backlog.
 
 
@@ -168,7 +169,7 @@ def _take(state: State, schedule: Schedule, occurrence_ms: int, now_ms: int) -> 
     if overlap is Overlap.ALLOW or not state.of(Schedules).is_busy(schedule.key):
         return _submit(state, schedule, occurrence_ms, now_ms)
     if overlap is Overlap.SKIP or schedule.queued_ms is not None:
-        _skip(state, schedule, "an earlier task has not ended")
+        _skip(state, schedule, OVERLAPPED)
     if overlap is Overlap.REPLACE:
         _cancel_open(state, schedule)
     if overlap is Overlap.REPLACE or (overlap is Overlap.QUEUE and schedule.queued_ms is None):

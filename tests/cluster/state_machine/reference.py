@@ -64,10 +64,15 @@ class Reference(Rules):
         self.is_refused = is_refused
         assert self.is_bounded or not is_refused
         reply = getattr(self, command.op)(command)
-        self.match()
+        if command.op != "end_maintenance":  # What has become due goes before the next lease.
+            self.match()
         return reply
 
     def submit(self, command):
+        if any(new.spec.type in self.refused_types for new in command.tasks):
+            return Refusal.TYPE_REFUSED
+        if self.is_held:
+            return Refusal.IN_MAINTENANCE
         unnamed = {self.queue_of(new) for new in command.tasks if new.spec.left_out & 1}
         if command.visible and not unnamed.issubset(command.visible):
             return Refusal.FORBIDDEN
@@ -423,6 +428,52 @@ class Reference(Rules):
         elif known.meaning != meaning:
             return Refusal.OPERATION_CONFLICT
         return Started(operation_id, is_duplicate=known is not None)
+
+    def cancel_operation(self, command):
+        operation = self.operations.get(command.operation_id)
+        if operation is None:
+            return Refusal.OPERATION_UNKNOWN
+        is_news = operation.finished_ms is None
+        if is_news:
+            operation.finished_ms, operation.is_cancelled = self.cluster_ms, True
+            operation.is_held = False
+            self.tell("operation_cancelled", operation.meaning[1])
+        return Noted(is_news)
+
+    def begin_maintenance(self, _command):
+        if self.is_held:
+            return Noted(is_news=False)
+        self.is_held = True
+        for operation in self.operations.values():
+            operation.is_held = operation.finished_ms is None
+        self.tell("maintenance_began", None)
+        return Noted(is_news=True)
+
+    def end_maintenance(self, _command):
+        if not self.is_held:
+            return Noted(is_news=False)
+        self.is_held, self.unheld_ms = False, self.cluster_ms
+        self.grace_ms = max(self.grace_ms, self.cluster_ms + self.lease_ms)
+        for operation in self.operations.values():
+            operation.is_held = False
+        for worker in self.workers.values():
+            worker.is_silent |= worker.deadline_ms <= self.cluster_ms
+        self.tell("maintenance_ended", None)
+        return Noted(is_news=True)
+
+    def refuse_type(self, command):
+        is_news = command.type not in self.refused_types
+        if is_news:
+            self.refused_types.append(command.type)
+            self.tell("type_refused", None)
+        return Noted(is_news)
+
+    def accept_type(self, command):
+        is_news = command.type in self.refused_types
+        if is_news:
+            self.refused_types.remove(command.type)
+            self.tell("type_accepted", None)
+        return Noted(is_news)
 
     def remove_dead(self, command):
         task = self.tasks.get(command.task_id)

@@ -123,6 +123,8 @@ class KnownOperation:
     total: int
     done: int = 0
     finished_ms: int | None = None
+    is_held: bool = False
+    is_cancelled: bool = False
 
 
 @dataclass
@@ -158,6 +160,9 @@ class Known:
         # The workers that reported an outcome in this log entry. Only they may prefetch tasks.
         self.reporting: list[KnownWorker] = []
         self.paused: list[str] = []
+        self.is_held = False  # Whether the maintenance mode is on.
+        self.unheld_ms = 0  # When it last ended.
+        self.refused_types: list[str] = []
         self.suspended: list[str] = []  # Nodes whose workers get no tasks.
         self.version = 1
         self.offset_ms = 0  # Calendar time minus wall time.

@@ -14,6 +14,9 @@ class Rules(Suspects):
     """The state changes that the model makes on its own, such as timeouts and scheduling."""
 
     def do_what_is_due(self):
+        if self.is_held:
+            self.go_on_with_operations()
+            return
         self.end_what_runs_too_long()
         self.lose_who_is_silent()
         while self.evicted and self.evicted[:1] == self.first_ended():
@@ -37,7 +40,8 @@ class Rules(Suspects):
         running = [task for task in self.tasks.values() if task.status == "processing"]
         limited = [task for task in running if task.spec.policy.timeout_ms is not None]
         due = [
-            (task.leased_ms + task.spec.policy.timeout_ms, task.number, task) for task in limited
+            (max(task.leased_ms, self.unheld_ms) + task.spec.policy.timeout_ms, task.number, task)
+            for task in limited
         ]
         for due_ms, _, task in sorted(due):
             if due_ms <= self.cluster_ms:
@@ -170,7 +174,7 @@ class Rules(Suspects):
 
     def go_on_with_operations(self):
         for operation in self.operations.values():
-            if operation.finished_ms is not None:
+            if operation.finished_ms is not None or operation.is_held:
                 continue
             kind = operation.meaning[0]
             for task, came in operation.meant:
@@ -238,7 +242,7 @@ class Rules(Suspects):
     def match(self):
         """Lease tasks in order, each to the least loaded worker that serves it."""
         self.suspended = [node for node in self.suspended if self.is_served_by(node)]
-        while (found := self.next_pair()) is not None:
+        while not self.is_held and (found := self.next_pair()) is not None:
             task, worker = found
             if self.is_expired(task):
                 self.finish(task, "expired")
@@ -265,7 +269,7 @@ class Rules(Suspects):
         pending = [task for task in pending if task.spec.queue not in self.paused]
         pending = [task for task in pending if worker in self.serving(task) and not task.is_suspect]
         slots = min(worker.slots - worker.blocked, worker.asked)
-        if not pending or not slots or worker.is_reserved or worker.is_silent:
+        if self.is_held or not pending or not slots or worker.is_reserved or worker.is_silent:
             return False
         task = min(pending, key=lambda task: task.sort_key)
         expires = task.expires_ms is not None and task.expires_ms <= self.wall_ms + 1_000

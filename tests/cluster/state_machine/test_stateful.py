@@ -24,8 +24,11 @@ from quorate.cluster.state_machine.commands import (
 )
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance, EndMaintenance
+from quorate.cluster.state_machine.maintenance.refused_types import AcceptType, RefuseType
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, Backoff, NewTask, Policy
+from quorate.cluster.state_machine.operations.commands import CancelOperation
 from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.output.commands import Appended, Emit, KeepLogs
 from quorate.cluster.state_machine.records.sizes import UNBOUNDED_BYTES
@@ -303,6 +306,23 @@ class Clients(RuleBasedStateMachine):
     def hold_up_or_let_go_on(self, command):
         self.do(command)
 
+    @precondition(lambda self: self.reference.version >= 5)
+    @rule(command=st.none() | ACTIONS, is_cancelled=st.booleans())
+    def begin_or_end_maintenance(self, command, is_cancelled):
+        """The mode may catch an operation that has just started."""
+        if not self.reference.is_held:
+            started = [replace(command, operation_id=f"held-{self.index}")] if command else []
+            self.do(*started, BeginMaintenance())
+            return
+        if is_cancelled:
+            self.do(*map(CancelOperation, self.reference.operations))
+        self.do(EndMaintenance())
+
+    @precondition(lambda self: self.reference.version >= 5)
+    @rule(type_=st.sampled_from(["x", "y"]), make=st.sampled_from([RefuseType, AcceptType]))
+    def refuse_or_accept_a_type(self, type_, make):
+        self.do(make(type_))
+
     @rule(command=ANYTHING)
     def ask_blindly(self, command):
         self.do(command)
@@ -432,7 +452,11 @@ class Clients(RuleBasedStateMachine):
             expected = self.reference.operations.get(operation_id)
             assert (view is None) == (expected is None)
             if view is not None:
-                assert view.is_finished
+                assert view.is_finished != expected.is_held
+                assert (view.is_held, view.is_cancelled) == (
+                    expected.is_held,
+                    expected.is_cancelled,
+                )
                 assert (view.kind, view.queue, view.type) == expected.meaning[:3]
                 assert (view.done, view.total) == (expected.done, expected.total)
 

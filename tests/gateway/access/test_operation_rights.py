@@ -1,0 +1,26 @@
+"""A token for some queues lists and cancels only the operations on those queues."""
+
+import asyncio
+
+import pytest
+
+from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance
+from quorate.cluster.state_machine.operations.commands import PurgeQueue, RetryDead
+from quorate.gateway.client.client import Client
+from quorate.gateway.client.errors import RequestRefused
+from quorate.gateway.wire.ids import new_id
+
+pytestmark = pytest.mark.asyncio(loop_scope="module")
+
+
+async def test_operations_on_other_queues_and_on_all_queues_are_hidden(guarded, replica):
+    own, other, everywhere = new_id(), new_id(), new_id()
+    commands = PurgeQueue(own, "shop"), PurgeQueue(other, "payroll"), RetryDead(everywhere)
+    await asyncio.gather(*map(replica.propose, (*commands, BeginMaintenance())))
+
+    async with Client(guarded.url, token=guarded.issue("team", ["operate"], ["shop"])) as team:
+        assert [each["id"] for each in await team.operations()] == [own]
+        for hidden in (other, everywhere):
+            with pytest.raises(RequestRefused, match="operation_unknown"):
+                await team.cancel_operation(hidden)
+        assert (await team.cancel_operation(own))["cancelled"] is True
