@@ -29,6 +29,7 @@ from quorate.chaos.simulation.clients.deployer import Deployer
 from quorate.chaos.simulation.clients.historian import Historian
 from quorate.chaos.simulation.clients.idle_fleet import IdleFleet
 from quorate.chaos.simulation.clients.limit_admin import LimitAdmin
+from quorate.chaos.simulation.clients.maintainer import Maintainer
 from quorate.chaos.simulation.clients.maximizer import Maximizer
 from quorate.chaos.simulation.clients.output import Emitter, Follower
 from quorate.chaos.simulation.clients.queue_admin import Steward
@@ -197,7 +198,7 @@ class Simulation:
 
     def _ask_checkers(self) -> None:
         for name, verdict in check(self.evidence()).items():
-            if name == "liveness" and self.plan.disk_quotas:
+            if name == "liveness" and (self.plan.disk_quotas or self.plan.maintainers):
                 continue  # It takes a refusal for an outage. `_heal` has checked that nodes answer.
             if verdict.status is Status.BROKEN:
                 self.judge.broken(f"the checker '{name}'", verdict.why)
@@ -227,6 +228,7 @@ class Simulation:
     def _heal(self) -> None:
         self.cluster.heal()
         self._finish_changing()
+        self._finish_maintenance()
         living = self.cluster.living
         probes = [
             _Probe(self.world, self.cluster.network, f"probe-{node.name}", [node],
@@ -265,6 +267,15 @@ class Simulation:
         for node in list(self.cluster.nodes):
             if not self.judge.members.include(node.name):
                 self.cluster.retire(node)
+
+    def _finish_maintenance(self) -> None:
+        """Wait until the operators have lifted all that they have stopped."""
+        maintainers = [each for each in self.clients if isinstance(each, Maintainer)]
+        deadline = self.world.now + CHANGE_SECONDS
+        while not (all(each.is_done for each in maintainers) or self.world.is_halted):
+            if self.world.now >= deadline:
+                self.judge.broken("maintenance can be ended once faults are healed", "it lasts")
+            self._run_until(self.world.now + 0.2)
 
     def _converge(self) -> None:
         for client in self.clients:
@@ -340,6 +351,7 @@ class Simulation:
             (ScheduleAdmin, plan.schedulers),
             (LimitAdmin, plan.limiters),
             (Deployer, plan.deployers),
+            (Maintainer, plan.maintainers),
             (Broadcaster, plan.broadcasters),
             (Emitter, plan.emitters),
             (Follower, plan.followers),
@@ -376,6 +388,8 @@ class Simulation:
             client.on_broken = self.judge.broken
         if kind is Archivist:
             client.on_backup = self.cluster.bodies.backed_up
+        if kind is Maintainer:
+            client.until_seconds = plan.seconds
         if kind is Historian:
             client.ledger = self.judge.ledger
         if issubclass(kind, Submitter):

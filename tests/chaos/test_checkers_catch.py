@@ -93,6 +93,7 @@ UNSEEN = {
         for name, bug in bugs().items()
         if (bug.profile or "").endswith("archive")
     },
+    **{name: "real runs are never held" for name, bug in bugs().items() if bug.profile == "held"},
     **{name: "real runs use no topics" for name, bug in bugs().items() if bug.profile == "flooded"},
     **{
         name: "real runs have few workers and no limits"

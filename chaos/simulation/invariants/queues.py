@@ -16,6 +16,7 @@ from quorate.chaos.simulation.invariants.disk_quota import DiskPromises
 from quorate.chaos.simulation.invariants.duplicates import DuplicatePromises
 from quorate.chaos.simulation.invariants.flow_control import FlowPromises
 from quorate.chaos.simulation.invariants.lost_workers import Finding, Losses
+from quorate.chaos.simulation.invariants.maintenance import MaintenancePromises
 from quorate.chaos.simulation.invariants.owners import OwnerPromises
 from quorate.chaos.simulation.invariants.retries import RetryPromises
 from quorate.chaos.simulation.invariants.schedules import SchedulePromises
@@ -159,6 +160,7 @@ class Promises:
         self._tagged = TaggedTurns(machine)
         self._owners = OwnerPromises(machine)
         self._uploads = UploadPromises(machine)
+        self._maintenance = MaintenancePromises(machine)
         self._disk = DiskPromises(machine)
 
     def before(self) -> None:
@@ -176,6 +178,7 @@ class Promises:
             is_new = isinstance(reply, Started) and not reply.is_duplicate
             if is_new and isinstance(command, _STARTING):
                 self._begun[command.operation_id] = _Begun(command, index)
+        yield from self._maintenance.after(answered, events)
         yield from self._duplicates.after(answered, events)
         yield from self._types.after(answered, events)
         yield from self._schedules.after(answered, events)
@@ -279,6 +282,8 @@ class Promises:
             if known is not None and known.finished_ms is None:
                 continue
             del self._begun[id_]
+            if known is not None and known.is_cancelled:
+                continue
             if known is not None and known.is_cut_short and self._machine.state.disk.quotas:
                 continue  # Archived tasks are retried only while there is room.
             for task_id, place in self._places.items():

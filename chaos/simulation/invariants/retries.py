@@ -131,6 +131,8 @@ class RetryPromises:
         self._attempts[task_id] = attempt
 
     def _check_timers(self) -> Iterator[Finding]:
+        if self._machine.state.maintenance.mode is not None:
+            return
         now_ms = self._machine.wall_time_ms
         for task_id, due_ms in self._due_ms.items():
             if due_ms <= now_ms:

@@ -16,13 +16,18 @@ from quorate.cluster.state_machine.calendar import SET_BACKS_FROM, set_backs
 from quorate.cluster.state_machine.commands import Command, SetCalendar
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.maintenance.mode import EndMaintenance
 from quorate.cluster.state_machine.model import FINAL, TaskStatus
 from quorate.cluster.state_machine.schedules.commands import (
     PutSchedule,
     RunSchedule,
     ScheduleChanged,
 )
-from quorate.cluster.state_machine.schedules.due_occurrences import BACKLOG_FROM, FULL_PAUSE_MS
+from quorate.cluster.state_machine.schedules.due_occurrences import (
+    BACKLOG_FROM,
+    FULL_PAUSE_MS,
+    OVERLAPPED,
+)
 from quorate.cluster.state_machine.schedules.records import (
     SET_BACK_MS,
     CatchUp,
@@ -137,7 +142,7 @@ class SchedulePromises:
                 skips.pop(event.schedule, None)
             elif event.task_id is None:
                 yield from self._happened(event, event.schedule)
-                if event.kind == "schedule_skipped" and self._has_backlog(event.schedule):
+                if event.error == OVERLAPPED and self._has_backlog(event.schedule):
                     skips[event.schedule] += 1
             else:
                 if event.kind == "submitted" and event.task_id not in by_hand:
@@ -163,7 +168,7 @@ class SchedulePromises:
                 # time.
                 if isinstance(command, SetCalendar):
                     each.is_in_order = False
-                elif isinstance(command, BeginTerm):
+                elif isinstance(command, BeginTerm | EndMaintenance):
                     each.heard_ms = self._machine.cluster_time_ms
 
     def _changed(self, name: str, definition: Definition) -> None:
@@ -259,6 +264,8 @@ class SchedulePromises:
             self._open[name].add(task_id)
 
     def _late(self) -> Iterator[Finding]:
+        if self._machine.state.maintenance.mode is not None:
+            return
         now_ms = self._machine.cluster_time_ms
         for name, followed in self._followed.items():
             if self._is_queue_full(followed.definition):

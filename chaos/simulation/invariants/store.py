@@ -190,6 +190,8 @@ class _Model:
 
     def _overdue(self) -> Iterator[Finding]:
         state = self._machine.state
+        if state.maintenance.mode is not None:
+            return
         due_ms, due_wall_ms = self._machine.next_deadline()
         # An entry that has used up its work budget leaves the rest to the next, which is due now.
         goes_on = not state.units_left and (due_wall_ms or inf) <= state.now.wall_ms

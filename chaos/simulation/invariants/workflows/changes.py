@@ -165,7 +165,8 @@ class _Replay:
         tasks.update(after)
         date_ms = machine.wall_time_ms + machine.calendar_offset_ms
         times = machine.wall_time_ms, date_ms, machine.cluster_time_ms
-        is_settled = command is None and machine.state.units_left > 0
+        is_held = machine.state.maintenance.mode is not None
+        is_settled = command is None and machine.state.units_left > 0 and not is_held
         unread = frozenset(each[:2] for each in machine.state.archive.awaited)
         self._changes.append(
             Change(

@@ -109,13 +109,16 @@ class StepPromises:
         old, new = change.before[command.task_id], change.after[command.task_id]
         ids, what = self._signal_ids[old.id], f"{command.signal_id} for {old.id}: {change.reply}"
         added = {name: step.result for name, step in new.steps.items() if name not in old.steps}
+        refusal = change.reply.refusal if isinstance(change.reply, Refused) else None
+        if refusal is Refusal.IN_MAINTENANCE and not added:
+            return
         if command.signal_id in ids:
             if added or isinstance(change.reply, Refused):
                 yield "a repeated signal is acknowledged, and stored once", what
         elif old.status.is_final:
             if added or not isinstance(change.reply, Refused):
                 yield "an ended task takes no signals", what
-        elif isinstance(change.reply, Refused) and change.reply.refusal is Refusal.CLUSTER_FULL:
+        elif refusal is Refusal.CLUSTER_FULL:
             if added:
                 yield "a refused signal is not stored", what
         else:
