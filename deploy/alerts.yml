@@ -33,6 +33,18 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has an older copy of its data, and waits for another member"
+      - alert: QuorateInMaintenance
+        expr: max(quorate_maintenance) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The cluster is in maintenance mode, and neither accepts nor starts tasks"
+      - alert: QuorateTypeRefused
+        expr: max(quorate_refused_types) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "An operator has refused {{ $value }} task types"
       - alert: QuorateTasksLost
         expr: quorate_lost_backups > 0
         labels: {severity: critical}

@@ -16,6 +16,7 @@ import { cluster } from "./pages/cluster.js";
 import { failures } from "./pages/failures.js";
 import { limits } from "./pages/limits.js";
 import { log } from "./pages/log.js";
+import { maintenance } from "./pages/maintenance.js";
 import { overview } from "./pages/overview.js";
 import { queue } from "./pages/queue.js";
 import { queues } from "./pages/queues.js";
@@ -52,6 +53,7 @@ const pageOf = ([first, second]) =>
 		limits,
 		store,
 		log,
+		maintenance,
 		chaos,
 	})[first];
 
@@ -177,6 +179,7 @@ function header() {
 	paint(
 		document.getElementById("banners"),
 		nodes.isLost ? lost() : staleness.seconds > STALE_SECONDS && h("p.banner.warn", stale()),
+		nodes.isHeld && held(),
 		access.warning && h("p.banner.warn", `Warning: ${access.warning}.`),
 	);
 	document.body.classList.toggle("lost", nodes.isLost);
@@ -189,6 +192,14 @@ function stale() {
 			: `for ${duration(Math.round(staleness.seconds))}`;
 	return `This node has heard no leader ${since}. Its data may be out of date, and nothing can be changed.`;
 }
+
+const held = () =>
+	h(
+		"p.banner.warn",
+		"The cluster is in ",
+		link(["maintenance"], "maintenance mode"),
+		": no task is accepted or started.",
+	);
 
 const ownName = () => nodes.own ?? location.host;
 

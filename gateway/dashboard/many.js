@@ -1,7 +1,7 @@
 // Actions on many tasks: count them, ask the user, and report the outcome.
 
 import { change, get, part } from "./api.js";
-import { agreed, tell } from "./ask.js";
+import { act, agreed, tell } from "./ask.js";
 import { counted } from "./format.js";
 
 const POLL_MS = 500;
@@ -64,11 +64,17 @@ function confirmed(action, count) {
 	});
 }
 
-/** Show a message when the operation has finished. */
+/** Show a message when the operation has finished. If it takes a while, offer to stop it. */
 export function follow(id, past) {
+	const stop = () => act(() => change("POST", `operations/${part(id)}/cancel`), "It has ended.");
+	let isOffered = false;
 	const timer = setInterval(async () => {
 		const operation = await get(`operations/${part(id)}`).catch(() => null);
-		if (operation && !operation.finished) return;
+		if (operation && !operation.finished) {
+			if (!isOffered) tell("The operation is running.", { undo: { label: "Stop", run: stop } });
+			isOffered = true;
+			return;
+		}
 		clearInterval(timer);
 		const rest = operation?.cut_short ? " The cluster is too full for the others." : "";
 		if (operation) tell(`${counted(operation.done, "task was", "tasks were")} ${past}.${rest}`);

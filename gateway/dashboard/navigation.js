@@ -19,6 +19,7 @@ export const PAGES = [
 	{ name: "Store", path: "store", key: "k", tab: "Keys" },
 	{ name: "Topics", path: "topics", key: "m", under: "store" },
 	{ name: "Cluster", path: "cluster", key: "c", tab: "Nodes" },
+	{ name: "Maintenance", path: "maintenance", key: "h", under: "cluster" },
 	{ name: "Raft log", path: "log", key: "l", under: "cluster" },
 	{ name: "Experiments", path: "chaos", key: "x", under: "cluster" },
 ];

@@ -2,16 +2,25 @@
 
 import { authorization } from "./access.js";
 import { get } from "./api.js";
+import { isHeld } from "./verdicts.js";
 
 const TRIES = 2;
 const PAUSE_MS = 500;
 const ANSWER_MS = 1_500;
 
-export const nodes = { own: null, others: [], rules: 0, isLost: false, lostAt: null };
+export const nodes = {
+	own: null,
+	others: [],
+	rules: 0,
+	isHeld: false,
+	isLost: false,
+	lostAt: null,
+};
 
 /** Remember the nodes. `own` stays null if a gateway or a proxy serves this page. */
 function learn(listed) {
 	nodes.own = listed.find((node) => node.url && sameHost(node.url))?.id ?? null;
+	nodes.isHeld = isHeld(listed);
 	nodes.others = listed.filter(
 		(node) => /^https?:\/\//.test(node.url ?? "") && !sameHost(node.url),
 	);

@@ -34,6 +34,12 @@ export function upToDate(listed) {
 	);
 }
 
+/** Whether the node that has applied the most is in maintenance mode. */
+export function isHeld(listed) {
+	const views = listed.flatMap((node) => node.cluster ?? []);
+	return Boolean(views.sort((a, b) => b.applied_index - a.applied_index)[0]?.maintenance);
+}
+
 /** Whether `node` may be stopped now, and why. */
 export function mayStop(node, listed) {
 	const needed = Math.floor(listed.length / 2) + 1;
@@ -66,6 +72,7 @@ export function ofCluster(listed) {
 		: ofNoLeader(listed);
 	const trouble = ofOlderCopies(listed, leader) ?? usual ?? ofDamage(listed);
 	if (trouble) return { path: ["cluster"], ...trouble };
+	if (isHeld(listed)) return warn("The cluster is in maintenance mode.", { path: ["maintenance"] });
 	const answering =
 		listed.length === 1 ? "it is the only node" : `all ${listed.length} nodes answer`;
 	return good(`${leader} leads; ${answering}.`, { path: ["cluster"] });

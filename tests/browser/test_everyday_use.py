@@ -1,5 +1,6 @@
 """What developers ask of the dashboard every day. `QUORATE_TEST_BROWSER=1` runs these tests."""
 
+import asyncio
 import os
 
 import pytest
@@ -7,6 +8,9 @@ from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import expect
 
 from quorate import Context, GiveUp, task
+from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance
+from quorate.cluster.state_machine.operations.commands import PurgeQueue
+from quorate.gateway.wire.ids import new_id
 from tests.browser.visits import HOSTILE, take_picture
 
 pytestmark = pytest.mark.skipif(
@@ -215,3 +219,33 @@ def test_messages_of_topics_appear_as_text(opened, client):
     client.publish("news", HOSTILE)
 
     expect(tab.get_by_role("row", name="news")).to_contain_text(HOSTILE[:-1])
+
+
+def test_an_operator_holds_the_cluster_refuses_a_type_and_stops_a_purge(
+    opened, quorate_cluster, client
+):
+    client.submit("export", queue="exports")
+    tab = opened.open("maintenance")
+
+    async def hold_a_purge():  # Only one that shares its entry with the mode is sure to be held.
+        commands = PurgeQueue(new_id(), "exports"), BeginMaintenance(HOSTILE)
+        await asyncio.gather(*map(quorate_cluster._replica.propose, commands))
+
+    quorate_cluster._node_portal.run(hold_a_purge())
+
+    expect(tab.locator("#banners")).to_contain_text("The cluster is in maintenance mode")
+    expect(tab.locator(".callout")).to_contain_text(HOSTILE[:-1])
+    tab.get_by_role("button", name="Refuse a type").click()
+    tab.get_by_role("dialog").get_by_label("Type", exact=True).fill(HOSTILE)
+    tab.get_by_role("dialog").get_by_role("button", name="Refuse").click()
+    expect(tab.get_by_role("table", name="Refused types")).to_contain_text(HOSTILE[:-1])
+    expect(tab.get_by_role("table", name="Bulk operations")).to_contain_text("held")
+    take_picture(tab, "maintenance")
+    assert Axe().run(tab).response["violations"] == []
+    for button, verb in (("Stop", "Stop"), ("Accept", "Accept"), ("End maintenance", "End")):
+        tab.get_by_role("button", name=button).click()
+        tab.get_by_role("dialog").get_by_role("button", name=verb).click()
+
+    expect(tab.locator("#banners")).to_be_empty()
+    assert client.maintenance() == {"mode": None, "refused_types": []}
+    assert [each["status"] for each in client.tasks()] == ["pending"]

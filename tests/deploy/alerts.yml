@@ -13,6 +13,8 @@ tests:
       - {series: 'quorate_applied_index{instance="a"}', values: "19900+100x90"}
       - {series: 'quorate_clock_error_seconds{instance="a"}', values: "-0.4x90"}
       - {series: 'quorate_awaited_members{instance="a"}', values: "0x90"}
+      - {series: 'quorate_maintenance{instance="a"}', values: "0x90"}
+      - {series: 'quorate_refused_types{instance="a"}', values: "0x90"}
       - {series: 'quorate_lost_backups{instance="a"}', values: "0x90"}
       - {series: 'quorate_damaged_files_total{instance="a"}', values: "1x90"}
       - {series: 'quorate_log_sync_duration_seconds_sum{instance="a"}', values: "0+6x90"}
@@ -62,6 +64,8 @@ tests:
       - {series: 'quorate_applied_index{instance="b"}', values: "100x30"}
       - {series: 'quorate_clock_error_seconds{instance="a"}', values: "-90x30"}
       - {series: 'quorate_awaited_members{instance="a"}', values: "1x30"}
+      - {series: 'quorate_maintenance{instance="a"}', values: "1x30"}
+      - {series: 'quorate_refused_types{instance="a"}', values: "1x30"}
       - {series: 'quorate_lost_backups{instance="a"}', values: "1x30"}
       - {series: 'quorate_missing_bodies{instance="a"}', values: "1x30"}
       - {series: 'quorate_upkeep_failures_total{instance="a"}', values: "0+1x30"}
@@ -115,6 +119,8 @@ tests:
           - {labels: '{alertname="QuorateManyElections"}', value: 1}
           - {labels: '{alertname="QuorateNodeBehind"}', value: 1}
           - {labels: '{alertname="QuorateNodeDoesNotVote"}', value: 1}
+          - {labels: '{alertname="QuorateInMaintenance"}', value: 1}
+          - {labels: '{alertname="QuorateTypeRefused"}', value: 1}
           - {labels: '{alertname="QuorateTasksLost"}', value: 1}
           - {labels: '{alertname="QuorateBodiesMissing"}', value: 1}
           - {labels: '{alertname="QuorateUpkeepFails"}', value: 1}

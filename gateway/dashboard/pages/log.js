@@ -52,6 +52,7 @@ const TASKS = {
 	scheduled: "finished waiting for dependencies",
 	step: "added or ended {steps}",
 	warning: "got a warning",
+	notification_refused: "sent no notification",
 	cancel_requested: "{was} asked to stop",
 	completed: "{was} completed by {worker}",
 	failed: "failed for good",
@@ -72,6 +73,11 @@ const OTHERS = {
 	key_expired: "Expired in {bucket}: {keys}",
 	key_evicted: "Evicted in {bucket}: {keys}",
 	owners_changed: "The {error}",
+	maintenance_began: "Maintenance began",
+	maintenance_ended: "Maintenance ended",
+	type_refused: "The type {error} was refused",
+	type_accepted: "The type {error} was accepted again",
+	operation_cancelled: "The operation {error} was cancelled",
 	worker_joined: "{worker} joined through {node}",
 	worker_draining: "{worker} gets no more tasks",
 	worker_left: "{worker} left",
@@ -292,7 +298,7 @@ function changes({ events, term }, names, types) {
 					(schedule ? `The schedule {schedule} was ${kind.slice(9)}` : ""),
 				values,
 			),
-			error && !/^(limit_|owners_|step$)/.test(kind) && h("span.error", error),
+			error && !/^(limit_|owners_|type_|operation_|step$)/.test(kind) && h("span.error", error),
 		);
 	});
 }
