@@ -66,16 +66,16 @@ class Processes:
         urls = [f"http://{self.http[name]}" for name in names]
         return Client(urls, patience_seconds=PATIENCE_SECONDS)
 
-    async def start_node(self, name: str, members: Sequence[str]) -> None:
+    async def start_node(self, name: str, members: Sequence[str], *options: str) -> None:
         cluster = ",".join(f"{each}={self.raft[each]}" for each in members)
         flags = [f"--cluster={cluster}", f"--http={self.http[name]}", f"--data={self.data / name}"]
         flags.append(f"--disk-bytes-max={self._disk_bytes_max}")
         if self._node_mib:
             flags.append(f"--memory-bytes-max={self._node_mib * MIB // 3}")
-        await self._start(name, "node", f"--id={name}", *flags)
+        await self.start(name, "node", f"--id={name}", *flags, *options)
 
     async def run(self, command: str, *arguments: str) -> None:
-        await self._start(command, command, *arguments)
+        await self.start(command, command, *arguments)
         if await self.children[command].wait():
             raise self._failure(command)
         del self.children[command]
@@ -97,7 +97,7 @@ class Processes:
                     self.peak_mib[name] = max(self.peak_mib[name], _memory_mib(child.pid))
             await asyncio.sleep(0.5)
 
-    async def _start(self, name: str, *arguments: str) -> None:
+    async def start(self, name: str, *arguments: str) -> None:
         child = self.children[name] = await Child.start(
             name,
             arguments,

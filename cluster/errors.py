@@ -15,6 +15,7 @@ QuorateError
 ├── StorageError            the data directory cannot be used
 │   ├── StorageDamaged      a file is damaged
 │   ├── BackupIncomplete    a backup was saved, but lacks bodies that no member has
+│   ├── BackupDiscarded     a backup was not saved, because it lacks such bodies
 │   └── StorageMismatch     the directory belongs to another node, cluster or version
 ├── WireError               a peer violated the protocol
 ├── BrokenPromise           an invariant was violated; the node stops
@@ -110,6 +111,10 @@ class StorageDamaged(StorageError):
 
 class BackupIncomplete(StorageError):
     """A backup was saved and can be restored, but lacks bodies that were damaged."""
+
+
+class BackupDiscarded(StorageError):
+    """A backup lacks bodies, and was not saved, because it would take the place of a whole one."""
 
 
 class StorageMismatch(StorageError):

@@ -1,8 +1,8 @@
-"""Regular backups: a node saves all data in a directory, and deletes its oldest backups there.
+"""Regular backups: a node saves all data in a folder, and deletes its oldest backups there.
 
-Each node that has a backup directory makes its own backups, so that the backups do not depend on
-one host. If a backup fails, the node keeps running: it logs the failure, shows it in the metrics,
-and tries again.
+Each node that has a backup folder makes its own backups, so that the backups do not depend on one
+host. If a backup fails, the node keeps running: it logs the failure, shows it in the metrics, and
+tries again. All that it knows of a backup is in the file's name, so a restart changes nothing.
 """
 
 from __future__ import annotations
@@ -11,29 +11,43 @@ import asyncio
 import contextlib
 import logging
 import re
-from collections.abc import AsyncIterator
-from pathlib import Path
+from collections.abc import AsyncIterator, Callable
 from typing import NamedTuple
 
-from quorate.cluster.errors import BackupIncomplete, QuorateError, StorageError
+from quorate.cluster.daemon_thread import DaemonThread
+from quorate.cluster.errors import BackupDiscarded, BackupIncomplete, QuorateError, StorageError
 from quorate.cluster.replica import Replica
 from quorate.cluster.snapshots import copies
+from quorate.cluster.snapshots.targets import Target
 from quorate.gateway.schema import timestamps
 from quorate.gateway.wire.ids import wall_ms
+from quorate.node.backup_storage import age, places
 
 # The delay before retrying a failed backup, unless the backup interval is shorter.
 RETRY_SECONDS = 60.0
 LEADER_SECONDS = 60.0  # How long to wait for a leader, for example while all nodes start.
-SUFFIX = ".backup"
+_INCOMPLETE = ".incomplete"
+# Up to Quorate 0.3.0, the names had no cluster id.
+_NAME = re.compile(
+    r"quorate-(?P<node>.+)-(?P<time>\d{8}T\d{6}\.\d{3}Z)(?:-(?P<cluster>\w+))?"
+    r"(?P<incomplete>\.incomplete)?\.backup(?:\.age)?"
+)
 _log = logging.getLogger(__name__)
 
 
 class BackupSettings(NamedTuple):
-    """The directory for backups, the interval, and how many to keep."""
+    """The folder for backups, the interval, how many to keep, and the keys to encrypt them to."""
 
-    directory: Path
+    directory: places.Place
     interval_seconds: float
     keep: int
+    recipients: tuple[age.Recipient, ...] = ()
+
+
+class _Saved(NamedTuple):
+    made_ms: int
+    name: str
+    is_whole: bool
 
 
 class RegularBackups:
@@ -42,9 +56,11 @@ class RegularBackups:
     def __init__(self, replica: Replica, settings: BackupSettings) -> None:
         self._replica = replica
         self._settings = settings
-        self._prefix = f"quorate-{replica.node_id}-"
+        self._folder = places.folder(settings.directory)
+        self._thread = DaemonThread("backups")
         self._began_ms = wall_ms()
-        self._newest_ms: int | None = None  # When the newest backup was made.
+        self._saved: list[_Saved] = []  # Oldest first.
+        self._has_failed = False
 
     @property
     def interval_seconds(self) -> float:
@@ -53,73 +69,116 @@ class RegularBackups:
 
     @property
     def age_seconds(self) -> float:
-        """The age of this node's newest backup.
+        """The age of this node's newest whole backup. If there is none, the node's uptime."""
+        whole = self._whole()
+        return _seconds_since(whole[-1].made_ms if whole else self._began_ms)
 
-        If there is no backup, this is the node's uptime.
-        """
-        since_ms = self._began_ms if self._newest_ms is None else self._newest_ms
-        return max(0, wall_ms() - since_ms) / 1000
+    @property
+    def is_failing(self) -> bool:
+        """Whether the last attempt failed, or the newest backup is incomplete."""
+        return self._has_failed or any(not each.is_whole for each in self._saved[-1:])
 
     @contextlib.asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
         """Make backups until the `with` block ends, then cancel any backup in progress."""
-        task = asyncio.create_task(self._run())
-        try:
-            yield
-        finally:
-            task.cancel()
-            await asyncio.gather(task, return_exceptions=True)
+        with self._thread:
+            task = asyncio.create_task(self._run())
+            try:
+                yield
+            finally:
+                task.cancel()
+                await asyncio.gather(task, return_exceptions=True)
 
     async def _run(self) -> None:
-        pause = 0.0
         while True:
-            await asyncio.sleep(pause)
             try:
-                await asyncio.to_thread(self._look)
-                if self._newest_ms is None or self.age_seconds >= self.interval_seconds:
+                await self._look()
+                if self._due_in_seconds() <= 0:
                     await self._back_up()
-                pause = self.interval_seconds - self.age_seconds
-            except (QuorateError, OSError) as error:
-                _log.error("backup failed (last good backup: %s): %s", self._told(), error)
-                pause = min(RETRY_SECONDS, self.interval_seconds)
+            except Exception as error:  # noqa: BLE001 - Not even a bug may end the backups.
+                _log.error(
+                    "backup failed (last good backup: %s): %s", self._told(), error,
+                    exc_info=not isinstance(error, QuorateError),
+                )  # fmt: skip
+                self._has_failed = True
+                await asyncio.sleep(min(RETRY_SECONDS, self.interval_seconds))
+            else:
+                self._has_failed = False
+                await asyncio.sleep(self._due_in_seconds())
+
+    async def _look(self) -> None:
+        """Find this node's backups, which may predate a restart."""
+        names = await self._thread.call(self._folder.names)
+        if not self._replica.cluster_id:  # A new node learns it from the leader.
+            index = await self._replica.committed_index(timeout_seconds=LEADER_SECONDS)
+            await self._replica.wait_applied(index, timeout_seconds=LEADER_SECONDS)
+        # A backup from the future was made by a wrong clock. It must not count as the newest.
+        own, now_ms = filter(None, map(self._own, names)), wall_ms()
+        self._saved = sorted(each for each in own if each.made_ms <= now_ms)
 
     async def _back_up(self) -> None:
-        made_ms = wall_ms()
-        stamp = re.sub("[-:]", "", timestamps.written(made_ms) or "")
-        path = self._settings.directory / f"{self._prefix}{stamp}{SUFFIX}"
+        await self._clean(self._folder.remove_drafts, lambda name: self._own(name) is not None)
+        async with self._replica.copy(timeout_seconds=LEADER_SECONDS) as copy:
+            self._saved.append(await self._save(copy, wall_ms()))
+        # A backup goes only if enough newer ones are at least as good.
+        keep = self._settings.keep
+        incomplete = [each for each in self._saved[:-keep] if not each.is_whole]
+        if old := [each.name for each in (*self._whole()[:-keep], *incomplete)]:
+            await self._clean(self._folder.remove, old)
+
+    async def _save(self, copy: copies.SnapshotCopy, made_ms: int) -> _Saved:
+        name = self._name(made_ms)
+        target = self._target(name)
+        with contextlib.suppress(BackupDiscarded):
+            size = await copies.save(copy.parts(), target, must_be_whole=True)
+            _log.info("saved a backup as %s (%d bytes)", target.name, size)
+            return _Saved(made_ms, name, is_whole=True)
+        # Only the end of a backup shows what it lacks, and S3 cannot rename an upload.
+        name = self._name(made_ms, mark=_INCOMPLETE)
+        target = self._target(name)
         try:
-            async with self._replica.copy(timeout_seconds=LEADER_SECONDS) as copy:
-                size = await copies.save(copy.parts(), path)
-        except BackupIncomplete as error:  # Another try would not be better.
-            _log.error("saved %s: %s", path, error)
-        else:
-            _log.info("saved a backup as %s (%d bytes)", path, size)
-        self._newest_ms = made_ms
-        await asyncio.to_thread(self._delete_oldest)
+            await copies.save(copy.parts(), target)
+        except BackupIncomplete as error:
+            _log.error("saved %s (last good backup: %s): %s", target.name, self._told(), error)
+        return _Saved(made_ms, name, is_whole=False)
 
-    def _look(self) -> None:
-        """Create the backup directory and find the newest backup, which may predate a restart.
-
-        Raises:
-            StorageError: the folder cannot be created or read.
-        """
-        folder = self._settings.directory
+    async def _clean(self, remove: Callable[..., None], which: object) -> None:
+        """A node that may not delete in the folder still makes backups."""
         try:
-            folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-            present = self._present()
-            self._newest_ms = int(present[-1].stat().st_mtime * 1000) if present else None
-        except OSError as error:
-            raise StorageError(f"cannot use {folder}: {error.strerror}") from error
+            await self._thread.call(remove, which)
+        except StorageError as error:
+            _log.warning("old backups may be left: %s", error)
 
-    def _delete_oldest(self) -> None:
-        """Delete this node's oldest backups, and incomplete files left by killed processes."""
-        drafts = self._settings.directory.glob(f".{self._prefix}*.tmp")
-        for path in (*self._present()[: -self._settings.keep], *drafts):
-            path.unlink(missing_ok=True)
+    def _name(self, made_ms: int, *, mark: str = "") -> str:
+        time = re.sub("[-:]", "", timestamps.written(made_ms))
+        end = age.SUFFIX if self._settings.recipients else ""
+        node, cluster = self._replica.node_id, self._replica.cluster_id
+        return f"quorate-{node}-{time}-{cluster}{mark}.backup{end}"
 
-    def _present(self) -> list[Path]:
-        """This node's backups, oldest first."""
-        return sorted(self._settings.directory.glob(f"{self._prefix}*{SUFFIX}"))
+    def _own(self, name: str) -> _Saved | None:
+        """The backup with this name, if this node has made it in this cluster."""
+        found = _NAME.fullmatch(name)
+        if found is None or found["node"] != self._replica.node_id:
+            return None
+        time = re.sub(r"(....)(..)(..)T(..)(..)", r"\1-\2-\3T\4:\5:", found["time"])
+        made_ms = timestamps.parse(time)
+        if made_ms is None or found["cluster"] not in {None, self._replica.cluster_id}:
+            return None
+        return _Saved(made_ms, name, is_whole=not found["incomplete"])
+
+    def _target(self, name: str) -> Target:
+        return age.encrypted(self._folder.target(name), self._settings.recipients)
+
+    def _whole(self) -> list[_Saved]:
+        return [each for each in self._saved if each.is_whole]
+
+    def _due_in_seconds(self) -> float:
+        """An incomplete backup counts here, because an early repetition would not be better."""
+        return self.interval_seconds - _seconds_since(self._saved[-1].made_ms) if self._saved else 0
 
     def _told(self) -> str:
-        return "none" if self._newest_ms is None else f"{self.age_seconds / 3600:.1f} hours old"
+        return f"{self.age_seconds / 3600:.1f} hours old" if self._whole() else "none"
+
+
+def _seconds_since(time_ms: int) -> float:
+    return max(0, wall_ms() - time_ms) / 1000

@@ -47,6 +47,9 @@ UPWARD = {
 SEAMS = {
     "pysyncobj": {"cluster/raft/pysyncobj_adapter.py"},
     "docker": {"chaos/targets/engine.py"},
+    "boto3": {"node/backup_storage/s3.py"},
+    "botocore": {"node/backup_storage/s3.py"},
+    "pyrage": {"node/backup_storage/age.py"},
     "pydantic": {"gateway/wire/pydantic_types.py"},
     "opentelemetry": {
         f"gateway/tracing/{name}.py"

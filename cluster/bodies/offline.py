@@ -59,16 +59,16 @@ class DirectoryBodies(OfflineBodies):
 
 
 class BackupBodies(OfflineBodies):
-    """Remembers where each body is in a backup. Those of a stream go to a temporary file."""
+    """Remembers where each body is in a backup. Those of a stream go to the file *spool*."""
 
-    def __init__(self, path: Path | None) -> None:
+    def __init__(self, path: Path | None, spool: IO[bytes] | None = None) -> None:
         super().__init__()
         # Each reference and its offset, by the high bits of its number. There may be millions.
         self._places: defaultdict[int, bytearray] = defaultdict(bytearray)
         self.missing = 0  # How many bodies the backup lists, but does not carry.
         self._is_copy = path is None
         self._file: IO[bytes] = (
-            path.open("rb") if path else tempfile.SpooledTemporaryFile(_SPOOLED_BYTES)  # noqa: SIM115
+            path.open("rb") if path else spool or tempfile.SpooledTemporaryFile(_SPOOLED_BYTES)  # noqa: SIM115
         )
         weakref.finalize(self, self._file.close)
 

@@ -1,4 +1,4 @@
-"""Streams a snapshot file as a backup, and saves such a stream to a file or a pipe.
+"""Streams a snapshot file as a backup, and saves such a stream to a target.
 
 The checksums are verified both when the snapshot is read and when the backup is written. A file is
 renamed to its final name only when it is complete and durable.
@@ -7,22 +7,19 @@ renamed to its final name only when it is complete and durable.
 from __future__ import annotations
 
 import asyncio
-import errno
 import logging
-import os
-import stat
 from collections.abc import AsyncIterator, Iterable, Iterator
-from concurrent.futures import Executor, ThreadPoolExecutor
-from contextlib import asynccontextmanager, contextmanager
+from concurrent.futures import Executor
+from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
-from typing import BinaryIO
 
 from quorate.cluster import body_frames
 from quorate.cluster.bodies.live_list import LiveList
 from quorate.cluster.bodies.pack import batches
 from quorate.cluster.bodies.store import FETCH_SECONDS, BodyStore
-from quorate.cluster.errors import BackupIncomplete, StorageDamaged, StorageError
-from quorate.cluster.raft.storage import Draft, open_draft
+from quorate.cluster.daemon_thread import DaemonThread
+from quorate.cluster.errors import BackupDiscarded, BackupIncomplete, StorageDamaged, StorageError
 from quorate.cluster.snapshots.file import (
     END,
     MAGIC,
@@ -32,11 +29,12 @@ from quorate.cluster.snapshots.file import (
     frame,
     index_of,
 )
+from quorate.cluster.snapshots.targets import File, Target, Writing, write_errors
 from quorate.cluster.state_machine.payloads import Stored
 
 logger = logging.getLogger(__name__)
 
-_READER_SECONDS = 0.05  # How often to check whether a named pipe has a reader.
+DISCARD_SECONDS = 5.0  # A target that hangs delays an error or a stop by this long.
 
 
 class SnapshotCopy:
@@ -130,89 +128,30 @@ class SnapshotCopy:
             raise StorageDamaged(f"{path} cannot be read: {error.strerror}") from error
 
 
-class Pipe:
-    """A target that cannot take back what it was given: a pipe, a device, or an open file."""
+async def save(
+    parts: AsyncIterator[bytes], target: Path | Target, *, must_be_whole: bool = False
+) -> int:
+    """Write a backup to *target*, and return its size there.
 
-    def __init__(self, file: BinaryIO, name: str) -> None:
-        self.name = name
-        self.written_bytes = 0
-        self._file = file
-
-    def write(self, part: bytes) -> None:
-        """Write all of *part*. This blocks."""
-        rest = memoryview(part)
-        while rest:
-            count = self._file.write(rest)
-            if count is None:  # The file is not in blocking mode, and is full.
-                raise BlockingIOError(errno.EAGAIN, os.strerror(errno.EAGAIN))
-            self.written_bytes += count
-            rest = rest[count:]
-        self._file.flush()
-
-
-@asynccontextmanager
-async def opened(target: Path | BinaryIO) -> AsyncIterator[Path | Pipe]:
-    """Prepare *target* for `save`, which must not replace a named pipe, a device or a link.
-
-    For a named pipe, this waits until it has a reader.
-
-    Raises:
-        StorageError: *target* cannot be opened.
-    """
-    if not isinstance(target, Path):
-        yield Pipe(target, str(getattr(target, "name", "the stream")))
-        return
-    with _explained(str(target)):
-        while (found := await asyncio.to_thread(_open, target)) is None:  # noqa: ASYNC110
-            await asyncio.sleep(_READER_SECONDS)
-    if isinstance(found, Path):
-        yield found
-        return
-    with found:
-        yield Pipe(found, str(target))
-
-
-def _open(path: Path) -> Path | BinaryIO | None:
-    """Return the file to replace, the open pipe or device, or None for a pipe without a reader."""
-    mode = path.stat().st_mode if path.exists() else stat.S_IFREG
-    if stat.S_ISREG(mode) or stat.S_ISDIR(mode):
-        return Path(os.path.realpath(path)) if path.is_symlink() else path
-    try:
-        # A blocking open of a pipe could not be cancelled.
-        descriptor = os.open(path, os.O_WRONLY | os.O_NONBLOCK | os.O_NOCTTY)
-    except OSError as error:
-        if error.errno == errno.ENXIO and stat.S_ISFIFO(mode):
-            return None
-        raise
-    os.set_blocking(descriptor, True)
-    return os.fdopen(descriptor, "wb", buffering=0)
-
-
-async def save(parts: AsyncIterator[bytes], target: Path | Pipe) -> int:
-    """Write a backup to *target*, and return its size.
-
-    An existing file is replaced only once the backup is complete. A pipe gets the bytes as they
-    arrive, so after an error it may have got a part of the backup.
+    An existing file is replaced only by a backup that has ended and lacks nothing. A pipe gets the
+    bytes as they arrive, so after an error it may have got a part of the backup.
 
     Raises:
         BackupIncomplete: the backup was saved, but lacks bodies.
+        BackupDiscarded: it lacks bodies, and *must_be_whole* is true or the target exists.
         StorageDamaged: the backup is damaged or cut short.
         StorageError: the file cannot be written, for example because the disk is full.
     """
-    loop, size = asyncio.get_running_loop(), 0
-    file = _BackupFile(target)
-    thread = ThreadPoolExecutor(1, thread_name_prefix="backup")
-    try:
-        await loop.run_in_executor(thread, file.open)
-        async for part in parts:
-            await loop.run_in_executor(thread, file.add, part)
-            size += len(part)
-        await loop.run_in_executor(thread, file.commit)
-    finally:
-        # Clean up on the writing thread, so that this waits for any write that is still running
-        # after a cancellation.
-        await loop.run_in_executor(thread, file.discard)
-        thread.shutdown(wait=False)
+    file = _BackupFile(File(target) if isinstance(target, Path) else target)
+    with DaemonThread("backup") as thread:
+        try:
+            await thread.call(file.open)
+            async for part in parts:
+                await thread.call(file.add, part)
+            size = await thread.call(partial(file.commit, must_be_whole=must_be_whole))
+        finally:
+            # Clean up on the writing thread, after any write that a cancellation has left running.
+            await asyncio.wait([thread.call(file.discard)], timeout=DISCARD_SECONDS)
     check_bodies(file.missing_bodies)
     return size
 
@@ -229,46 +168,42 @@ def check_bodies(missing: int) -> None:
 class _BackupFile:
     """A backup that is being checked and written. All methods block."""
 
-    def __init__(self, target: Path | Pipe) -> None:
+    def __init__(self, target: Target) -> None:
         self._target = target
-        self._name = target.name if isinstance(target, Pipe) else str(target)
         self._reader = FrameReader()
-        self._draft: Draft | None = None
+        self._writing: Writing | None = None
         self.missing_bodies = 0
 
     def open(self) -> None:
-        if isinstance(self._target, Pipe):
-            return
-        if self._target.is_dir():
-            raise StorageError(f"cannot write {self._name}: it is a directory")
-        with _explained(self._name):
-            self._draft = open_draft(self._target.parent, prefix=f".{self._target.name[:100]}.")
+        with self._explained():
+            self._writing = self._target.begin()
 
     def add(self, part: bytes) -> None:
-        with _explained(self._name):
+        assert self._writing is not None, "open() was called"
+        with self._explained():
             self.missing_bodies += sum(map(body_frames.owed_bodies, self._reader.feed(part)))
-            if isinstance(self._target, Pipe):
-                self._target.write(part)
-            else:
-                assert self._draft is not None, "open() was called"
-                self._draft.add(part)
+            self._writing.add(part)
 
-    def commit(self) -> None:
-        with _explained(self._name):
+    def commit(self, *, must_be_whole: bool) -> int:
+        assert self._writing is not None, "open() was called"
+        with self._explained():
             self._reader.finish()
-            if self._draft is not None:
-                self._draft.commit(self._target.name)
+            if self.missing_bodies and (must_be_whole or self._target.is_taken()):
+                raise BackupDiscarded(
+                    f"{self._target.name} was not replaced, because the data or results of some "
+                    f"tasks are damaged (missing bodies: {self.missing_bodies:,}). Keep it, and "
+                    "save the new backup under another name"
+                )
+            return self._writing.commit()
 
     def discard(self) -> None:
-        if self._draft is not None:
-            self._draft.discard()
+        if self._writing is not None:
+            self._writing.discard()
 
-
-@contextmanager
-def _explained(name: str) -> Iterator[None]:
-    try:
-        yield
-    except FrameDamaged as error:
-        raise StorageDamaged(f"the backup is {error}") from None
-    except OSError as error:
-        raise StorageError(f"cannot write {name}: {error.strerror or error}") from error
+    @contextmanager
+    def _explained(self) -> Iterator[None]:
+        try:
+            with write_errors(self._target.name):
+                yield
+        except FrameDamaged as error:
+            raise StorageDamaged(f"the backup is {error}") from None

@@ -8,8 +8,9 @@ ids and addresses. The new cluster has a new cluster id, so it refuses nodes of 
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import nullcontext
+from functools import partial
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
@@ -24,6 +25,7 @@ from quorate.cluster.raft.storage import Directory, Storage
 from quorate.cluster.settings import PACK_BYTES
 from quorate.cluster.snapshots import file
 from quorate.cluster.snapshots.file import READ_BYTES, FrameDamaged, FrameReader, SnapshotPoint
+from quorate.cluster.snapshots.targets import write_errors
 from quorate.cluster.state_machine import new_cluster
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.payloads import Stored
@@ -59,7 +61,16 @@ def read_backup(source: Path | BinaryIO) -> Backup:
     name = str(source if isinstance(source, Path) else getattr(source, "name", "the stream"))
     try:
         bodies = BackupBodies(source if isinstance(source, Path) and source.is_file() else None)
-        contents = _without_bodies(_contents(source), bodies)
+        with source.open("rb") if isinstance(source, Path) else nullcontext(source) as opened:
+            return read_parts(iter(partial(opened.read, READ_BYTES), b""), name, bodies)
+    except OSError as error:
+        raise StorageError(f"cannot read {name}: {error.strerror}") from error
+
+
+def read_parts(parts: Iterable[bytes], name: str, bodies: BackupBodies) -> Backup:
+    """As `read_backup`, for the bytes of the backup *name*. *bodies* gets its bodies."""
+    try:
+        contents = _without_bodies(_contents(parts), bodies)
         place = file.parse_place(next(contents), source=name)
         loader = codec.StateMachineLoader(bodies)
         for section in contents:
@@ -67,8 +78,6 @@ def read_backup(source: Path | BinaryIO) -> Backup:
         machine = loader.finish()
     except FrameDamaged as error:
         raise StorageDamaged(f"{name} is {error}. Use another backup") from None
-    except OSError as error:
-        raise StorageError(f"cannot read {name}: {error.strerror}") from error
     if machine.version > NEWEST_VERSION:
         raise UnsupportedVersion(
             f"{name} comes from a newer version of Quorate, with state machine version "
@@ -84,21 +93,19 @@ def _without_bodies(contents: Iterator[bytes], bodies: BackupBodies) -> Iterator
         offset += file.FRAME_HEADER_BYTES
         bodies.missing += body_frames.owed_bodies(content)
         if body_frames.is_bodies(content):
-            bodies.note(content, offset)
+            with write_errors("a temporary copy of the backup"):
+                bodies.note(content, offset)
         else:
             yield content
         offset += len(content)
 
 
-def _contents(source: Path | BinaryIO) -> Iterator[bytes]:
+def _contents(parts: Iterable[bytes]) -> Iterator[bytes]:
     reader = FrameReader()
-    with source.open("rb") if isinstance(source, Path) else nullcontext(source) as opened:
-        part = opened.read(READ_BYTES)
-        if part.startswith(_GZIP_MAGIC):
+    for number, part in enumerate(filter(None, parts)):
+        if number == 0 and part.startswith(_GZIP_MAGIC):
             raise StorageError("the backup is compressed; unpack it with gunzip first")
-        while part:
-            yield from reader.feed(part)
-            part = opened.read(READ_BYTES)
+        yield from reader.feed(part)
     reader.finish()
 
 
@@ -111,12 +118,7 @@ def restore(backup: Backup, data: Path, *, cluster_id: str, wall_ms: int) -> Non
     Raises:
         StorageError: the directory is not empty, or it cannot be written.
     """
-    present = sorted(set(_names(data)) - _HARMLESS)
-    if present:
-        raise StorageError(
-            f"{data} is not empty: it contains {present[0]}. Choose another directory, or move its "
-            "content away"
-        )
+    check_empty(data)
     machine, old = backup
     new_cluster.leap(machine, log_index=old.log_index, wall_ms=wall_ms)
     configuration = Configuration(Stage.UNFORMED, cluster_id, ())
@@ -130,6 +132,16 @@ def restore(backup: Backup, data: Path, *, cluster_id: str, wall_ms: int) -> Non
         raise StorageError(f"cannot write to {data}: {error.strerror}") from error
     finally:
         storage.close()
+
+
+def check_empty(data: Path) -> None:
+    """Raise `StorageError` unless *data* is missing or empty."""
+    present = sorted(set(_names(data)) - _HARMLESS)
+    if present:
+        raise StorageError(
+            f"{data} is not empty: it contains {present[0]}. Choose another directory, or move its "
+            "content away"
+        )
 
 
 def _names(data: Path) -> list[str]:

@@ -13,7 +13,8 @@ from typing import BinaryIO, TypeVar
 import aiohttp
 
 from quorate.cluster.errors import NoQuorum, StorageDamaged, StorageError
-from quorate.cluster.snapshots.copies import Pipe, opened, save
+from quorate.cluster.snapshots.copies import save
+from quorate.cluster.snapshots.targets import Target, opened
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.errors import refusal
 from quorate.gateway.client.rotation import Rotation
@@ -45,7 +46,7 @@ class _NotSent(Exception):
 
 async def save_backup(
     urls: Sequence[str],
-    target: Path | BinaryIO,
+    target: Path | BinaryIO | Target,
     *,
     patience_seconds: float,
     credentials: Credentials,
@@ -78,10 +79,10 @@ async def save_backup(
             except (_NotSent, StorageDamaged) as error:
                 reason = str(error)
             node = without_password(url)
-            if isinstance(output, Pipe) and output.written_bytes:
+            if output.sent_bytes:
                 raise StorageError(
                     f"{output.name} got an incomplete backup, because {node} failed after"
-                    f" {output.written_bytes:,} bytes: {reason}"
+                    f" {output.sent_bytes:,} bytes: {reason}"
                 )
             if tries >= len(nodes) and clock.time() >= until:
                 raise NoQuorum(f"no node sent a backup; last error from {node}: {reason}")
@@ -100,7 +101,7 @@ class _Download:
         self._url = url
         self._credentials = credentials
 
-    async def save(self, output: Path | Pipe) -> int:
+    async def save(self, output: Target) -> int:
         """Save what the node sends, and return its size."""
         async with await self._unless_frozen(self._get(PATH)) as answer:
             if answer.status >= 400:

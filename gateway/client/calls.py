@@ -20,6 +20,7 @@ from quorate.gateway.schema.timestamps import Duration, PointInTime, of_caller, 
 from quorate.gateway.wire.ids import new_id
 
 if TYPE_CHECKING:
+    from quorate.cluster.snapshots.targets import Target
     from quorate.gateway.client.sendable import Sendable
 
 log = logging.getLogger(__name__)
@@ -352,13 +353,13 @@ class Pages(Calls):
             async for event in events:
                 yield event
 
-    async def backup(self, path: str | Path | BinaryIO) -> int:
+    async def backup(self, path: str | Path | BinaryIO | Target) -> int:
         """Save a consistent copy of all the cluster's data as *path*, and return its size in bytes.
 
         The copy contains everything that was acknowledged before the call. The file is renamed to
         *path* only after it is complete and has been checked. An existing file at *path* is
-        replaced at that point. A named pipe, a device or an open file gets the bytes as they
-        arrive.
+        replaced at that point, unless the copy lacks damaged data. A named pipe, a device or an
+        open file gets the bytes as they arrive.
 
         Raises:
             StorageError: the file cannot be written, or a pipe got only a part of the backup.

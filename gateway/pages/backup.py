@@ -20,6 +20,7 @@ from quorate.gateway.server import streams
 from quorate.gateway.server.service import Service
 
 MEDIA = "application/octet-stream"
+STALLED_SECONDS = 120.0  # A client reads nothing while it uploads a part of the backup to S3.
 _HEADERS = {
     "Content-Type": MEDIA,
     "Content-Disposition": 'attachment; filename="quorate.backup"',
@@ -51,7 +52,8 @@ async def download(request: web.Request, service: Service) -> web.StreamResponse
             async for part in copy.parts():
                 if service.is_stopping:
                     raise ConnectionResetError("the node is stopping")
-                await streams.send(request, response, part)
+                async with streams.unless_stalled(request, STALLED_SECONDS):
+                    await response.write(part)
             await response.write_eof()
     except StorageError as error:
         if not response.prepared:

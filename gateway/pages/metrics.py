@@ -104,6 +104,7 @@ def _node_metrics(service: Service) -> Iterator[Metric]:
             "Intended time between two backups.",
             service.backups.interval_seconds,
         )
+        yield gauge("backup_failing", "Whether the last backup failed.", service.backups.is_failing)
     yield from _member_metrics(status)
     yield from _disk_space_metrics(usage, service.replica.settings)
     yield from _disk_fault_metrics(status, usage)

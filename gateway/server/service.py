@@ -86,6 +86,10 @@ class BackupAge(Protocol):
     def interval_seconds(self) -> float:
         """The intended time between two backups."""
 
+    @property
+    def is_failing(self) -> bool:
+        """Whether the last attempt failed, or gave an incomplete backup."""
+
 
 @dataclass(slots=True, kw_only=True)
 class Service:

@@ -5,22 +5,28 @@ from __future__ import annotations
 import io
 import os
 import sys
+import tempfile
 from collections.abc import AsyncIterator
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
-from typing import BinaryIO
+from typing import IO, BinaryIO
 
 import click
 
 from quorate.cluster import codec
 from quorate.cluster.host import RealHost
-from quorate.cluster.snapshots import copies
+from quorate.cluster.snapshots import copies, targets
 from quorate.cluster.snapshots.file import contents, frames
 from quorate.cluster.snapshots.offline import read_directory
-from quorate.cluster.snapshots.restore import Backup, read_backup
+from quorate.cluster.snapshots.restore import Backup, check_empty
 from quorate.cluster.snapshots.restore import restore as write_data
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.gateway.client.client import Client
 from quorate.gateway.schema.timestamps import written
+from quorate.node.backup_storage import age, places
+from quorate.node.backup_storage.s3 import S3Object, S3Path
+from quorate.node.commands.backup_options import BACKUP_FILE, encryption_option, identity_option
 from quorate.node.commands.calls import number_of_tasks, with_client
 from quorate.node.commands.maintenance import prepare_maintenance
 from quorate.node.commands.options import DIRECTORY, client_options
@@ -29,39 +35,52 @@ from quorate.node.terminal import echo
 
 
 @click.command()
-@click.argument("file", type=click.Path(allow_dash=True, readable=False))
+@click.argument("file", type=BACKUP_FILE)
 @click.option(
     "--data",
     type=DIRECTORY,
     help="Read the data directory of this stopped node, instead of asking the cluster.",
 )
+@encryption_option("--encrypt-to")
 @client_options
-def backup(*, file: str, data: Path | None, url: str, patience: float, wants_json: bool) -> int:
+def backup(
+    *,
+    file: places.Place | None,
+    data: Path | None,
+    recipients: tuple[age.Recipient, ...],
+    url: str,
+    patience: float,
+    wants_json: bool,
+) -> int:
     """Save a consistent copy of all data as FILE, while the cluster runs.
 
     The copy contains everything that was acknowledged before the command. If FILE already exists,
-    it is replaced only after the new copy is complete and verified. If FILE is -, the copy goes to
-    standard output.
+    it is replaced only after the new copy is complete and verified. FILE may be an s3:// URL, or -
+    for standard output.
 
     With --data, no node needs to run, and the copy contains everything that this node had received.
     """
     target = _target(file)
-    is_piped = not isinstance(target, Path)
+    is_piped = isinstance(target, io.IOBase)
     stored = None if data is None else read_directory(data)
 
     async def work(client: Client) -> int:
-        size = await (client.backup(target) if stored is None else _save(stored, target))
+        async with targets.opened(target) as opened:
+            output = age.encrypted(opened, recipients)
+            size = await (client.backup(output) if stored is None else _save(stored, output))
         if stored is not None and not wants_json:
             echo(f"{data} has {_summary(stored)}", err=is_piped)
-        said = f"{_name(target)}: {size:,} bytes"
-        echo(as_json({"file": file, "bytes": size}) if wants_json else said, err=is_piped)
+        said = f"{output.name if is_piped else file}: {size:,} bytes"
+        echo(
+            as_json({"file": str(file or "-"), "bytes": size}) if wants_json else said, err=is_piped
+        )
         return 0
 
     return with_client(url, patience, work)
 
 
 @click.command()
-@click.argument("file", type=click.Path(allow_dash=True, readable=False))
+@click.argument("file", type=BACKUP_FILE)
 @click.option(
     "--data",
     type=DIRECTORY,
@@ -74,20 +93,30 @@ def backup(*, file: str, data: Path | None, url: str, patience: float, wants_jso
     is_flag=True,
     help="Start the new cluster in maintenance mode, so that no timer runs and no task starts.",
 )
-def restore(*, file: str, data: Path | None, is_check: bool, is_held: bool) -> int:
+@identity_option
+def restore(
+    *,
+    file: places.Place | None,
+    data: Path | None,
+    identities: list[age.Identity] | None,
+    is_check: bool,
+    is_held: bool,
+) -> int:
     """Restore the backup FILE into a data directory, from which a new cluster can start.
 
-    Start one node with this directory, and all other nodes with empty directories. If FILE is -,
-    the backup is read from standard input.
+    Start one node with this directory, and all other nodes with empty directories. FILE may be an
+    s3:// URL, or - for standard input.
     """
     if is_check is (data is not None):
         raise click.UsageError("give either --data or --check")
     if is_held and is_check:
         raise click.UsageError("--maintenance requires --data")
-    source = _standard(0, "rb", "standard input") if file == "-" else Path(file)
-    content = read_backup(source)
+    if data is not None:
+        check_empty(data)
+    source = file or io.BufferedReader(_standard(0, "rb", "standard input"))
+    content = places.read_backup(source, identities or (), spool=partial(_spool, data))
     verdict = "can be restored" if content.missing_bodies else "is complete"
-    echo(f"{_name(source)} {verdict}: {_summary(content)}")
+    echo(f"{places.name_of(source)} {verdict}: {_summary(content)}")
     if data is not None:
         host = RealHost()
         cluster_id = host.token()
@@ -101,36 +130,43 @@ def restore(*, file: str, data: Path | None, is_check: bool, is_held: bool) -> i
     return 0
 
 
-async def _save(stored: Backup, target: Path | BinaryIO) -> int:
+async def _save(stored: Backup, target: targets.Target) -> int:
     async def parts() -> AsyncIterator[bytes]:
         for part in frames(contents(stored.place, codec.dump_state_machine(stored.machine))):
             yield part
 
-    async with copies.opened(target) as opened:
-        return await copies.save(parts(), opened)
+    return await copies.save(parts(), target)
 
 
-def _target(file: str) -> Path | BinaryIO:
+def _target(file: places.Place | None) -> Path | BinaryIO | targets.Target:
     """Where the backup goes. Standard output has other names than `-`, such as /dev/stdout."""
+    if isinstance(file, S3Path):
+        target = S3Object(file)
+        target.begin().discard()  # Report a wrong bucket or key before a node does any work.
+        return target
     output = sys.stdout.fileno()
-    try:
-        is_output = file == "-" or os.path.samestat(Path(file).stat(), os.fstat(output))
-    except OSError:
-        is_output = False
-    return _standard(output, "wb", "standard output") if is_output else Path(file)
+    with suppress(OSError):
+        if file is not None and os.path.samestat(file.stat(), os.fstat(output)):
+            file = None
+    return file or _standard(output, "wb", "standard output")
 
 
-def _standard(descriptor: int, mode: str, name: str) -> BinaryIO:
+def _spool(data: Path | None) -> IO[bytes]:
+    """A file for the bodies of a stream, on the disk of *data*, because /tmp may be memory."""
+    if data is None:
+        return Path(os.devnull).open("wb")  # A check never reads them again.
+    data = data.absolute()
+    with targets.write_errors(f"to {data}"):
+        return tempfile.TemporaryFile(dir=next(filter(Path.exists, (data, *data.parents))))
+
+
+def _standard(descriptor: int, mode: str, name: str) -> io.FileIO:
     """Return a standard stream, unbuffered and with a *name* for messages."""
     if os.isatty(descriptor):
         raise click.UsageError(f"{name} is a terminal, and a backup is binary: use a file or pipe")
     stream = io.FileIO(descriptor, mode, closefd=False)
     stream.name = name
     return stream
-
-
-def _name(file: Path | BinaryIO) -> str:
-    return str(file) if isinstance(file, Path) else file.name
 
 
 def _summary(content: Backup) -> str:

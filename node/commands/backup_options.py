@@ -1,4 +1,4 @@
-"""The options of `quorate node` for regular backups."""
+"""The options for the places and keys of backups, and those for regular backups."""
 
 from __future__ import annotations
 
@@ -9,12 +9,69 @@ from typing import Any
 
 import click
 
+from quorate.cluster.errors import ConfigurationError
+from quorate.node.backup_storage import age, places
+from quorate.node.backup_storage.s3 import S3Path
 from quorate.node.backups import BackupSettings
-from quorate.node.commands.options import DIRECTORY, SECONDS_MAX, Number, option
+from quorate.node.commands.options import DIRECTORY, SECONDS_MAX, F, Number, option
+
+
+class _Parsed(click.ParamType):
+    """A value for which a function raises `ConfigurationError` if it is invalid."""
+
+    def __init__(self, name: str, parse: Callable[[str], object]) -> None:
+        self.name = name
+        self._parse = parse
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        try:
+            return self._parse(value)
+        except ConfigurationError as error:
+            self.fail(str(error), param, ctx)
+
+    def split_envvar_value(self, rv: str) -> list[str]:
+        return rv.replace(",", " ").split()
+
+
+def _file(written: str) -> places.Place | None:
+    place = None if written == "-" else places.parse(written)
+    if isinstance(place, S3Path) and not place.key.rpartition("/")[2]:
+        raise ConfigurationError(f"{place} lacks the name of a file")
+    return place
+
+
+def _directory(written: str) -> places.Place:
+    place = places.parse(written)
+    if isinstance(place, Path):
+        DIRECTORY.convert(written, None, None)
+    return place
+
+
+BACKUP_FILE = _Parsed("file", _file)  # None stands for standard input or output.
+
+identity_option = option(
+    "--identity",
+    "identities",
+    variable="QUORATE_BACKUP_IDENTITY",
+    type=_Parsed("file", lambda written: age.read_identities(Path(written))),
+    help="File with the age private key of an encrypted backup.",
+)
+
+
+def encryption_option(name: str) -> Callable[[F], F]:
+    """The option `recipients`."""
+    return option(
+        name,
+        "recipients",
+        variable="QUORATE_BACKUP_ENCRYPT_TO",
+        type=_Parsed("key", age.parse_recipient),
+        multiple=True,
+        help="Encrypt backups to this age public key; can be repeated.",
+    )
 
 
 def backup_options(command: Callable[..., int]) -> Callable[..., int]:
-    """Add the backup options to a command.
+    """Add the options for regular backups to a command.
 
     The command receives them in one argument, `backups`, which is None if `--backup-dir` is not
     given.
@@ -23,8 +80,8 @@ def backup_options(command: Callable[..., int]) -> Callable[..., int]:
     @option(
         "--backup-dir",
         variable="QUORATE_BACKUP_DIR",
-        type=DIRECTORY,
-        help="Directory for regular backups. If omitted, the node makes no regular backups.",
+        type=_Parsed("directory", _directory),
+        help="Directory or s3:// URL for regular backups. If omitted, the node makes none.",
     )
     @option(
         "--backup-hours",
@@ -42,13 +99,19 @@ def backup_options(command: Callable[..., int]) -> Callable[..., int]:
         show_default=True,
         help="How many regular backups of this node to keep.",
     )
+    @encryption_option("--backup-encrypt-to")
     @wraps(command)
     def call(
-        *, backup_dir: Path | None, backup_hours: float, backup_keep: int, **others: Any
+        *,
+        backup_dir: places.Place | None,
+        backup_hours: float,
+        backup_keep: int,
+        recipients: tuple[age.Recipient, ...],
+        **others: Any,
     ) -> int:
         backups = None
         if backup_dir is not None:
-            backups = BackupSettings(backup_dir, backup_hours * 3600, backup_keep)
+            backups = BackupSettings(backup_dir, backup_hours * 3600, backup_keep, recipients)
         return command(backups=backups, **others)
 
     return call

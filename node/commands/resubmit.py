@@ -14,7 +14,6 @@ import click
 
 from quorate.cluster.errors import StorageDamaged
 from quorate.cluster.snapshots.offline import read_directory
-from quorate.cluster.snapshots.restore import read_backup
 from quorate.cluster.state_machine.archive.search import Search
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, NO_EXTRAS
@@ -34,6 +33,8 @@ from quorate.gateway.client.failover import Object
 from quorate.gateway.resources.task_options import STORED
 from quorate.gateway.resources.task_responses import shown_task
 from quorate.gateway.wire.encoding import decode_stored
+from quorate.node.backup_storage import age, places
+from quorate.node.commands.backup_options import BACKUP_FILE, identity_option
 from quorate.node.commands.batches import batches
 from quorate.node.commands.calls import LOOKUPS_MAX, number_of_tasks, task_if_known, with_client
 from quorate.node.commands.events import INDEX_MAX
@@ -52,7 +53,7 @@ _COPIED = ("id", "type", "run_at", *(each.name for each in STORED if each.name !
 
 
 @click.command()
-@click.argument("source", type=click.Path(exists=True, path_type=Path))
+@click.argument("source", type=BACKUP_FILE)
 @click.option(
     "--from-index",
     type=click.IntRange(0, INDEX_MAX),
@@ -70,15 +71,17 @@ _COPIED = ("id", "type", "run_at", *(each.name for each in STORED if each.name !
     help="Also tasks whose handlers had added steps; all their steps run again.",
 )
 @click.option("--dry-run", "is_dry_run", is_flag=True, help="Only list the tasks.")
+@identity_option
 @client_options
 def resubmit(
     *,
-    source: Path,
+    source: places.Place | None,
     from_index: int,
     queues: tuple[str, ...],
     has_finished: bool,
     repeats_steps: bool,
     is_dry_run: bool,
+    identities: list[age.Identity] | None,
     url: str,
     patience: float,
     wants_json: bool,
@@ -90,7 +93,7 @@ def resubmit(
     are left out, because only the schedule can give a task its occurrence. So are children, and
     tasks with a dependency that is neither in the cluster nor submitted with them.
     """
-    machine = (read_directory(source) if source.is_dir() else read_backup(source)).machine
+    machine = _read(source, identities or [])
     tasks = (
         task
         for task in _tasks_of(machine, has_archived=has_finished)
@@ -113,9 +116,17 @@ def resubmit(
         for reason in (_SCHEDULED, _HIDDEN, _CHILD, _BEGUN, _DAMAGED, _DEPENDANT):
             if counts[reason]:
                 echo(f"left out: {number_of_tasks(counts[reason])} {reason}", err=True)
-        return 0
+        return 1 if counts[_DAMAGED] else 0
 
     return with_client(url, patience, work)
+
+
+def _read(source: places.Place | None, identities: list[age.Identity]) -> StateMachine:
+    if source is None or (isinstance(source, Path) and not source.exists()):
+        raise click.BadParameter(f"{str(source or '-')!r} does not exist.", param_hint="'SOURCE'")
+    if isinstance(source, Path) and source.is_dir():
+        return read_directory(source).machine
+    return places.read_backup(source, identities).machine
 
 
 def _tasks_of(machine: StateMachine, *, has_archived: bool) -> Iterator[Task]:

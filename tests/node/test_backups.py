@@ -5,17 +5,24 @@ from __future__ import annotations
 import asyncio
 import urllib.request
 from collections.abc import AsyncIterator
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
 
+from quorate.cluster.errors import BackupDiscarded, BodyUnavailable
 from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
+from quorate.cluster.snapshots.copies import save
 from quorate.cluster.snapshots.restore import read_backup
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.node.backups import BackupSettings, RegularBackups
 from quorate.node.local.cluster import wait_until
+from tests.cluster import conftest
+from tests.cluster.bodies.test_store import data_on, filled, until
 from tests.conftest import CommandLine
+
+cluster = conftest.cluster
 
 
 @pytest.fixture
@@ -36,45 +43,125 @@ def files(folder: Path) -> list[str]:
     return sorted(name for name in names if name[0] != ".")
 
 
-async def test_the_newest_backups_stay_and_other_files_are_not_touched(
-    replica: Replica, tmp_path: Path
-) -> None:
+async def one_backup(replica, folder, **settings):
+    """Run regular backups until they have saved a new one, and have deleted the old ones."""
+    before = set(files(folder))
+    backups = RegularBackups(replica, BackupSettings(folder, 0.05, keep=1)._replace(**settings))
+    async with backups.running():
+        # The next backup begins only after the deletions.
+        await until(lambda: set(files(folder)) - before)
+        first = max(set(files(folder)) - before)
+        await until(lambda: any(name > first for name in set(files(folder)) - before))
+    return backups
+
+
+async def test_the_newest_backups_stay(replica, tmp_path):
     folder = tmp_path / "backups"
     folder.mkdir()
-    old = [f"quorate-node1-2026010{day}T000000.000Z.backup" for day in (1, 2, 3)]
-    others = ["notes", "quorate-node2-20260101T000000.000Z.backup"]
-    for name in (*old, *others):
+    ends = (".backup", f"-{replica.cluster_id}.backup", f"-{replica.cluster_id}.backup.age")
+    old = {f"quorate-node1-20200101T000000.000Z{end}" for end in ends}
+    for name in old:
         (folder / name).touch()
-    backups = RegularBackups(replica, BackupSettings(folder, interval_seconds=0.01, keep=2))
 
-    async def has_new_ones() -> bool:
-        return len(files(folder)) == 4 and not set(old) & set(files(folder))
+    await one_backup(replica, folder, keep=2)
+    await one_backup(replica, folder, keep=2)
+
+    assert not old & set(files(folder))
+    assert len(files(folder)) in {2, 3}  # The node may have stopped before a deletion.
+    assert read_backup(folder / files(folder)[-1]).machine.applied_index > 0
+
+
+async def test_a_node_deletes_only_what_it_has_written_in_this_cluster(replica, tmp_path):
+    folder = tmp_path / "backups"
+    folder.mkdir()
+    past, cluster_id = "20200101T000000.000Z", replica.cluster_id
+    others = {
+        f"quorate-node1-2-{past}.backup",
+        f"quorate-node1-2-{past}-{cluster_id}.backup",
+        f".quorate-node1-2-{past}-{cluster_id}.backup.abc.tmp",
+        f"quorate-node1-{past}-0123456789abcdef.backup",
+        f".quorate-node1-{past}-0123456789abcdef.backup.abc.tmp",
+        f"quorate-node1-{past}-{cluster_id}.backup.gz",
+        "quorate-node1-0-before-the-upgrade.backup",
+        "quorate-node1-20209999T000000.000Z.backup",
+    }
+    own_draft = f".quorate-node1-{past}-{cluster_id}.backup.abc.tmp"
+    for name in (*others, own_draft):
+        (folder / name).touch()
+
+    await one_backup(replica, folder)
+
+    assert others <= {path.name for path in folder.iterdir()}
+    assert not (folder / own_draft).exists()
+
+
+async def test_a_backup_from_the_future_neither_delays_nor_replaces_new_ones(replica, tmp_path):
+    folder = tmp_path / "backups"
+    folder.mkdir()
+    future = folder / f"quorate-node1-29990101T000000.000Z-{replica.cluster_id}.backup"
+    future.touch()
+
+    await one_backup(replica, folder)
+
+    assert files(folder)[-1] == future.name
+    assert read_backup(folder / files(folder)[0]).machine.applied_index > 0
+
+
+async def test_a_restart_does_not_make_another_backup_before_it_is_due(replica, tmp_path):
+    folder = tmp_path / "backups"
+    folder.mkdir()
+    name = f"quorate-node1-{datetime.now(UTC) - timedelta(minutes=30):%Y%m%dT%H%M%S}.000Z.backup"
+    (folder / name).touch()
+    backups = RegularBackups(replica, BackupSettings(folder, interval_seconds=3600, keep=2))
 
     async with backups.running():
-        await wait_until(has_new_ones, what="two backups", timeout_seconds=20)
+        await until(lambda: backups.age_seconds >= 1800)
+        async with replica.copy():  # A backup that had begun would have its snapshot now.
+            await replica.read(GetCounts())
 
-    assert set(others) < set(files(folder))
-    newest = max(set(files(folder)) - set(others))
-    assert read_backup(folder / newest).machine.applied_index > 0
+        assert [path.name for path in folder.iterdir()] == [name]
 
 
-async def test_a_restart_does_not_make_another_backup_before_it_is_due(
-    replica: Replica, tmp_path: Path
-) -> None:
-    settings = BackupSettings(tmp_path / "backups", interval_seconds=3600, keep=2)
+async def with_lost_bodies(cluster):
+    nodes = await filled(cluster, 1)
+    node = nodes.replicas["node1"]
+    min((nodes.data / "node1").glob("*.pack")).unlink()
+    with pytest.raises(BodyUnavailable):
+        await data_on(node, ["t0"])
+    await until(lambda: node.usage().missing_bodies == 3)
+    return node
 
-    async def is_there() -> bool:
-        return bool(files(settings.directory))
 
-    async with RegularBackups(replica, settings).running():
-        await wait_until(is_there, what="a backup", timeout_seconds=20)
-    before = files(settings.directory)
-    again = RegularBackups(replica, settings)
-    again._look()
-    due = again.interval_seconds - again.age_seconds
+async def test_incomplete_backups_neither_replace_nor_count_as_whole_ones(cluster, tmp_path):
+    node, folder = await with_lost_bodies(cluster), tmp_path / "backups"
+    folder.mkdir()
+    whole = f"quorate-node1-20200101T000000.000Z-{node.cluster_id}.backup"
+    old = whole.replace(".backup", ".incomplete.backup").replace("2020", "2021", 1)
+    for name in (whole, old):
+        (folder / name).touch()
 
-    assert len(before) == 1
-    assert 3500 < due <= 3600
+    backups = await one_backup(node, folder)
+    restarted = RegularBackups(node, BackupSettings(folder, interval_seconds=3600, keep=1))
+    async with restarted.running():
+        await until(lambda: restarted.is_failing)
+
+    oldest, *newer = files(folder)
+    assert (oldest, old in newer) == (whole, False)
+    assert all(name.endswith(".incomplete.backup") for name in newer)
+    assert read_backup(folder / newer[-1]).missing_bodies == 3
+    assert backups.is_failing
+    assert min(backups.age_seconds, restarted.age_seconds) > 365 * 86_400
+
+
+async def test_an_incomplete_backup_replaces_no_file(cluster, tmp_path):
+    node, path = await with_lost_bodies(cluster), tmp_path / "backup"
+    path.write_bytes(b"whole")
+
+    with pytest.raises(BackupDiscarded, match="backup was not replaced"):
+        async with node.copy() as copy:
+            await save(copy.parts(), path)
+
+    assert path.read_bytes() == b"whole"
 
 
 async def test_a_failure_is_logged_and_tried_again(
@@ -92,8 +179,10 @@ async def test_a_failure_is_logged_and_tried_again(
 
     async with backups.running():
         await wait_until(is_logged, what="two errors", timeout_seconds=20)
+        assert backups.is_failing
         await asyncio.to_thread(folder.unlink)
         await wait_until(is_there, what="a backup", timeout_seconds=20)
+        await until(lambda: not backups.is_failing)
 
     assert backups.age_seconds < 20
 
@@ -111,4 +200,5 @@ def test_the_metrics_of_a_node_have_the_age_of_its_backup(
 
     assert float(metrics["quorate_backup_interval_seconds"]) == 7200
     assert float(metrics["quorate_backup_age_seconds"]) < 60
+    assert float(metrics["quorate_backup_failing"]) == 0
     assert len(files(tmp_path / "b")) == 1

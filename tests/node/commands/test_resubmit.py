@@ -92,5 +92,5 @@ def test_the_intact_tasks_of_a_backup_come_back(command_line, small_cluster, quo
     done = command_line.run("resubmit", "b", "--queue", queue, "--url", quorate_cluster.url)
 
     assert (checked.returncode, "missing bodies" in checked.stderr) == (1, True)
-    assert done.stdout == f"{small}\n"
+    assert (done.returncode, done.stdout) == (1, f"{small}\n")
     assert "left out: 1 task whose data is damaged" in done.stderr

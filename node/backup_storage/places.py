@@ -1,0 +1,129 @@
+"""The places of backups that users name: local paths, streams and `s3://` URLs.
+
+All functions block.
+"""
+
+from __future__ import annotations
+
+import itertools
+import re
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from contextlib import closing, contextmanager, nullcontext
+from functools import partial
+from pathlib import Path
+from typing import IO, BinaryIO, Protocol
+
+from quorate.cluster.bodies.offline import BackupBodies
+from quorate.cluster.errors import ConfigurationError, StorageError
+from quorate.cluster.snapshots import restore, targets
+from quorate.cluster.snapshots.file import READ_BYTES
+from quorate.node.backup_storage import age, s3
+from quorate.node.backup_storage.s3 import S3Path
+
+Place = Path | S3Path
+
+_URL = re.compile(r"([a-z][a-z\d+]+)://", re.IGNORECASE)
+_DRAFT = re.compile(r"\.(.+)\.\w+\.tmp")
+
+
+class Folder(Protocol):
+    """Holds regular backups. Its methods raise `StorageError`."""
+
+    def names(self) -> list[str]:
+        """The names of its files."""
+
+    def target(self, name: str) -> targets.Target:
+        """Where to write the file *name*."""
+
+    def remove(self, names: Iterable[str]) -> None:
+        """Delete these files."""
+
+    def remove_drafts(self, is_own: Callable[[str], bool]) -> None:
+        """Delete what killed processes wrote of the files for whose names *is_own* is true."""
+
+
+def parse(written: str) -> Place:
+    """Read a path or a URL.
+
+    Raises:
+        ConfigurationError: the URL is invalid or not supported.
+    """
+    url = _URL.match(written)
+    if url is None:
+        return Path(written)
+    if url[0].lower() != s3.SCHEME:
+        raise ConfigurationError(f"{url[0]} is not supported: give a path or an s3:// URL")
+    return S3Path.parse(written)
+
+
+def folder(place: Place) -> Folder:
+    """The folder at *place*. A local one is created when it is first listed."""
+    return s3.S3Folder(place) if isinstance(place, S3Path) else _LocalFolder(place)
+
+
+def name_of(source: Place | BinaryIO) -> str:
+    """How messages call *source*."""
+    return str(source) if isinstance(source, Place) else source.name
+
+
+def read_backup(
+    source: Place | BinaryIO,
+    identities: Sequence[age.Identity],
+    *,
+    spool: Callable[[], IO[bytes]] | None = None,
+) -> restore.Backup:
+    """As `restore.read_backup`, but also from S3, and with decryption.
+
+    Only a plain local file can be read again. The bodies of other sources are copied to the file
+    that *spool* opens, or else to a temporary one.
+    """
+    name = name_of(source)
+    with closing(_parts(source)) as rest:
+        start = next(rest, b"")
+        parts: Iterator[bytes] = itertools.chain([start], rest)
+        if age.is_encrypted(start):
+            parts = age.decrypted(parts, identities, name)
+        elif isinstance(source, Path) and source.is_file():
+            return restore.read_backup(source)
+        return restore.read_parts(parts, name, BackupBodies(None, spool and spool()))
+
+
+def _parts(source: Place | BinaryIO) -> Generator[bytes, None, None]:
+    if isinstance(source, S3Path):
+        yield from s3.download(source)
+        return
+    with (
+        _explained(f"cannot read {name_of(source)}"),
+        source.open("rb") if isinstance(source, Path) else nullcontext(source) as file,
+    ):
+        yield from iter(partial(file.read, READ_BYTES), b"")
+
+
+class _LocalFolder:
+    def __init__(self, path: Path) -> None:
+        self._path = path
+
+    def names(self) -> list[str]:
+        with _explained(f"cannot use {self._path}"):
+            self._path.mkdir(mode=0o700, parents=True, exist_ok=True)
+            return [entry.name for entry in self._path.iterdir()]
+
+    def target(self, name: str) -> targets.Target:
+        return targets.File(self._path / name)
+
+    def remove(self, names: Iterable[str]) -> None:
+        for name in names:
+            with _explained(f"cannot delete {self._path / name}"):
+                (self._path / name).unlink(missing_ok=True)
+
+    def remove_drafts(self, is_own: Callable[[str], bool]) -> None:
+        drafts = filter(None, map(_DRAFT.fullmatch, self.names()))
+        self.remove(draft[0] for draft in drafts if is_own(draft[1]))
+
+
+@contextmanager
+def _explained(failure: str) -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        raise StorageError(f"{failure}: {error.strerror}") from error
