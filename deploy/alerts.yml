@@ -135,6 +135,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} refuses requests with {{ $labels.code }}"
+      - alert: QuorateBackupFailing
+        expr: quorate_backup_failing > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The backups of {{ $labels.instance }} fail, or are incomplete"
       - alert: QuorateBackupOld
         expr: quorate_backup_age_seconds > 2 * quorate_backup_interval_seconds
         for: 5m

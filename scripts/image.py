@@ -25,9 +25,10 @@ def compiler() -> None:
 
 
 def dependencies() -> None:
-    """Install the dependencies that pyproject.toml lists."""
+    """Install the dependencies that pyproject.toml lists, and the extras for backups."""
     project = tomllib.loads(Path("pyproject.toml").read_text())["project"]
-    _run(*PIP_INSTALL, *project["dependencies"])
+    extras = project["optional-dependencies"]
+    _run(*PIP_INSTALL, *project["dependencies"], *extras["age"], *extras["s3"])
 
 
 def quorate() -> None:

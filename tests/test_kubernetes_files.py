@@ -66,6 +66,16 @@ def test_the_manifests_are_the_rendered_chart(tmp_path: Path) -> None:
         )
 
 
+def test_the_nodes_can_get_credentials_for_backups() -> None:
+    values = "--set=nodes.envSecret=s3,nodes.serviceAccount=backups"
+
+    rendered = helm("template", str(CHART), "--show-only=templates/nodes.yaml", values)
+
+    pod = next(yaml.safe_load_all(rendered))["spec"]["template"]["spec"]
+    assert pod["serviceAccountName"] == "backups"
+    assert pod["containers"][0]["envFrom"] == [{"secretRef": {"name": "s3"}}]
+
+
 def test_the_chart_names_the_version_of_quorate() -> None:
     chart = yaml.safe_load((CHART / "Chart.yaml").read_text())
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]

@@ -88,6 +88,8 @@ tests:
       - {series: 'quorate_state_bytes{instance="b"}', values: "80x30"}
       - {series: 'quorate_state_max_bytes{instance="b"}', values: "100x30"}
       - {series: 'quorate_problems_total{instance="a", code="overloaded"}', values: "0+5x30"}
+      - {series: 'quorate_backup_failing{instance="a"}', values: "1x30"}
+      - {series: 'quorate_backup_failing{instance="b"}', values: "0x20 1x3 0x6"}
       - {series: 'quorate_backup_age_seconds{instance="a"}', values: "7300+60x30"}
       - {series: 'quorate_backup_interval_seconds{instance="a"}', values: "3600x30"}
       - {series: 'quorate_backup_age_seconds{instance="b"}', values: "3700+60x30"}
@@ -136,6 +138,7 @@ tests:
           - {labels: '{alertname="QuorateTasksEvicted"}', value: 1}
           - {labels: '{alertname="QuorateManyIdempotencyKeys"}', value: 1}
           - {labels: '{alertname="QuorateRequestsRefused"}', value: 1}
+          - {labels: '{alertname="QuorateBackupFailing"}', value: 1}
           - {labels: '{alertname="QuorateBackupOld"}', value: 1}
           - {labels: '{alertname="QuorateNoWorkers"}', value: 1}
           - {labels: '{alertname="QuorateTasksWaitLong"}', value: 1}

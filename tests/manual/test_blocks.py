@@ -77,7 +77,7 @@ CHECKS = {
     ("console", "$ "): check_session,
     ("json", '{"lease_token"'): lambda text: CALLS["add_steps"].body.shape.parse(json.loads(text)),
     ("toml", "[[token]]"): check_tokens,
-    ("yaml", "workers:"): check_helm_values,
+    ("yaml", ("nodes:", "workers:")): check_helm_values,
     ("ini", ""): lambda text: check_first_words(text, "deploy/quorate-worker.service"),
     ("dockerfile", ""): lambda text: check_first_words(text, "Dockerfile"),
     ("", "quorate/"): check_folders,

@@ -40,6 +40,11 @@ nodes:
   zones: ScheduleAnyway
   # More settings of `quorate node`, such as MAX_RETRIES: "5" (docs/reference/configuration.md).
   env: {}
+  # The name of a Secret whose keys become environment variables of the nodes, such as the
+  # credentials for backups in S3.
+  envSecret: ""
+  # The name of a ServiceAccount for the nodes, such as one with a cloud's role for backups in S3.
+  serviceAccount: ""
 
 workers:
   replicas: 2

@@ -24,6 +24,9 @@ spec:
       labels: {{- include "quorate.labels" (list . "node") | nindent 8 }}
     spec:
       automountServiceAccountToken: false
+      {{- with .Values.nodes.serviceAccount }}
+      serviceAccountName: {{ . | quote }}
+      {{- end }}
       {{- include "quorate.pod" . | nindent 6 }}
       # A node needs up to 25 s to stop: 5 s in preStop, 10 s for requests in progress, and 10 s for
       # the replica.
@@ -73,6 +76,10 @@ spec:
             - name: {{ $key | quote }}
               value: {{ include "quorate.text" $value | quote }}
             {{- end }}
+          {{- with .Values.nodes.envSecret }}
+          envFrom:
+            - secretRef: {name: {{ . | quote }}}
+          {{- end }}
           ports:
             - {name: http, containerPort: 5000}
             - {name: raft, containerPort: 7600}
