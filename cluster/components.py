@@ -68,9 +68,7 @@ def open_driver(
     settings: ReplicaSettings,
     host: Host,
     recovered: Recovered,
-    *,
     hooks: DriverHooks,
-    timing: Timing,
     log_thread: Executor,
 ) -> Driver:
     """What runs Raft on the recovered log."""
@@ -93,7 +91,7 @@ def open_driver(
         log=recovered.log,
         log_thread=log_thread,
         hooks=hooks,
-        timing=timing,
+        timing=Timing.of(settings.election_seconds),
         security=Security.of(secret=settings.secret, tls=settings.tls),
         random=host.random,
         nonce=host.token,

@@ -19,6 +19,7 @@ QuorateError
 │   └── StorageMismatch     the directory belongs to another node, cluster or version
 ├── WireError               a peer violated the protocol
 ├── BrokenPromise           an invariant was violated; the node stops
+├── EntryRaised             a log entry raised an exception when a command replayed it
 ├── UnsupportedVersion      a log, snapshot or peer is newer than this program
 ├── ResourceFailed          a `@resource` could not be opened, or failed while it was open
 └── ConfigurationError      an option is invalid or missing
@@ -127,6 +128,10 @@ class WireError(QuorateError):
 
 class BrokenPromise(QuorateError):
     """An invariant was violated. The node stops, so that the fault cannot spread."""
+
+
+class EntryRaised(QuorateError):
+    """A log entry raised an exception when a command replayed it. The message says what to do."""
 
 
 class UnsupportedVersion(QuorateError):

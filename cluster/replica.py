@@ -8,18 +8,19 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractContextManager, asynccontextmanager
 from dataclasses import replace
 from typing import Any, Self, TypeVar
 
-from quorate.cluster import codec
+from quorate.cluster.agreement.watchdog import Watchdog
 from quorate.cluster.clock import MajorityClock
 from quorate.cluster.components import open_backlog, open_driver, open_sequencer, open_upgrade
 from quorate.cluster.crash_points import reach
-from quorate.cluster.errors import ChangeRefused, WireError
+from quorate.cluster.entries import apply_entry
+from quorate.cluster.errors import ChangeRefused, NotCaughtUp, UnsupportedVersion, WireError
 from quorate.cluster.host import Host, RealHost
-from quorate.cluster.raft.interfaces import Timing
 from quorate.cluster.replication.archive_lookups import ArchiveLookups
 from quorate.cluster.replication.body_reads import BodyReads
 from quorate.cluster.replication.disk_quotas import DiskQuotas
@@ -33,9 +34,14 @@ from quorate.cluster.replication.read_index import AppliedWaiters, ReadIndex
 from quorate.cluster.replication.reading_planner import ReadingPlanner
 from quorate.cluster.replication.schedule_planner import SchedulePlanner
 from quorate.cluster.replication.status import ClusterStatus, Usage, View, usage
-from quorate.cluster.replication.upgrade import check_version
 from quorate.cluster.replication.upkeep import Upkeep
-from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Answered, Committed, Consistency
+from quorate.cluster.results import (
+    OUT_OF_SERVICE,
+    PROPOSE_TIMEOUT_SECONDS,
+    Answered,
+    Committed,
+    Consistency,
+)
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.snapshots.compaction import Snapshots
 from quorate.cluster.snapshots.copies import SnapshotCopy
@@ -68,6 +74,7 @@ class Replica:
       this node has applied it.
     - Members: `MembershipChanges` adds and removes members. `Snapshots` sends a snapshot to a
       member that is too far behind.
+    - Bugs: `Watchdog` takes this node out of service if an entry raises or its state diverges.
     """
 
     def __init__(self, settings: ReplicaSettings, *, host: Host, recovered: Recovered) -> None:
@@ -79,16 +86,12 @@ class Replica:
         self.sync_seconds = host.sync_seconds
         self._storage = recovered.storage
         self._log_thread = host.open_log_thread()
-        timing = Timing.of(settings.election_seconds)
-        self._driver = driver = open_driver(
-            settings, host, recovered, hooks=self, timing=timing, log_thread=self._log_thread
-        )
+        self._driver = driver = open_driver(settings, host, recovered, self, self._log_thread)
         self._engine = driver.engine
         self._clock = MajorityClock(driver, machine, wall_ms=host.wall_ms, uptime_ms=host.uptime_ms)
-        self._view = View(
-            settings, driver=driver, machine=machine, clock=self._clock, timing=timing
-        )
         self._snapshots = self._open_snapshots(host, recovered)
+        self._watchdog = Watchdog(settings, driver, machine, self._snapshots, self._went_out)
+        self._view = View(settings, driver, machine, self._clock, self._watchdog)
         self._upgrade = open_upgrade(settings, driver, machine)
         self._membership_changes = MembershipChanges(driver, machine=machine, upgrade=self._upgrade)
         self._read_index = ReadIndex(driver)
@@ -109,12 +112,13 @@ class Replica:
         self.upkeep_failures = self._sequencer.failures
         self._upkeep = self._open_upkeep()
         self.bodies = self._snapshots.bodies
-        self.reads = BodyReads(machine, self.bodies.load, lambda: self.bodies.lost)
+        self.reads = BodyReads(machine, self.bodies.load, lambda: self.bodies.lost, self._check_in)
         self._planners = self._open_planners()
         self._proposals = self._open_proposals(host)
         self._disk_quotas = DiskQuotas(driver, machine, self._proposals, settings)
         self._leadership: tuple[int, str | None, PeerConnection | None] = (-1, None, None)
         self.leader_listeners: list[Callable[[], None]] = []  # They must not raise.
+        self.on_out: Callable[[], None] = lambda: None  # Called when `is_out` becomes true.
         self._was_serving = False
         self._applied_term = 0
         self._next_checks_at = 0.0
@@ -133,6 +137,7 @@ class Replica:
         recovered = await recover(settings, host)
         try:
             replica = cls(settings, host=host, recovered=recovered)
+            replica._watchdog.start()
             await replica._driver.start()
         except BaseException:
             recovered.storage.close()
@@ -173,18 +178,17 @@ class Replica:
         if command is None:
             return
         self._sequencer.committed(index)
-        entry = codec.unpack_entry(command)
         reach("replica.before_entry")
-        applied = self.machine.apply_entry(
-            [command for group in entry.groups for command in group.commands],
-            index=index,
-            term=term,
-            cluster_time_ms=entry.cluster_time_ms,
-            wall_time_ms=entry.wall_time_ms,
-        )
+        newest = self.settings.newest_version
+        try:
+            entry, applied = apply_entry(self.machine, command, index, term, newest)
+        except UnsupportedVersion:
+            raise
+        except Exception as error:  # noqa: BLE001 - After a restart, the entry would raise again.
+            self._watchdog.halt(index, command, error)
+            return
         self._view.entry_applied()
-        check_version(self.machine, newest=self.settings.newest_version)
-        self.machine.seal(command, codec.pack_outcome(self.machine, applied))
+        self._watchdog.marks.entry_applied()
         reach("replica.before_answers")
         # Events go first, so that a worker gets its task before the client gets its reply.
         self._watches.push(applied.events)
@@ -279,6 +283,7 @@ class Replica:
             NotCaughtUp: this node did not apply *min_index* in time.
             Overloaded: the read would have to wait, and too many requests are waiting.
         """
+        self._check_in()
         if min_index:
             self._engine.want_entries()
         is_linearizable = consistency is Consistency.LINEARIZABLE
@@ -333,8 +338,10 @@ class Replica:
             NotCaughtUp: this node did not apply the newest entries in time.
             StorageError: the copy could not be written.
         """
+        self._check_in()
         index = await self.committed_index(timeout_seconds=timeout_seconds)
         await self.wait_applied(index, timeout_seconds=timeout_seconds)
+        self._check_in()
         async with self._snapshots.kept(index) as copy:
             yield copy
 
@@ -405,6 +412,7 @@ class Replica:
         Raises:
             EventsLost: events after this position are no longer kept.
         """
+        self._check_in()
         return self._watches.open(after)
 
     def subscribed(self, subscriber: Subscriber) -> AbstractContextManager[None]:
@@ -455,6 +463,11 @@ class Replica:
         return self._view.now()
 
     @property
+    def is_out(self) -> bool:
+        """Whether this node has halted or diverged. Its `machine` must then not be read."""
+        return self._engine.is_out
+
+    @property
     def cluster_id(self) -> str:
         """The id of the cluster; empty until all members have connected to each other."""
         return self._engine.configuration.cluster_id
@@ -487,6 +500,7 @@ class Replica:
 
     def _check_regularly(self) -> None:
         self._next_checks_at = self._loop.time() + _CHECK_SECONDS
+        self._watchdog.look()
         self._snapshots.consider()
         self.upkeep_failures.attempt("comparing the members' versions", self._upgrade.look)
         self.upkeep_failures.attempt("setting disk quotas", self._disk_quotas.look)
@@ -504,6 +518,9 @@ class Replica:
         if channel is Channel.TOPICS:
             self.topics.message(peer, content)
             return
+        if channel is Channel.HASHES:
+            self._watchdog.message(peer, content)
+            return
         self._engine.note_clients(peer)
         match content:
             case ["propose" | "refuse", *_]:
@@ -516,7 +533,9 @@ class Replica:
                 raise WireError(f"unknown message from a replica: {content!r:.80}")
 
     def needs_snapshot(self, peer: str) -> None:
-        self._snapshots.send(peer)
+        # A copy of a doubtful state would count as a second opinion.
+        if not self.is_out and not self._watchdog.is_disputed:
+            self._snapshots.send(peer)
 
     def log_damaged(self) -> None:
         self._snapshots.scrubber.hurry()
@@ -530,6 +549,7 @@ class Replica:
         self._sequencer.peer_disconnected(peer)
         self._membership_changes.peer_disconnected(peer)
         self.topics.peer_disconnected(peer)
+        self._watchdog.peer_disconnected(peer)
 
     def _open_snapshots(self, host: Host, recovered: Recovered) -> Snapshots:
         return Snapshots(
@@ -576,7 +596,20 @@ class Replica:
         """Fail sent proposals, whose outcome is now unknown, and let event readers catch up."""
         self._applied_term = max(self._applied_term, place.term)
         self._proposals.skipped()
-        self._watches.jumped()
+        if self._watchdog.installed():
+            self._watches.restart()
+        elif not self.is_out:
+            self._watches.jumped()
+
+    def _went_out(self) -> None:
+        self._proposals.expire(math.inf)
+        self._applied_waiters.fail_all(OUT_OF_SERVICE)
+        self._watches.close()
+        self.on_out()
+
+    def _check_in(self) -> None:
+        if self._engine.is_out:
+            raise NotCaughtUp(OUT_OF_SERVICE)
 
     def failed(self, error: BaseException) -> None:
         if not self._failed.done():

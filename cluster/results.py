@@ -7,6 +7,7 @@ from enum import StrEnum
 from typing import Generic, TypeVar
 
 PROPOSE_TIMEOUT_SECONDS = 5.0  # Includes any time spent waiting for a leader to be elected.
+OUT_OF_SERVICE = "this node is out of service, and `quorate cluster` says why: use another node"
 
 R = TypeVar("R")
 A = TypeVar("A")

@@ -24,6 +24,7 @@ SCRUB_SECONDS = 600.0
 PACK_BYTES = 16 * 1024 * 1024
 BODY_CACHE_BYTES = 32 * 1024 * 1024
 ERASE_SECONDS = 3_600.0
+COMPARE_SECONDS = 3_600.0
 ELECTION_SECONDS = 0.5  # Election timeouts are random, from this time to twice as long.
 
 
@@ -65,6 +66,8 @@ class ReplicaSettings:
     tail_bytes: int = TAIL_BYTES
     tail_entries: int = TAIL_ENTRIES
     scrub_seconds: float = SCRUB_SECONDS  # How often the node checks its files for damage.
+    # How often the nodes compare their whole states. They do so only when it is due on both.
+    compare_seconds: float = COMPARE_SECONDS
     pack_bytes: int = PACK_BYTES  # New bodies are written to a file once they have this size.
     body_cache_bytes: int = BODY_CACHE_BYTES  # How much memory holds recently used bodies.
     erase_seconds: float = ERASE_SECONDS  # Deleted data leaves all files within this time.

@@ -16,6 +16,26 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} does not answer"
+      - alert: QuorateNodeHalted
+        expr: quorate_halted > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has halted at a log entry that raises an exception"
+      - alert: QuorateNodeDiverged
+        expr: quorate_diverged > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} is out of service, because a majority contradicts its state"
+      - alert: QuorateNodesDisagree
+        expr: quorate_disputed > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The nodes have different states, and {{ $labels.instance }} finds no majority"
+      - alert: QuorateBugRecorded
+        expr: quorate_evidence_files > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has kept the evidence of a bug in its data directory"
       - alert: QuorateManyElections
         expr: max(changes(quorate_term[15m])) > 3
         labels: {severity: warning}

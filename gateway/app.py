@@ -33,6 +33,7 @@ from quorate.gateway.server.calls import exchange, header_of, weight
 from quorate.gateway.server.listener import EDGE, Edge, HttpHandler, answer_problems
 from quorate.gateway.server.measurements import NO_ROUTE, Measures
 from quorate.gateway.server.member_views import url_of
+from quorate.gateway.server.outages import send_away_when_out
 from quorate.gateway.server.service import BackupAge, Peer, Service
 from quorate.gateway.server.streams import EVENT_STREAM
 from quorate.gateway.server.unknown_limits import UnknownLimits
@@ -129,8 +130,17 @@ def open_app(app: web.Application, replica: Replica, *, backups: BackupAge | Non
         asyncio.create_task(state.measures.measure_lag()),
         asyncio.create_task(service.authenticator.watch()),
         asyncio.create_task(service.recorder.run(service.member_views)),
+        asyncio.create_task(send_away_when_out(service)),
         asyncio.create_task(UnknownLimits(service.replica).run()),
     )
+    for task in state.running:
+        task.add_done_callback(_log_failure)
+
+
+def _log_failure(task: asyncio.Task[None]) -> None:
+    """Otherwise nobody would learn of it before the node stops."""
+    if not task.cancelled() and (error := task.exception()):
+        _log.error("a background task of the gateway has failed", exc_info=error)
 
 
 def _node_urls(service: Service | None) -> Iterable[str]:

@@ -14,7 +14,15 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from quorate.cluster import compiled
-from quorate.cluster.errors import NotCaughtUp, NotCommitted, QuorateError, StorageDamaged
+from quorate.cluster.errors import (
+    ConfigurationError,
+    NotCaughtUp,
+    NotCommitted,
+    QuorateError,
+    StorageDamaged,
+    StorageError,
+    UnsupportedVersion,
+)
 from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
 from quorate.gateway.access.authenticator import Authenticator
@@ -58,6 +66,8 @@ def explained(address: str, option: str) -> Iterator[None]:
 
 STOP_TIMEOUT_SECONDS = 10.0
 CAUGHT_UP_SECONDS = 60.0
+# The messages of these errors say what to do. Any other is a bug, and is logged with its traceback.
+_EXPLAINED = (StorageError, UnsupportedVersion, ConfigurationError)
 
 _log = logging.getLogger(__name__)
 
@@ -104,7 +114,8 @@ async def _run(settings: NodeSettings) -> int:
             comparing.cancel()
             await asyncio.gather(comparing, return_exceptions=True)
         if failure is not None:
-            _log.error("stopping after a fatal error: %s", failure)
+            bug = None if isinstance(failure, _EXPLAINED) else failure
+            _log.error("stopping after a fatal error: %s", failure, exc_info=bug)
     if failure is None:
         _log.info("stopped")
         return 0

@@ -69,6 +69,7 @@ RANDOMNESS = {"random", "secrets", "uuid"}
 SEAMS_OF_TIME = {
     "cluster/host.py": "the calendar from which the leader takes wall time",
     "cluster/snapshots/fork.py": "the process that writes a snapshot pauses",
+    "cluster/snapshots/offline.py": "names the date of a snapshot; reads no clock",
     "cluster/schedule_times.py": "computes dates from cron expressions; reads no clock",
     "node/worker/context.py": "names the type of a schedule's moment",
     "node/worker/steps/inputs.py": "names the types that a digest leaves out",

@@ -224,7 +224,7 @@ class Driver:
         if self.disks.is_waiting:
             self.disks.hold(connection, channel, content)
             return
-        if channel in (Channel.REPLICA, Channel.SNAPSHOT, Channel.TOPICS):
+        if channel in (Channel.REPLICA, Channel.SNAPSHOT, Channel.TOPICS, Channel.HASHES):
             self._hooks.peer_message(connection.peer, channel, content)
             return
         if channel is not Channel.RAFT or not isinstance(content, list):

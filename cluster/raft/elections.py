@@ -20,6 +20,10 @@ class Elector(DiskComparison):
     """The part of the engine that holds elections."""
 
     def __init__(self, settings: EngineSettings) -> None:
+        # The members whose states cannot be trusted, this node included. They vote, but leave the
+        # leadership to others.
+        self.unfit: set[str] = set()
+        self._is_log_needed = False  # Whether a candidate lacks entries that this node has.
         self._votes: set[str] = set()
         self._grants: set[str] = set()
         self._prevote_term = 0  # The term of the current pre-vote; 0 if there is none.
@@ -37,6 +41,11 @@ class Elector(DiskComparison):
         # A node that just started begins a pre-vote without waiting a full election timeout. This
         # is harmless, because a pre-vote does not disturb an existing leader.
         self.look_for_leader_at(self.clock() + self.timing.heartbeat * (1 + settings.random()))
+
+    @property
+    def is_out(self) -> bool:
+        """Whether this node is out of service, because its state cannot be trusted."""
+        return self.node_id in self.unfit
 
     def begin(self) -> None:
         """Set the first election deadline, letting a member with a newer log campaign first.
@@ -73,7 +82,7 @@ class Elector(DiskComparison):
         candidates = [
             (progress.match_index, id_)
             for id_, progress in self._roster.items()
-            if progress.is_linked and progress.is_counted
+            if progress.is_linked and progress.is_counted and id_ not in self.unfit
         ]
         if peer is not None:
             candidates = [candidate for candidate in candidates if candidate[1] == peer]
@@ -120,7 +129,7 @@ class Elector(DiskComparison):
 
     def _heard_the_leader(self) -> None:
         self._leader_heard_at = self.clock()
-        self._is_leader_gone = False
+        self._is_leader_gone = self._is_log_needed = False
         self._prevote_term = 0
 
     def _mind_the_election(self) -> None:
@@ -132,6 +141,9 @@ class Elector(DiskComparison):
         self.look_for_leader_later()
         self.forget_leader()
         if not self.is_member or self.is_behind_itself:
+            return
+        # A node that is out of service leads only to pass on entries without which no other could.
+        if self.is_out and not self._is_log_needed:
             return
         self._prevote_term = self.term + 1
         self._grants.clear()
@@ -178,6 +190,7 @@ class Elector(DiskComparison):
         """
         mine, theirs = self.standing, _end_in(message)
         if theirs < mine:
+            self._is_log_needed = True
             # A lagging follower has had its turn, so the next member need not wait for it.
             if self._is_leader_gone and self.election_deadline <= self.clock() + _TURN_SECONDS:
                 self.look_for_leader_at(self.clock())
@@ -227,7 +240,7 @@ class Elector(DiskComparison):
 
     def _rule_campaign(self, peer: str, message: Message) -> bool:
         """Start an election at once, because the leader is transferring leadership to this node."""
-        may_lead = self.is_member and not self.is_behind_itself
+        may_lead = self.is_member and not self.is_behind_itself and not self.is_out
         if message["term"] == self.term and peer == self.leader and may_lead:
             self._is_forced = True
             self._campaign()

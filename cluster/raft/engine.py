@@ -26,7 +26,7 @@ from quorate.cluster.crash_points import reach
 from quorate.cluster.errors import BrokenPromise, WireError
 from quorate.cluster.raft.disk_records import DiskRecord, Held, Position
 from quorate.cluster.raft.interfaces import Message
-from quorate.cluster.raft.log import REGULAR
+from quorate.cluster.raft.log import PLACEHOLDER, REGULAR
 from quorate.cluster.raft.log_replication import Replicator
 
 _NUMBERS = frozenset(
@@ -52,6 +52,8 @@ APPLY_SECONDS = 0.02  # The time budget for applying entries in one event-loop i
 class Engine(Replicator):
     """One member's consensus state. All methods run on one thread and never wait."""
 
+    stop_index = math.inf  # This entry and later ones are not applied for now.
+
     # The driver and the replica use these methods.
 
     @property
@@ -60,13 +62,14 @@ class Engine(Replicator):
 
         Until a leader has applied such an entry, it does not know which entries are committed
         (Raft, §8). The result is also False during a leadership transfer, when the leader accepts
-        no commands.
+        no commands, and while this node is out of service.
         """
         return (
             self.is_leader
             and self.has_applied_own_term()
             and self.is_formed
             and self._transfer_to is None
+            and self.node_id not in self.unfit
         )
 
     def leader_contact(self) -> float:
@@ -91,6 +94,10 @@ class Engine(Replicator):
             *command* was not committed.
         """
         return self._append(REGULAR + command)
+
+    def append_no_op(self) -> None:
+        """Append an entry that changes nothing to the leader's log."""
+        self._append(PLACEHOLDER)
 
     @property
     def certain_index(self) -> int:
@@ -130,12 +137,12 @@ class Engine(Replicator):
     def apply_committed(self, apply: Callable[[int, int, bytes | None], None]) -> bool:
         """Apply committed, durable entries for up to `APPLY_SECONDS`. Return True if more remain.
 
-        If applying an entry raises an exception, the exception propagates and the entry is not
-        retried. pysyncobj would hang or apply it twice (defect D7).
+        If *apply* sets `stop_index` to its entry, that entry does not count as applied, and is not
+        retried. pysyncobj would hang on an entry that raises, or apply it twice (defect D7).
         """
         log, applied = self.log, self.applied_index
         until = self.certain_index
-        if until <= applied:
+        if until <= applied or self.stop_index <= applied + 1:
             return False
         first = log.first_index
         if applied + 1 < first:
@@ -144,11 +151,13 @@ class Engine(Replicator):
         for command, index, term in log[applied + 1 - first : until + 1 - first]:
             reach("engine.before_apply")
             apply(index, term, command[1:] if command[:1] == REGULAR else None)
+            if index >= self.stop_index:
+                break
             self.applied(index)
-            if self.clock() > deadline:
+            if self.clock() > deadline or index + 1 >= self.stop_index:
                 break
         reach("engine.after_apply")
-        return self.applied_index < until
+        return self.applied_index < min(until, self.stop_index - 1)
 
     def compact(self, index: int) -> list[str]:
         """Delete the entries before *index*, which are in a durable snapshot. See `Log.compact`."""

@@ -35,8 +35,13 @@ class BodyReads:
     """The state machine's answers, with the bodies of one node."""
 
     def __init__(
-        self, machine: StateMachine, load: Load, lost: Callable[[], Collection[Stored]]
+        self,
+        machine: StateMachine,
+        load: Load,
+        lost: Callable[[], Collection[Stored]],
+        check: Callable[[], None] = lambda: None,
     ) -> None:
+        self._check = check  # Raises if the state must not be read.
         self._machine = machine
         self._load = load
         self.lost = lost  # The bodies that no member has.
@@ -48,6 +53,7 @@ class BodyReads:
             BodyUnavailable: the answer still needs a body that could not be loaded, or it needs
                 other bodies after every load.
         """
+        self._check()
         try:
             return self._machine.answer(query)
         except BodiesMissing as error:
@@ -56,6 +62,7 @@ class BodyReads:
         skipped: dict[Stored, bytes] = {}
         for _ in range(LOADS_MAX):
             loaded = await self._load(needs.bodies, timeout_seconds=timeout_seconds)
+            self._check()
             failed = [each for each in needs.bodies if each not in loaded]
             unread.update(failed)
             if query.skips_lost_bodies:

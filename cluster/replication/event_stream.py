@@ -79,7 +79,7 @@ class Watch:
         # placeholder, which is replaced below.
         self._next = history.first - 1
         self._arrived = asyncio.Event()
-        self._is_closed = False
+        self.is_closed = False
         found = history.find(after)
         if found is None:
             self._catch_up()
@@ -92,7 +92,7 @@ class Watch:
 
     def close(self) -> None:
         """End the iteration after the events that are already loaded, and wake a waiting reader."""
-        self._is_closed = True
+        self.is_closed = True
         self._arrived.set()
         self._on_close(self)
 
@@ -125,7 +125,7 @@ class Watch:
     async def _is_some_left(self) -> bool:
         """Wait for an event; False if there will be no more."""
         while not self._events and not self._take_entry():
-            if self._is_closed:
+            if self.is_closed:
                 return False
             self._arrived.clear()
             await self._arrived.wait()
@@ -240,13 +240,17 @@ class Watches:
         """After installing a snapshot, publish the skipped events if the new state has them all."""
         page = self._machine.answer(EventsAfter(self._history.newest))
         if isinstance(page, EventsGone):
-            self._history.restart(self._machine.answer(GetEventSpan()).newest)
-            for subscriber in self._subscribers:
-                subscriber.missed()
+            self.restart()
         else:
             self.push(page.events)
         for watch in self._open:
             watch.wake()
+
+    def restart(self) -> None:
+        """Forget the events that this node has kept, and tell the subscribers to read the state."""
+        self._history.restart(self._machine.answer(GetEventSpan()).newest)
+        for subscriber in self._subscribers:
+            subscriber.missed()
 
     def close(self) -> None:
         """Close all readers."""

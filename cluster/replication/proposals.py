@@ -29,7 +29,7 @@ from quorate.cluster.errors import NoQuorum, OutcomeUnknown, Overloaded, WireErr
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.replication.admission import Backlog
 from quorate.cluster.replication.leader import ForwardedBatch, Sequencer, pack_checked
-from quorate.cluster.results import Committed
+from quorate.cluster.results import OUT_OF_SERVICE, Committed
 from quorate.cluster.state_machine.commands import Command, NotLookedUp
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.registry import Traffic
@@ -110,6 +110,8 @@ class Proposals:
         """Propose *command*. See `Replica.propose_nowait`."""
         if self._is_stopped:
             raise NoQuorum("this node is stopping: use another node")
+        if self._engine.is_out:
+            raise NoQuorum(OUT_OF_SERVICE)
         traffic = COMMANDS[type(command)].traffic
         self.check_backlog(traffic)
         packed = pack_checked(command)
@@ -122,7 +124,7 @@ class Proposals:
         self._backlog.add(1, len(proposal.packed))
         self._waiting[traffic].append(proposal)
         self.dispatch_soon()
-        if self._is_stopped:
+        if self._is_stopped or self._engine.is_out:
             self.expire(float("inf"))
 
     def check_backlog(self, traffic: Traffic) -> None:

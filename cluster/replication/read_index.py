@@ -61,6 +61,13 @@ class AppliedWaiters:
             if future.cancelled():
                 self._give_up()
 
+    def fail_all(self, reason: str) -> None:
+        """Raise `NotCaughtUp` in all callers that are waiting."""
+        waiting, self._waiting, self._given_up = self._waiting, [], 0
+        for _, _, future in waiting:
+            if not future.done():
+                future.set_exception(NotCaughtUp(reason))
+
     def _wake(self) -> None:
         """Wake the callers that wait for an index that this node has now applied."""
         applied = self._applied_index()

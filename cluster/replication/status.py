@@ -13,11 +13,13 @@ from enum import StrEnum
 from importlib.metadata import version
 from typing import NamedTuple
 
+from quorate.cluster.agreement import evidence
+from quorate.cluster.agreement.trouble import Trouble
+from quorate.cluster.agreement.watchdog import Watchdog
 from quorate.cluster.bodies.packs import Packs
 from quorate.cluster.clock import MajorityClock
 from quorate.cluster.raft import segments
 from quorate.cluster.raft.driver import Driver
-from quorate.cluster.raft.interfaces import Timing
 from quorate.cluster.raft.log import Log
 from quorate.cluster.raft.membership import Member
 from quorate.cluster.raft.storage import Storage
@@ -73,6 +75,8 @@ class ClusterStatus:
     uptime_seconds: float = 0.0  # How long ago this node started.
     is_disk_too_slow: bool = False  # Whether requests would time out waiting for this node's disk.
     slow_disk_transfers: int = 0  # How often this node began a transfer because of its slow disk.
+    trouble: Trouble | None = None
+    heals: int = 0  # How often this node's state was replaced by the majority's since it started.
 
 
 class View:
@@ -81,18 +85,17 @@ class View:
     def __init__(
         self,
         settings: ReplicaSettings,
-        *,
         driver: Driver,
         machine: StateMachine,
         clock: MajorityClock,
-        timing: Timing,
+        watchdog: Watchdog,
     ) -> None:
         self._settings = settings
         self._driver = driver
         self._engine = driver.engine
         self._machine = machine
         self._clock = clock
-        self._timing = timing
+        self._watchdog = watchdog
         self._loop = asyncio.get_running_loop()
         self._started_at = self._loop.time()
         self._version = version("quorate")  # Cached, because it is read from a file.
@@ -133,6 +136,8 @@ class View:
             uptime_seconds=self._loop.time() - self._started_at,
             is_disk_too_slow=self._driver.disk_speed.is_too_slow,
             slow_disk_transfers=self._driver.disk_speed.times_outpaced,
+            trouble=self._watchdog.trouble,
+            heals=self._watchdog.heals,
         )
 
     def staleness_seconds(self) -> float:
@@ -145,9 +150,11 @@ class View:
         return Role.CANDIDATE if self._engine.is_candidate else Role.FOLLOWER
 
     def _has_quorum(self) -> bool:
-        engine, timing = self._engine, self._timing
+        engine, timing = self._engine, self._engine.timing
+        if engine.leader is None or engine.leader in engine.unfit:
+            return False
         limit = timing.leader_fallback if engine.is_leader else timing.election_max
-        return engine.is_formed and engine.leader is not None and engine.leader_contact() < limit
+        return engine.is_formed and engine.leader_contact() < limit
 
     def _member(self, member: Member) -> MemberStatus:
         id_, engine = member.id, self._engine
@@ -194,6 +201,7 @@ class Usage(NamedTuple):
     snapshot_bytes: int
     damaged_files: int  # How many the node has found since it started.
     lost_backups: int  # How many files hold tasks that the cluster has lost.
+    evidence_files: int  # How many reports say that this node has halted alone or diverged.
     missing_bodies: int  # How many the node lacks, and could not fetch.
 
 
@@ -221,6 +229,7 @@ def usage(
         snapshot_bytes=_size(storage, file.names(storage)),
         damaged_files=damaged_files,
         lost_backups=len(lost_entries.names(storage)),
+        evidence_files=len(evidence.names(storage)),
         missing_bodies=missing_bodies,
     )
 

@@ -10,9 +10,9 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
 from concurrent.futures import Executor
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from typing import Any
 
 from quorate.cluster import codec
@@ -64,6 +64,9 @@ CATCH_UP_GROWTH = 4
 
 class Snapshots:
     """Manages this node's snapshots: takes, sends, receives and deletes them."""
+
+    # Set by the watchdog. It raises `StorageError` if the state from a peer must not be installed.
+    vouch: Callable[[str, StateMachine], Awaitable[None]]
 
     def __init__(
         self,
@@ -140,7 +143,7 @@ class Snapshots:
             storage=storage,
             bodies=self.bodies,
             thread=self._thread,
-            prepare=self._lost.before_installing,
+            prepare=self._prepare,
             install=self._install,
             run=self.run,
         )
@@ -159,6 +162,9 @@ class Snapshots:
 
     def consider(self) -> None:
         """Start a snapshot if the log has grown enough and no other node is writing one."""
+        if self._engine.is_out:
+            self._turns.report(IDLE)
+            return
         self.scrubber.look()
         if self._machine.version >= STORED_FROM:
             self._eraser.look()
@@ -196,6 +202,32 @@ class Snapshots:
         """Grows by the size of each deleted body, even of one that was in no entry or snapshot."""
         return self.bodies.memory.added_bytes - stored_bytes(self._machine.state)
 
+    def take_if_idle(self) -> asyncio.Task[None] | None:
+        """Start a snapshot out of turn, unless one is in progress."""
+        if self._is_taking():
+            return None
+        self._start()
+        return self._taking
+
+    async def save_as(self, name: str) -> None:
+        """Write the state to a file that is no snapshot. It lacks the bodies that are in packs.
+
+        Raises:
+            StorageError: it cannot be written.
+        """
+        if self._is_taking():
+            await asyncio.shield(self.take())
+        place = self._place()
+        await self._host.save(self._storage, name, lambda: self._frames(place))
+
+    @property
+    def is_log_long(self) -> bool:
+        """Whether a snapshot would be due if this node had applied all its entries."""
+        settings, grown = self._settings, self._log.bytes_appended - self._taken_at_bytes
+        entries = self._log.last_index - self._taken_at_index
+        is_large = grown > max(settings.snapshot_bytes, self._last_size * LOG_GROWTH)
+        return is_large or entries > settings.snapshot_entries
+
     def _growth(self) -> float:
         """Log growth since the last snapshot began, as a fraction of the snapshot threshold.
 
@@ -229,17 +261,18 @@ class Snapshots:
         self._turns.report(WRITING)
 
     async def _take(self) -> None:
-        index = self._engine.applied_index
+        if self._engine.is_out:
+            self._error = StorageError("this node is out of service")
+            return
+        place = self._place()
+        index = place.log_index
         erases, self._eraser.wants_snapshot = self._eraser.wants_snapshot, False
         erased_index = self._eraser.keep_from
-        term = self._log.term_at(index)
-        assert term is not None, "the last applied entry must be in the log"
         # An unwatched follower may lack entries that this snapshot is about to replace.
         self._engine.replicate_soon()
         self._driver.wake()
-        name = file.name_of(index, term)
+        name = file.name_of(index, place.term)
         if name not in file.names(self._storage) or name == self._damaged:
-            place = SnapshotPoint(index, term, self._engine.configuration_at(index))
             started = self._loop.time()
             try:
                 await self._host.save(self._storage, name, lambda: self._frames(place))
@@ -256,6 +289,12 @@ class Snapshots:
         if erases:
             self._eraser.erased_index = min(erased_index, self._log.first_index)
             self.collect(erases=True)
+
+    def _place(self) -> SnapshotPoint:
+        index = self._engine.applied_index
+        term = self._log.term_at(index)
+        assert term is not None, "the last applied entry must be in the log"
+        return SnapshotPoint(index, term, self._engine.configuration_at(index))
 
     def collect(self, *, erases: bool = False) -> None:
         """Begin to delete dead bodies and to fetch missing ones, if the state ever had any."""
@@ -300,17 +339,18 @@ class Snapshots:
 
     async def _name_since(self, index: int) -> str:
         """Return the newest snapshot's name, first taking one if none covers entry *index*."""
-        if self._newest_index() < index and self._is_taking():
+        if self.newest_index() < index and self._is_taking():
             # Finish the snapshot in progress, which may have started before entry *index*.
             await asyncio.shield(self.take())
-        if self._newest_index() < index:
+        if self.newest_index() < index:
             self._error = None
             await asyncio.shield(self.take())
-        if self._newest_index() < index:
+        if self.newest_index() < index:
             raise self._error or StorageError("no snapshot could be taken")
         return file.names(self._storage)[-1]
 
-    def _newest_index(self) -> int:
+    def newest_index(self) -> int:
+        """The last entry in the newest intact snapshot; -1 if there is none."""
         names = file.names(self._storage)
         return file.index_of(names[-1]) if names and names[-1] != self._damaged else -1
 
@@ -363,9 +403,9 @@ class Snapshots:
 
     # Other nodes.
 
-    def send(self, peer: str) -> None:
-        """Start sending the newest snapshot to *peer*, unless a transfer is in progress."""
-        self._sender.send(peer)
+    def send(self, peer: str, index: int = 0) -> None:
+        """Start sending *peer* a snapshot with the entry *index*, unless one is being sent."""
+        self._sender.send(peer, index)
 
     def save_lost_entries(self, first_index: int) -> None:
         """Start saving the entries that the leader lacks, unless that is in progress."""
@@ -402,8 +442,13 @@ class Snapshots:
             case _:
                 raise WireError(f"invalid message about a snapshot: {content!r:.80}")
 
+    async def _prepare(self, sender: str, machine: StateMachine) -> None:
+        await self.vouch(sender, machine)
+        await self._lost.before_installing(machine)
+
     async def _install(self, machine: StateMachine, place: SnapshotPoint) -> None:
         """Install a received snapshot, unless this node has meanwhile applied all its entries."""
+        was_out = self._engine.is_out
         if place.log_index <= self._engine.applied_index:
             self._engine.confirm_snapshot(self._engine.applied_index)
         else:
@@ -413,6 +458,7 @@ class Snapshots:
             reach("snapshot.machine_replaced")
             self._engine.installed(*place)
             self._taken_at_index = place.log_index
+            self._taken_at_bytes = self._log.bytes_appended
             self._number_then = self._machine.state.newest_number
             self._deleted_then = self._deleted_bytes()
             reach("snapshot.installed")
@@ -420,7 +466,8 @@ class Snapshots:
             logger.info("installed a snapshot at %d", place.log_index)
             self.run(_free_gradually(remains))
         self._driver.wake()
-        await self._drop_older()
+        # A node that stays out of service takes no snapshots, after which it would cut its log.
+        await (self._cut(self._first_to_keep(place.log_index)) if was_out else self._drop_older())
 
     # Background tasks.
 
@@ -442,5 +489,6 @@ class Snapshots:
 
 async def _free_gradually(remains: Iterator[None]) -> None:
     """Free the replaced state gradually, a little in each event-loop iteration."""
-    for _ in remains:
-        await asyncio.sleep(0)
+    with suppress(Exception):  # A half-applied state may be in any shape.
+        for _ in remains:
+            await asyncio.sleep(0)

@@ -14,6 +14,7 @@ import os
 import signal
 import sys
 import time
+import traceback
 import warnings
 from collections.abc import Callable
 
@@ -22,6 +23,7 @@ from quorate.cluster.errors import StorageError
 PACED_SHARE = 0.25  # The fraction of one CPU core that a throttled child process may use.
 UNPACED_SECONDS = 0.25  # A child may use this much CPU time before throttling begins.
 _NICENESS = 10
+_STANDARD_ERROR = 2
 _FIRST_OWN_DESCRIPTOR = 3  # 0, 1 and 2 are standard input, output and error.
 _DESCRIPTORS_MAX = 1 << 20  # By default, neither Linux nor macOS allows more descriptors.
 _POLL_SECONDS = 0.02
@@ -129,5 +131,9 @@ def _run_in_child(work: Callable[[], None], parent: int) -> None:
             status = 0
     except OSError as error:
         status = _OS_ERROR + (error.errno or 0)
+    except Exception as error:  # noqa: BLE001 - The status cannot carry it.
+        text = "".join([*traceback.format_tb(error.__traceback__), ascii(error), "\n"])
+        # Not through `logging`, whose stream another thread may have locked before the fork.
+        os.write(_STANDARD_ERROR, text.encode(errors="backslashreplace"))
     finally:
         os._exit(status)

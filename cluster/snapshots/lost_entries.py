@@ -15,6 +15,7 @@ from pathlib import Path
 from quorate.cluster import codec
 from quorate.cluster.bodies.offline import DirectoryBodies
 from quorate.cluster.bodies.store import BodyStore
+from quorate.cluster.errors import StorageError
 from quorate.cluster.host import Host
 from quorate.cluster.raft.disk_records import Held
 from quorate.cluster.raft.engine import Engine
@@ -90,6 +91,11 @@ class LostEntries:
             known = self._engine.memory.committed
             if not known.log_index:
                 return  # It was saved meanwhile.
+            if self._engine.is_out:
+                raise StorageError(
+                    "the leader lacks acknowledged entries, and this node is out of service, so it "
+                    "cannot save them. Keep its data directory, and run: quorate resubmit DIRECTORY"
+                )
             name = f"{_PREFIX}{known.log_index}-{known.log_term}{_SUFFIX}"
             await self._host.save(self._storage, name, self._frames)
             self._engine.memory.forget_committed()

@@ -6,12 +6,18 @@ The last ones may belong to requests that were never acknowledged.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable
+from datetime import UTC, datetime
+from itertools import takewhile
 from pathlib import Path
+from typing import NamedTuple
 
 from quorate.cluster import codec
+from quorate.cluster.agreement import trouble
 from quorate.cluster.bodies.offline import DirectoryBodies
-from quorate.cluster.errors import StorageDamaged, StorageError
+from quorate.cluster.entries import apply_entry
+from quorate.cluster.errors import EntryRaised, StorageDamaged, StorageError, UnsupportedVersion
 from quorate.cluster.raft import segments
 from quorate.cluster.raft.log import REGULAR
 from quorate.cluster.raft.membership import unformed
@@ -24,18 +30,30 @@ from quorate.cluster.snapshots.restore import Backup
 from quorate.cluster.state_machine.machine import StateMachine
 
 
-def read_directory(data: Path) -> Backup:
-    """Read the newest snapshot in *data*, and apply the log after it.
+class Until(NamedTuple):
+    """Stop before the entry with this index, or before the first from this date on."""
+
+    log_index: float = math.inf
+    date_ms: float = math.inf  # Milliseconds since 1970.
+
+
+THE_END = Until()
+
+
+def read_directory(data: Path, until: Until = THE_END) -> Backup:
+    """Read a snapshot in *data*, and apply the log after it.
 
     Raises:
-        StorageError: *data* is no data directory, a node is using it, or a needed file is damaged.
+        StorageError: *data* is no data directory, a node is using it, a needed file is damaged, or
+            it does not have the state before *until*.
+        EntryRaised: applying an entry has raised an exception.
         UnsupportedVersion: a newer version of Quorate wrote it.
     """
     try:
         with ReadOnlyDirectory(data) as files:
             if not segments.names(files):
                 raise StorageError(f"{data} is not a node's data directory: it contains no log")
-            machine, place = _snapshot(files)
+            machine, place = _snapshot_before(files, until)
             entries = _entries_after(files, place)
     except StorageDamaged as error:
         # The rest of the message says how to repair a node.
@@ -43,9 +61,15 @@ def read_directory(data: Path) -> Backup:
         raise StorageDamaged(f"{what}. Use the data directory of another node") from None
     except OSError as error:
         raise StorageError(f"cannot read {data}: {error.strerror}") from error
-    apply(machine, entries)
-    if entries:
-        place = place._replace(log_index=entries[-1][1], term=entries[-1][2])
+    last_index = entries[-1][1] if entries else place.log_index
+    if last_index < until.log_index < math.inf:
+        raise StorageError(
+            f"the log in {data} ends at entry {last_index}, so it does not have entry "
+            f"{until.log_index}. Use the data directory of another node"
+        )
+    for entry in takewhile(lambda each: _is_before(each, until, machine), entries):
+        apply(machine, [entry])
+        place = place._replace(log_index=entry[1], term=entry[2])
     return Backup(machine, place)
 
 
@@ -53,30 +77,64 @@ def apply(machine: StateMachine, entries: Iterable[Entry]) -> None:
     """Apply *entries*, which follow the last entry that *machine* has applied.
 
     Raises:
+        EntryRaised: one of them has raised an exception.
         UnsupportedVersion: they need a newer version of Quorate.
     """
     for content, index, term in entries:
         if content[:1] != REGULAR:
             continue
-        entry = codec.unpack_entry(content[1:])
-        applied = machine.apply_entry(
-            [command for group in entry.groups for command in group.commands],
-            index=index,
-            term=term,
-            cluster_time_ms=entry.cluster_time_ms,
-            wall_time_ms=entry.wall_time_ms,
+        try:
+            apply_entry(machine, content[1:], index, term)
+        except UnsupportedVersion:
+            raise
+        except Exception as error:
+            found = trouble.halted(machine, content[1:], index, error)
+            suspects = "".join(f" It was working on the {each}." for each in found.suspects)
+            raise EntryRaised(
+                f"the replay has {found.message}: {found.error}.{suspects} To save the state "
+                f"before that entry, run: quorate backup FILE --data DIRECTORY --until {index}"
+            ) from error
+
+
+def _is_before(entry: Entry, until: Until, machine: StateMachine) -> bool:
+    content, index, _ = entry
+    if until.date_ms == math.inf or content[:1] != REGULAR:
+        return index < until.log_index
+    wall_ms = codec.unpack_entry(content[1:]).wall_time_ms
+    return wall_ms + machine.calendar_offset_ms < until.date_ms
+
+
+def _snapshot_before(files: Files, until: Until) -> Backup:
+    """The newest state before *until* from which the log goes on. It may be the empty one."""
+    oldest = None
+    for name in reversed(file.names(files)):
+        oldest = _snapshot(files, name)
+        machine, index = oldest.machine, oldest.place.log_index
+        date_ms = machine.wall_time_ms + machine.calendar_offset_ms
+        if index < until.log_index and date_ms < until.date_ms:
+            return oldest
+    empty = Backup(StateMachine(bodies=DirectoryBodies(files)), SnapshotPoint(0, 0, unformed({})))
+    if oldest is not None and not _has_whole_log(files, empty.place):
+        date = datetime.fromtimestamp(date_ms // 1000, UTC)
+        raise StorageError(
+            f"the oldest snapshot in {files.path('')} already contains entry {index} of "
+            f"{date:%Y-%m-%dT%H:%M:%SZ}, and earlier states are gone. Use the data directory of "
+            "another node, or a backup"
         )
-        check_version(machine)
-        machine.seal(content[1:], codec.pack_outcome(machine, applied))
+    return empty
 
 
-def _snapshot(files: Files) -> Backup:
-    names, bodies = file.names(files), DirectoryBodies(files)
-    if not names:
-        return Backup(StateMachine(bodies=bodies), SnapshotPoint(0, 0, unformed({})))
-    contents = file.read_contents(files, names[-1])
-    place = file.parse_place(next(contents), source=files.path(names[-1]))
-    loader = codec.StateMachineLoader(bodies)
+def _has_whole_log(files: Files, start: SnapshotPoint) -> bool:
+    try:
+        return bool(_entries_after(files, start))
+    except StorageDamaged:
+        return False
+
+
+def _snapshot(files: Files, name: str) -> Backup:
+    contents = file.read_contents(files, name)
+    place = file.parse_place(next(contents), source=files.path(name))
+    loader = codec.StateMachineLoader(DirectoryBodies(files))
     for section in contents:
         loader.feed(section)
     machine = loader.finish()

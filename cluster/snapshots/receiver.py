@@ -41,7 +41,7 @@ class SnapshotReceiver:
         storage: Storage,
         bodies: BodyStore,
         thread: Executor,
-        prepare: Callable[[StateMachine], Awaitable[None]],
+        prepare: Callable[[str, StateMachine], Awaitable[None]],
         install: Callable[[StateMachine, SnapshotPoint], Awaitable[None]],
         run: Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]],
     ) -> None:
@@ -154,7 +154,7 @@ class SnapshotReceiver:
         if place is None:
             raise WireError("the snapshot transfer ended before its first frame")
         machine = loader.finish()
-        await self._prepare(machine)
+        await self._prepare(transfer.peer, machine)
         async with self._bodies.deleting:
             await self._fetch_bodies(live, transfer.peer)
             reach("snapshot.before_received_committed")

@@ -47,15 +47,15 @@ class SnapshotSender:
         self._transfers: dict[str, _Transfer] = {}  # The transfer to each peer.
         self._count = 0
 
-    def send(self, peer: str) -> None:
-        """Start sending the newest snapshot to *peer*, unless a transfer is in progress."""
+    def send(self, peer: str, index: int) -> None:
+        """Start sending *peer* a snapshot with the entry *index*, unless one is being sent."""
         connection = self._driver.mesh.connections.get(peer)
         if peer in self._transfers or connection is None or connection.greeting is None:
             return
         is_recent = connection.greeting.machine_version >= _FLIGHT_BYTES_FROM
         self._count += 1
         self._transfers[peer] = _Transfer(peer, self._count, FLIGHT_BYTES if is_recent else 0)
-        self._run(self._send(self._transfers[peer]))
+        self._run(self._send(self._transfers[peer], index))
 
     def peer_disconnected(self, peer: str) -> None:
         """Stop a transfer to *peer*."""
@@ -80,9 +80,9 @@ class SnapshotSender:
             case _:
                 raise WireError(f"invalid answer to a snapshot transfer: {content!r:.80}")
 
-    async def _send(self, transfer: _Transfer) -> None:
+    async def _send(self, transfer: _Transfer, index: int) -> None:
         try:
-            async with self._kept(self._engine.log.sendable_after) as copy:
+            async with self._kept(max(index, self._engine.log.sendable_after)) as copy:
                 await self._send_file(transfer, copy)
         except StorageError as error:
             # The next heartbeat starts another transfer, of a new snapshot if this one is damaged.

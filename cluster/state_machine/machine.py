@@ -83,6 +83,7 @@ class StateMachine:
             heartbeat_ms=heartbeat_ms,
         )
         self.state_hash = bytes(HASH_BYTES)
+        self.running: Command[Any] | None = None  # The command that is being applied.
 
     @property
     def applied_index(self) -> int:
@@ -169,7 +170,7 @@ class StateMachine:
         Cluster time and wall time never go backward. If the entry has an earlier timestamp than the
         previous entry, the previous timestamp is used.
         """
-        state = self.state
+        state, self.running = self.state, None
         before = state.now
         state.now = EntryStamp(
             index,
@@ -189,6 +190,7 @@ class StateMachine:
         replies = []
         fresh, opening = state.groups.fresh, state.flow.opening
         for command in commands:
+            self.running, state.last_task = command, ""
             try:
                 replies.append(COMMANDS[type(command)].handler(state, command))
             except NotLookedUp as needs:
@@ -196,6 +198,7 @@ class StateMachine:
                 replies.append(needs.with_traceback(None))
             if fresh or opening:
                 scheduler.match(state)
+        self.running, state.last_task = None, ""
         timers.run_timers(state)
         if state.groups.reporting:
             scheduler.lease_ahead(state)

@@ -74,6 +74,8 @@ class State:
         "groups",
         "heartbeat_ms",
         "keys",
+        "last_schedule",
+        "last_task",
         "lease_ms",
         "looked_up",
         "lost",
@@ -110,14 +112,14 @@ class State:
         self.parts = parts
         self.records = parts.new_records()
         self._on_opened, self._on_ended = parts.task_opened, parts.task_ended
-        self.lease_ms = lease_ms
-        self.heartbeat_ms = heartbeat_ms
+        self.lease_ms, self.heartbeat_ms = lease_ms, heartbeat_ms
         self.memory_bytes_max = UNBOUNDED_BYTES
         self.bytes_used = 0  # As `records/sizes.py` estimates it. `memory/quota.py` limits it.
         self.bytes_ended = 0  # The part of `bytes_used` that ended tasks and evictable values take.
         self.now = EntryStamp(0, 0, 0, 0)  # The position and times of the newest entry.
         self.events: list[Event] = []  # The events of the entry that is being applied.
         self.actor: str | None = None  # Who sent the current command, if it is `Signed`.
+        self.last_task = self.last_schedule = ""  # The suspects, if the current entry raises.
         self.ring = Ring()  # The newest events of all entries.
         self.units_left = 0  # The rest of the current entry's work budget: see `timers.py`.
 

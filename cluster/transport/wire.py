@@ -38,6 +38,7 @@ class Channel(IntEnum):
     # Reports about the members' disks. They are sent only to nodes whose version understands them.
     DISKS = 6
     TOPICS = 7  # Published messages. They too are sent only to nodes that understand them.
+    HASHES = 8  # Reports of a node's hashes. Likewise.
 
 
 _CHANNELS = {int(channel): channel for channel in Channel}  # Faster than calling `Channel`.

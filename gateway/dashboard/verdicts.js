@@ -70,12 +70,20 @@ export function ofCluster(listed) {
 	const usual = leader
 		? (ofSilent(listed, well) ?? ofQuotas(well) ?? ofDisks(well, leader) ?? ofLag(listed, well))
 		: ofNoLeader(listed);
-	const trouble = ofOlderCopies(listed, leader) ?? usual ?? ofDamage(listed);
+	const trouble = ofBugs(listed) ?? ofOlderCopies(listed, leader) ?? usual ?? ofDamage(listed);
 	if (trouble) return { path: ["cluster"], ...trouble };
 	if (isHeld(listed)) return warn("The cluster is in maintenance mode.", { path: ["maintenance"] });
 	const answering =
 		listed.length === 1 ? "it is the only node" : `all ${listed.length} nodes answer`;
 	return good(`${leader} leads; ${answering}.`, { path: ["cluster"] });
+}
+
+function ofBugs(listed) {
+	const troubled = listed.filter((node) => node.cluster?.trouble);
+	if (!troubled.length) return null;
+	const [{ id, cluster }, ...others] = troubled;
+	const more = others.length ? ` The same or a similar problem is on ${names(others)}.` : "";
+	return bad(`${id} has ${cluster.trouble.message}.${more} For details, run: quorate cluster`);
 }
 
 function ofOlderCopies(listed, leader) {
@@ -97,6 +105,9 @@ function ofDamage(listed) {
 	const lacking = listed.filter((node) => node.cluster?.missing_bodies);
 	if (lacking.length)
 		return bad(`The data of some tasks is damaged on ${names(lacking)}, and no node has sent it.`);
+	const healed = listed.filter((node) => node.cluster?.evidence_files);
+	if (healed.length)
+		return warn(`${names(healed)} had to be healed after a bug. Please report it: quorate doctor`);
 	const damaged = listed.filter((node) => node.cluster?.damaged_files);
 	if (!damaged.length) return null;
 	return warn(`${names(damaged)} had to repair damaged files. Check the disk.`);

@@ -138,6 +138,8 @@ class Pusher:
             self._lost.append(token)
 
     async def _send_news(self) -> None:
+        if self._replica.is_out:
+            return  # The connection is being closed.
         if self._is_behind:
             self._is_behind = False
             self._compare()

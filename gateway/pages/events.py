@@ -234,7 +234,7 @@ class _EventStream:
         # Send the starting position first, so that a client can resume even if it disconnects
         # before the first event.
         await self._write(f"retry: {RETRY_MS}\n".encode() + self._position_frame())
-        while not self._service.readers.is_closed:
+        while not self._watch.is_closed:
             # Send keep-alives even while events arrive, because the client's filters may drop every
             # event.
             if self._loop.time() >= self._keep_alive_at:

@@ -15,6 +15,7 @@ from prometheus_client import CollectorRegistry, ProcessCollector, exposition
 from prometheus_client.core import GaugeMetricFamily, HistogramMetricFamily, Metric
 from prometheus_client.registry import Collector
 
+from quorate.cluster.agreement.trouble import Kind
 from quorate.cluster.histogram import Distribution
 from quorate.cluster.replication.status import ClusterStatus, Role, Usage
 from quorate.cluster.settings import ReplicaSettings
@@ -32,10 +33,11 @@ from quorate.gateway.wire.offload import run_on_thread
 @stream("/metrics", "text/plain", roles=READ, scope=ALL_QUEUES)
 async def scrape(request: web.Request, service: Service) -> web.StreamResponse:
     """Get this node's metrics for Prometheus."""
+    has_state = service.readiness.has_caught_up and not service.replica.is_out
     families = [
         *_node_metrics(service),
         _upkeep_metric(service),
-        *(await _state_metrics(service) if service.readiness.has_caught_up else ()),
+        *(await _state_metrics(service) if has_state else ()),
         *_gateway_metrics(service),
     ]
     encode, content_type = exposition.choose_encoder(header_of(request))
@@ -108,6 +110,7 @@ def _node_metrics(service: Service) -> Iterator[Metric]:
     yield from _member_metrics(status)
     yield from _disk_space_metrics(usage, service.replica.settings)
     yield from _disk_fault_metrics(status, usage)
+    yield from _trouble_metrics(status, usage)
     yield _histogram(
         "log_sync_duration_seconds",
         "Duration of fdatasync on the log.",
@@ -163,6 +166,17 @@ def _disk_fault_metrics(status: ClusterStatus, usage: Usage) -> Iterator[Metric]
         status.slow_disk_transfers,
     )
     yield counter("damaged_files", "Damaged files that this node has found.", usage.damaged_files)
+
+
+def _trouble_metrics(status: ClusterStatus, usage: Usage) -> Iterator[Metric]:
+    for kind, description in (
+        (Kind.HALTED, "Whether this node has halted at a log entry that raises an exception."),
+        (Kind.DIVERGED, "Whether this node is out of service because a majority contradicts it."),
+        (Kind.DISPUTED, "Whether the members differ, and no majority agrees."),
+    ):
+        yield gauge(kind, description, status.trouble is not None and status.trouble.kind is kind)
+    yield counter("heals", "Replacements of this node's state by the majority's.", status.heals)
+    yield gauge("evidence_files", "Reports of bugs in the data directory.", usage.evidence_files)
 
 
 def _member_metrics(status: ClusterStatus) -> Iterator[Metric]:

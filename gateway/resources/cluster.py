@@ -18,6 +18,7 @@ from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.gateway.access.permits import current_caller
 from quorate.gateway.access.roles import ADMIN, ALL, OPEN, READ
+from quorate.gateway.resources.trouble_responses import ShownTrouble, as_allowed, shown_trouble
 from quorate.gateway.schema import field_types, queries, timestamps
 from quorate.gateway.schema.field_types import number
 from quorate.gateway.schema.fields import Field, Members, Shape
@@ -122,6 +123,9 @@ class ClusterResponse(TypedDict):
     damaged_files: Count
     lost_backups: Count
     missing_bodies: Count
+    trouble: ShownTrouble | None
+    heals: Count
+    evidence_files: Count
     sync_seconds: Seconds | None
     uptime_seconds: Seconds
 
@@ -168,6 +172,8 @@ async def list_nodes(call: Call) -> Reply[NodesResponse]:
     shown: dict[str, _ShownNode] = {}
     for id_, url, answer, error in await call.service.member_views.ask():
         view = cast("ClusterResponse | None", answer)
+        if view is not None and (trouble := view.get("trouble")):
+            view = {**view, "trouble": as_allowed(trouble)}
         shown[id_] = {"id": id_, "url": url, "cluster": view, "error": error}
     for member in replica.status().members:
         if (id_ := member.id) == replica.node_id:
@@ -215,6 +221,9 @@ def _own_view(service: Service) -> ClusterResponse:
         "damaged_files": usage.damaged_files,
         "lost_backups": usage.lost_backups,
         "missing_bodies": usage.missing_bodies,
+        "trouble": shown_trouble(status.trouble),
+        "heals": status.heals,
+        "evidence_files": usage.evidence_files,
         "sync_seconds": service.recorder.recent_syncs().percentile(0.99),
         "uptime_seconds": round(status.uptime_seconds, 3),
     }
@@ -494,6 +503,7 @@ class LifeResponse(TypedDict):
 class ReadinessResponse(TypedDict):
     status: Literal["ready", "not ready"]
     reason: NotRequired[str]
+    traceback: NotRequired[Annotated[str, "Of the exception at which the node has halted."]]
 
 
 @resource.get("/access", roles=ALL, scope=OWN_QUEUES)
@@ -522,4 +532,7 @@ async def readyz(call: Call) -> Reply[ReadinessResponse]:
     reason = call.service.readiness.why_not()
     if reason is None:
         return Reply({"status": "ready"})
-    return Reply({"status": "not ready", "reason": reason}, 503, RETRY_LATER)
+    shown: ReadinessResponse = {"status": "not ready", "reason": reason}
+    if (trouble := call.service.replica.status().trouble) and trouble.traceback:
+        shown["traceback"] = trouble.traceback
+    return Reply(shown, 503, RETRY_LATER)

@@ -13,7 +13,7 @@ class Readers:
 
     def __init__(self) -> None:
         self._watches: set[Watch] = set()
-        self.is_closed = False
+        self._is_closed = False
 
     def __len__(self) -> int:
         return len(self._watches)
@@ -22,7 +22,7 @@ class Readers:
     def reading(self, watch: Watch) -> Iterator[Watch]:
         """Count *watch* as a reader until the context ends, then close it."""
         self._watches.add(watch)
-        if self.is_closed:
+        if self._is_closed:
             watch.close()
         try:
             yield watch
@@ -32,6 +32,6 @@ class Readers:
 
     def close(self) -> None:
         """End every stream, because the node stops. Readers resume on another node."""
-        self.is_closed = True
+        self._is_closed = True
         for watch in list(self._watches):
             watch.close()

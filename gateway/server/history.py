@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable, Mapping
 from operator import sub
 from typing import Any, NamedTuple, TypedDict
 
+from quorate.cluster.errors import NotCaughtUp
 from quorate.cluster.histogram import Distribution
 from quorate.cluster.replica import Replica
 from quorate.cluster.replication.status import ClusterStatus
@@ -203,7 +204,8 @@ class Recorder:
         if number > self._number:
             self._flows.append(self._notifier.take_flows())
             self._syncs.append(self._replica.sync_seconds.copy())
-            self.history.add(number - 1, await self._step(now_ms))
+            with contextlib.suppress(NotCaughtUp):  # The node is out of service.
+                self.history.add(number - 1, await self._step(now_ms))
             self._number = number
 
     def _adopt(self, answers: Iterable[Mapping[str, Any]]) -> bool:

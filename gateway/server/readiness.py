@@ -41,6 +41,8 @@ class Readiness:
     def why_not(self) -> str | None:
         """Why this node should get no requests now; None if it should."""
         status = self._replica.status()
+        if self._replica.is_out and status.trouble is not None:
+            return f"this node has {status.trouble.message}"
         if not status.has_quorum:
             return "no leader with a quorum is known"
         if status.is_disk_too_slow:
@@ -55,6 +57,8 @@ class Readiness:
         Raises:
             NoQuorum, NotCaughtUp, Overloaded: the node was not ready in time.
         """
+        if self._replica.is_out:
+            return
         index = await self._replica.committed_index(timeout_seconds=ANSWER_SECONDS)
         asked_at = asyncio.get_running_loop().time()
         if not self.has_caught_up:

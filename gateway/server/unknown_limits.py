@@ -24,7 +24,8 @@ class UnknownLimits:
         """Look for unknown limits until cancelled."""
         while True:
             await asyncio.sleep(LOOK_SECONDS)
-            self.look()
+            if not self._replica.is_out:
+                self.look()
 
     def look(self) -> None:
         """Warn of the limits that have become unknown since the last call."""

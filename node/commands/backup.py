@@ -18,7 +18,7 @@ from quorate.cluster import codec
 from quorate.cluster.host import RealHost
 from quorate.cluster.snapshots import copies, targets
 from quorate.cluster.snapshots.file import contents, frames
-from quorate.cluster.snapshots.offline import read_directory
+from quorate.cluster.snapshots.offline import THE_END, Until, read_directory
 from quorate.cluster.snapshots.restore import Backup, check_empty
 from quorate.cluster.snapshots.restore import restore as write_data
 from quorate.cluster.state_machine.tasks.queries import GetCounts
@@ -31,6 +31,7 @@ from quorate.node.commands.calls import number_of_tasks, with_client
 from quorate.node.commands.maintenance import prepare_maintenance
 from quorate.node.commands.options import DIRECTORY, client_options
 from quorate.node.commands.output import as_json
+from quorate.node.commands.until import parse_until
 from quorate.node.terminal import echo
 
 
@@ -41,12 +42,19 @@ from quorate.node.terminal import echo
     type=DIRECTORY,
     help="Read the data directory of this stopped node, instead of asking the cluster.",
 )
+@click.option(
+    "--until",
+    metavar="INDEX|TIME",
+    callback=parse_until,
+    help="With --data: save the state before this log entry, or before this time.",
+)
 @encryption_option("--encrypt-to")
 @client_options
 def backup(
     *,
     file: places.Place | None,
     data: Path | None,
+    until: Until | None,
     recipients: tuple[age.Recipient, ...],
     url: str,
     patience: float,
@@ -60,9 +68,11 @@ def backup(
 
     With --data, no node needs to run, and the copy contains everything that this node had received.
     """
+    if until is not None and data is None:
+        raise click.UsageError("--until requires --data")
     target = _target(file)
     is_piped = isinstance(target, io.IOBase)
-    stored = None if data is None else read_directory(data)
+    stored = None if data is None else read_directory(data, until or THE_END)
 
     async def work(client: Client) -> int:
         async with targets.opened(target) as opened:

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 import click
 
+from quorate.cluster.agreement.trouble import MANUAL
 from quorate.cluster.errors import NoQuorum
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import RequestRefused
@@ -23,16 +26,22 @@ LEAD_SECONDS = 10.0  # How long the contacted node may take to learn of the new 
 @client_options
 @click.pass_context
 def cluster(context: click.Context, *, url: str, patience: float, wants_json: bool) -> int:
-    """Show the cluster as one node sees it. The exit status is 1 if that node sees no quorum."""
+    """Show the cluster as one node sees it, and what is wrong with any node.
+
+    The exit status is 1 if that node sees no quorum, or if any node has halted or diverged.
+    """
     if hand_down(context, url=url, patience=patience, wants_json=wants_json):
         return 0
 
     async def work(client: Client) -> int:
         view = await client.cluster()
         _show(view, wants_json=wants_json)
-        if view["quorum"] and not wants_json and "lost_backups" in view:
-            await _show_lost_tasks(client)
-        return 0 if view["quorum"] else 1
+        nodes = (await client.call("nodes"))["nodes"] if "lost_backups" in view else ()
+        views = [node["cluster"] for node in nodes if node["cluster"]]
+        for each in views:
+            for line in _findings(each):
+                echo(line, err=wants_json)
+        return 0 if view["quorum"] and not any(each.get("trouble") for each in views) else 1
 
     return with_client(url, patience, work)
 
@@ -145,13 +154,23 @@ def continue_without(*, node_id: str, url: str, patience: float, wants_json: boo
 cluster.add_command(roll)
 
 
-async def _show_lost_tasks(client: Client) -> None:
-    for node in (await client.call("nodes"))["nodes"]:
-        if (node["cluster"] or {}).get("lost_backups"):
-            echo(
-                f"{node['id']} has saved tasks that the cluster has lost. Give the file "
-                "lost-….backup in its data directory to `quorate resubmit`, and then remove it"
-            )
+def _findings(view: Object) -> Iterator[str]:
+    """What the operator must know about the node whose own view is *view*."""
+    node = view["node_id"]
+    if view.get("lost_backups"):
+        yield (
+            f"{node} has saved tasks that the cluster has lost. Give the file "
+            "lost-….backup in its data directory to `quorate resubmit`, and then remove it"
+        )
+    if trouble := view.get("trouble"):
+        yield f"\n{node} has {trouble['message']}. {MANUAL}"
+        if trouble["traceback"]:
+            yield f"The entry's commands: {', '.join(trouble['commands'])}"
+            yield from (f"It was working on the {each}" for each in trouble["suspects"])
+            yield from trouble["traceback"].splitlines()[:-1]
+            yield trouble["error"] or trouble["traceback"].splitlines()[-1]
+    elif view.get("evidence_files"):
+        yield f"{node} was healed after a bug, and has kept the evidence. {MANUAL}"
 
 
 async def _changed(client: Client, said: str, *, wants_json: bool) -> int:
@@ -166,7 +185,9 @@ def _show(view: Object, *, wants_json: bool) -> None:
     if wants_json:
         echo(as_json(view))
         return
-    print_object({name: value for name, value in view.items() if name != "members"})
+    print_object(
+        {name: value for name, value in view.items() if name not in ("members", "trouble")}
+    )
     quota = ("disk_bytes_max",) if view.get("disk_bytes_max") else ()
     print_table(
         view["members"],

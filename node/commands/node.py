@@ -10,7 +10,13 @@ import click
 
 from quorate.cluster.crash_points import arm_from_environment
 from quorate.cluster.errors import ConfigurationError
-from quorate.cluster.settings import ELECTION_SECONDS, LOG_BYTES, SCRUB_SECONDS, ReplicaSettings
+from quorate.cluster.settings import (
+    COMPARE_SECONDS,
+    ELECTION_SECONDS,
+    LOG_BYTES,
+    SCRUB_SECONDS,
+    ReplicaSettings,
+)
 from quorate.cluster.state_machine.records.idempotency import REMEMBERED_MS
 from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.node.backups import BackupSettings
@@ -116,6 +122,14 @@ YEAR_SECONDS = 365 * 86_400
     help="How often the node reads all its files, and repairs those that are damaged.",
 )
 @option(
+    "--compare-seconds",
+    variable="QUORATE_COMPARE_SECONDS",
+    type=Number(1, SECONDS_MAX),
+    default=COMPARE_SECONDS,
+    show_default=True,
+    help="How often the nodes compare their whole states. Give all nodes the same value.",
+)
+@option(
     "--lease-seconds",
     variable="QUORATE_LEASE_SECONDS",
     type=Number(LEASE_SECONDS_MIN, SECONDS_MAX),
@@ -168,6 +182,7 @@ def node(*, node_id: str, log_level: str, **options: Any) -> int:
 _REPLICA_OPTIONS = (
     "snapshot_bytes",
     "scrub_seconds",
+    "compare_seconds",
     "lease_seconds",
     "idempotency_seconds",
     "election_seconds",

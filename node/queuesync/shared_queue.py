@@ -113,6 +113,8 @@ class SharedQueue:
         clock = asyncio.get_running_loop()
         heard_at = clock.time()
         while not self._is_closed:
+            if self._replica.is_out:
+                raise AskLater("the coordinator is out of service")
             task = self._replica.machine.answer(GetStatus(task_id, skips_archive=True))
             if task is None or task.status.is_final:
                 return await self._outcome(task_id)

@@ -111,6 +111,7 @@ def _change(state: State, block: Block, change: BlockChange, why: str | None) ->
     for values, schedule, tasks in change.removed:
         task_class = rows.task_class(*values)
         for position, task_id in tasks:
+            state.last_task = task_id
             taken.append((position, task_class))
             summaries.forget_last_run(state, task_id, schedule)
             state.removed_archived(task_id, task_class, schedule, why)

@@ -89,6 +89,7 @@ def take_due(state: State) -> bool:
     now_ms = calendar.date_ms(state, state.now.wall_ms)
     if due_ms(by_timer(schedule)) > now_ms:
         return False
+    state.last_schedule = schedule.name
     state.units_left = max(state.units_left - UNITS + 1, 1)  # The caller subtracts one more unit.
     postponed_ms = schedule.postponed_ms
     if postponed_ms is None or state.of(Schedules).is_busy(schedule.key):
@@ -99,6 +100,7 @@ def take_due(state: State) -> bool:
         else:
             schedule.backlog = schedule.backlog[1:]
     state.of(Schedules).refresh(schedule)
+    state.last_schedule = ""
     return True
 
 

@@ -29,6 +29,7 @@ def time_out(state: State) -> bool:
     task = state.timeouts.first
     if task is None or due_ms(by_timeout(task)) > state.now.cluster_ms:
         return False
+    state.last_task = task.id
     run = transitions.run_of(state, task)
     is_suspect = run.is_suspect
     if state.machine_version >= overruns.OVERRUNS_FROM:
@@ -54,6 +55,7 @@ def fire_timer(state: State) -> bool:
     task, due = _next_timer(state)
     if task is None or due is None or due_ms(due) > state.now.wall_ms:
         return False
+    state.last_task = task.id
     if task.is_dated and task.status is SCHEDULED:
         calendar.set_expiry(state, task)
     if task.status.is_final:
@@ -75,6 +77,7 @@ def evict(state: State) -> bool:
     task = quota.next_evicted(state)
     if task is None or (state.of(Store).evictable.count > 0 and is_dead_letter(task)):
         return False
+    state.last_task = task.id
     why = quota.EVICTED if quota.is_memory_short(state) else disk_quota.EVICTED
     transitions.remove(state, task, why=why)
     return True

@@ -48,6 +48,7 @@ _new: Final = tuple.__new__  # Creates a NamedTuple three times as fast as its c
 
 def grant(state: State, task: Task, worker: Worker) -> None:
     """Lease a pending task to a worker. If the worker has no free slot, this is a prefetch."""
+    state.last_task = task.id
     if task.spec.has_limiters or task.spec.queue_record.is_shared_fairly:
         usage.take(state, task)
     state.newest_token = token = state.newest_token + 1
@@ -102,7 +103,7 @@ def take_back(state: State, task: Task) -> Worker:
     The task's status stays `processing`, so the caller must change it. If the worker uses a
     WebSocket (`is_standing`), the freed slot can take another task at once.
     """
-    run = task.run
+    run, state.last_task = task.run, task.id
     assert run is not None, "a running task must have a Run record"
     assert run.worker_id is not None, "a running task must have a worker"
     assert run.lease_token is not None, "a running task must have a token"

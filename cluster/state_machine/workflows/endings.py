@@ -116,6 +116,7 @@ def end_sleep(state: State) -> bool:
         return False
     task = step.owner
     assert task is not None, "a step in an index must name its task"
+    state.last_task = task.id
     if step.attempts is None:
         steps.end(state, task, step, StepStatus.COMPLETED)
         steps.announce(state, task, step)

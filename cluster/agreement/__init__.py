@@ -1,0 +1,1 @@
+"""Protection against bugs: halting at an entry that raises, comparing the nodes, and healing."""

@@ -1,0 +1,61 @@
+"""The files in which a node keeps what was wrong with it. It never deletes them.
+
+They are also its memory: a node heals by itself only if no report says that it was healed before,
+and it starts out of service if a report says that it was not healed.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+import msgspec
+
+from quorate.cluster.agreement.trouble import Trouble
+from quorate.cluster.raft.storage import Files, Storage, write_file
+
+_PREFIX, _REPORT, _STATE = "evidence-", ".json", ".backup"
+
+
+class Incident(msgspec.Struct, frozen=True):
+    """The content of a report."""
+
+    version: str  # Of Quorate.
+    trouble: Trouble
+    is_healed: bool = False
+
+
+class Past(NamedTuple):
+    """What the reports of a data directory say."""
+
+    heals: int
+    unhealed: Trouble | None
+
+
+def state_name(trouble: Trouble) -> str:
+    """The name of the file for the diverged state."""
+    return f"{_PREFIX}{trouble.index}{_STATE}"
+
+
+def write(storage: Storage, incident: Incident) -> None:
+    """Write or replace the report. This blocks, and raises `OSError`."""
+    content = msgspec.json.format(msgspec.json.encode(incident))
+    write_file(storage, f"{_PREFIX}{incident.trouble.index}{_REPORT}", content)
+
+
+def names(files: Files) -> list[str]:
+    """The reports that an operator has not removed yet."""
+    return [name for name in files.names() if name.startswith(_PREFIX) and name.endswith(_REPORT)]
+
+
+def read(files: Files) -> Past:
+    """Read all reports. One that is damaged counts as healed, so the node does not heal again."""
+    heals, unhealed = 0, None
+    for name in names(files):
+        try:
+            incident = msgspec.json.decode(files.read(name), type=Incident)
+        except (OSError, ValueError, msgspec.DecodeError):
+            heals += 1
+            continue
+        heals += incident.is_healed
+        unhealed = unhealed if incident.is_healed else incident.trouble
+    return Past(heals, unhealed)

@@ -1,0 +1,126 @@
+"""This node's marks: its running hash at recent entries, and a digest of its whole state.
+
+All nodes choose the same entries, because they go by the cluster time in the log. The running hash
+covers only events and the codes of refusals. So now and then, all nodes take a snapshot at the same
+entry, and make a digest of that file.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+from hashlib import blake2b
+
+import msgpack
+
+from quorate.cluster import body_frames
+from quorate.cluster.agreement.verdicts import RUNNING, WHOLE, Place
+from quorate.cluster.errors import StorageError
+from quorate.cluster.raft.driver import Driver
+from quorate.cluster.snapshots.compaction import Snapshots
+from quorate.cluster.snapshots.copies import SnapshotCopy
+from quorate.cluster.state_machine.machine import HASH_BYTES, StateMachine
+
+MARK_MS = 500  # The first entry in each such period gets a mark.
+MARKS_MAX = (
+    40  # For ten seconds or more. A node that lags further is compared once it has caught up.
+)
+# The running hash covers events, and releases may word their texts differently.
+_NOT_COMPARED = ("ring", "events")
+_HEAD_BYTES = 128  # The number and the name of a section are within this many bytes.
+
+
+class Marks:
+    """Notes the marks while entries are applied."""
+
+    def __init__(
+        self, driver: Driver, machine: StateMachine, snapshots: Snapshots, *, whole_seconds: float
+    ) -> None:
+        self._driver = driver
+        self._engine = driver.engine
+        self._machine = machine
+        self._snapshots = snapshots
+        self._whole_ms = max(1, round(whole_seconds * 1000))
+        self._running: dict[Place, bytes] = {}  # The oldest first.
+        self._whole: dict[Place, bytes] = {}  # Only the newest.
+        self._digesting: asyncio.Task[None] | None = None
+        self.restart()
+
+    def restart(self) -> None:
+        """Forget all marks, because the state was replaced."""
+        self._running.clear()
+        self._whole = {}
+        if self._digesting is not None:
+            self._digesting.cancel()
+        self._running_due_ms = self._next(MARK_MS)
+        self._whole_due_ms = self._next(self._whole_ms)
+
+    def entry_applied(self) -> None:
+        """Note a mark if the entry that the machine has just applied begins a period."""
+        now_ms = self._machine.cluster_time_ms
+        if now_ms >= self._running_due_ms:
+            self._running_due_ms = self._next(MARK_MS)
+            self.note()
+        if now_ms >= self._whole_due_ms:
+            self._whole_due_ms = self._next(self._whole_ms)
+            self._begin_digest()
+
+    def all(self) -> dict[Place, bytes]:
+        """The marks of both kinds."""
+        return self._running | self._whole
+
+    def note(self) -> None:
+        """Mark the newest entry. The nodes of an idle cluster all come to rest at the same one."""
+        self._running[self._place(RUNNING)] = self._machine.state_hash
+        if len(self._running) > MARKS_MAX:
+            del self._running[next(iter(self._running))]
+
+    def _next(self, period_ms: int) -> int:
+        return (self._machine.cluster_time_ms // period_ms + 1) * period_ms
+
+    def _place(self, kind: str) -> Place:
+        return kind, self._machine.applied_index, self._machine.applied_term
+
+    def _begin_digest(self) -> None:
+        """Skip this round if a snapshot is in progress, because two would need more memory."""
+        if len(self._engine.configuration.members) < 2:
+            return
+        taking = self._snapshots.take_if_idle()
+        if taking is not None:
+            self._engine.stop_index = self._machine.applied_index + 1
+            # This runs after the first step of *taking*, which copies the state.
+            asyncio.get_running_loop().call_soon(self._apply_again)
+            if self._digesting is not None:
+                self._digesting.cancel()
+            self._digesting = self._snapshots.run(self._digest(taking, self._place(WHOLE)))
+
+    def _apply_again(self) -> None:
+        if not self._engine.is_out:
+            self._engine.stop_index = math.inf
+            self._driver.wake()
+
+    async def _digest(self, taking: asyncio.Task[None], place: Place) -> None:
+        await asyncio.shield(taking)
+        if self._snapshots.newest_index() != place[1]:
+            return
+        with contextlib.suppress(StorageError):  # The snapshots report and repair damage.
+            async with self._snapshots.kept(place[1]) as copy:
+                self._whole = {place: await digest_of(copy)}
+
+
+async def digest_of(copy: SnapshotCopy) -> bytes:
+    """A digest of the state in a snapshot, without what may differ between healthy nodes."""
+    digest, contents = blake2b(digest_size=HASH_BYTES), copy.contents()
+    await anext(contents)  # The members.
+    async for content in contents:
+        if not body_frames.is_section(content):
+            continue
+        head = msgpack.Unpacker()
+        head.feed(content[:_HEAD_BYTES])
+        head.read_array_header()
+        head.skip()  # The section's number depends on the sections that are left out.
+        start = head.tell()
+        if head.unpack() not in _NOT_COMPARED:
+            digest.update(content[start:])
+    return digest.digest()

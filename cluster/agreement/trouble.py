@@ -1,0 +1,99 @@
+"""What a node tells its operator when it has halted, or when its state differs from the others'."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import traceback
+from dataclasses import dataclass
+from enum import StrEnum
+
+from quorate.cluster import codec
+from quorate.cluster.agreement.verdicts import Comparison
+from quorate.cluster.errors import QuorateError
+from quorate.cluster.state_machine.commands import Command
+from quorate.cluster.state_machine.handlers import COMMANDS
+from quorate.cluster.state_machine.machine import StateMachine
+
+TEXT_CHARACTERS_MAX = 4_000
+MANUAL = "See docs/operating/bugs.md"
+
+
+class Kind(StrEnum):
+    """What is wrong. A node is out of service if it has halted or diverged."""
+
+    HALTED = "halted"  # Applying an entry has raised an exception.
+    DIVERGED = "diverged"  # A majority agrees on another state.
+    DISPUTED = "disputed"  # The members differ, and no majority agrees.
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Trouble:
+    """Only `error` and `suspects` may quote what users have sent."""
+
+    kind: Kind
+    index: int  # Of the entry that raised, or at which the difference was noticed.
+    message: str  # It continues the words "this node has".
+    commands: tuple[str, ...] = ()  # The names of the entry's commands, each once.
+    traceback: str | None = None  # The frames and the exception's type.
+    error: str | None = None  # The exception's message.
+    suspects: tuple[str, ...] = ()  # What the state machine was working on.
+
+
+def halted(machine: StateMachine, raw: bytes, index: int, error: Exception) -> Trouble:
+    """Describe that *machine* has raised *error* while it applied the entry *raw*."""
+    try:
+        names = [each.op for group in codec.unpack_entry(raw).groups for each in group.commands]
+    except QuorateError:
+        where, names, suspects = "while it was decoded", [], []
+    else:
+        running = machine.running
+        where = "in a timer" if running is None else f"in the command {running.op}"
+        suspects = _suspects(machine, running)
+    name = type(error).__name__
+    return Trouble(
+        kind=Kind.HALTED,
+        index=index,
+        message=f"halted at log entry {index}, which raised {name} {where}",
+        commands=tuple(dict.fromkeys(names)),
+        traceback="".join([*traceback.format_tb(error.__traceback__), name]),
+        error=repr(error)[:TEXT_CHARACTERS_MAX],
+        suspects=tuple(suspects),
+    )
+
+
+def _suspects(machine: StateMachine, running: Command[object] | None) -> list[str]:
+    state = machine.state
+    suspects = [f"task {state.last_task}"] if state.last_task else []
+    if state.last_schedule:
+        suspects.append(f"schedule {state.last_schedule}")
+    if running is not None:
+        fields = "cannot be described"
+        with contextlib.suppress(Exception):  # The same bug may be in the way.
+            fields = json.dumps(COMMANDS[type(running)].describe(running), default=str)
+        suspects.append(f"command {running.op} {fields[:TEXT_CHARACTERS_MAX]}")
+    return suspects
+
+
+def diverged(node_id: str, comparison: Comparison) -> Trouble:
+    """Describe that a majority has outvoted the node *node_id*."""
+    kind, index, values, majority = comparison
+    return Trouble(
+        kind=Kind.DIVERGED,
+        index=index,
+        message=(
+            f"diverged: at log entry {index}, its {kind} is {values[node_id].hex()[:8]}, but "
+            f"{' and '.join(majority)} have {values[majority[0]].hex()[:8]}"
+        ),
+    )
+
+
+def disputed(comparison: Comparison) -> Trouble:
+    """Describe that the members differ without a majority."""
+    kind, index, values, _ = comparison
+    each = ", ".join(f"{value.hex()[:8]} on {node}" for node, value in sorted(values.items()))
+    return Trouble(
+        kind=Kind.DISPUTED,
+        index=index,
+        message=f"found no majority that agrees: at log entry {index}, the {kind} is {each}",
+    )

@@ -1,0 +1,21 @@
+"""Sends clients and workers to other nodes when this node goes out of service.
+
+The replica refuses all new reads and writes by itself. This ends what was only waiting.
+"""
+
+from __future__ import annotations
+
+import asyncio
+
+from quorate.gateway.server.service import Service
+
+
+async def send_away_when_out(service: Service) -> None:
+    """Run until cancelled."""
+    went_out = asyncio.Event()
+    service.replica.on_out = went_out.set
+    while True:
+        await went_out.wait()
+        went_out.clear()
+        service.notifier.missed()
+        await asyncio.gather(*[peer.leave() for peer in service.peers], return_exceptions=True)

@@ -1,0 +1,28 @@
+"""The value of `quorate backup --until`: a log index, or a time."""
+
+from __future__ import annotations
+
+import re
+
+import click
+
+from quorate.cluster.snapshots.offline import Until
+from quorate.gateway.schema import timestamps
+
+_INDEX_MIN = 2  # Every log begins with an entry that changes nothing.
+
+
+def parse_until(
+    _context: click.Context, _option: click.Parameter, text: str | None
+) -> Until | None:
+    """The callback of the option."""
+    if text is None:
+        return None
+    if re.fullmatch("[0-9]{1,19}", text) and int(text) >= _INDEX_MIN:
+        return Until(log_index=int(text))
+    if (date_ms := timestamps.parse(text)) is not None:
+        return Until(date_ms=date_ms)
+    raise click.BadParameter(
+        f"{text[:64]!r} is neither a log index from {_INDEX_MIN} on, nor a time with its zone such "
+        "as 2030-01-31T09:30:00Z"
+    )
