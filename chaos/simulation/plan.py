@@ -26,7 +26,7 @@ from quorate.chaos.simulation.profiles.profile import (
     SMALL_BLOCKS,
     WorkloadProfile,
 )
-from quorate.cluster.settings import BODY_CACHE_BYTES, ERASE_SECONDS, PACK_BYTES
+from quorate.cluster.settings import BODY_CACHE_BYTES, COMPARE_SECONDS, ERASE_SECONDS, PACK_BYTES
 from quorate.cluster.state_machine.packing import RANGE_BITS
 from quorate.cluster.state_machine.records.archive import ArchiveSettings
 
@@ -101,6 +101,7 @@ class Plan:
     pack_bytes: int = PACK_BYTES
     body_cache_bytes: int = BODY_CACHE_BYTES
     erase_seconds: float = ERASE_SECONDS
+    compare_seconds: float = COMPARE_SECONDS
     # If this is not 0, ended tasks and keys soon move to the archive, and a client revisits them.
     block_rows: int = 0
     page_postings: int = 4
@@ -166,6 +167,7 @@ def draw(seed: int, *, nodes: int | None = None, profile: str | None = None) -> 
     )
     if seed >= ALL_FEATURES_FROM:
         plan = replace(plan, former_version=dice(seed, "former version").choice(FORMER_VERSIONS))
+        plan = replace(plan, compare_seconds=dice(seed, "compare").choice((3.0, COMPARE_SECONDS)))
     # Choose the profile with a separate random generator, so that this choice does not change the
     # plans that have no profile.
     roll = dice(seed, "theme")

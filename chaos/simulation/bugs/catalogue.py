@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 
 from quorate.chaos.simulation.bugs import (
+    agreement,
     archive,
     bodies,
     crowds,
@@ -33,6 +34,7 @@ from quorate.chaos.simulation.bugs import (
 from quorate.chaos.simulation.bugs.patching import PLANTED, Planted
 
 SOURCES = (  # Importing these modules fills the catalogue.
+    agreement,
     archive,
     bodies,
     crowds,

@@ -38,7 +38,7 @@ def _damaged_snapshot_kept(stack: ExitStack) -> None:
 
         return newest_index
 
-    replace(stack, Snapshots, "_newest_index", make)
+    replace(stack, Snapshots, "newest_index", make)
 
 
 @planted("files-never-read", removes="a running node checks its files", profile=_PROFILE)

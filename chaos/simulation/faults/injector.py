@@ -6,6 +6,7 @@ from collections.abc import Callable
 from itertools import permutations, product
 from typing import TYPE_CHECKING
 
+from quorate.chaos.simulation.faults.corruption import corrupt
 from quorate.chaos.simulation.faults.crash_points import CRASH
 from quorate.chaos.simulation.faults.disk_copies import (
     put_back_copy,
@@ -294,6 +295,6 @@ KINDS: dict[str, Callable[..., None]] = {
         fill_disk, mend_disks, flip_bit, wipe, skew, skew_all, crash, add_member, remove_member,
         replace_member, change_leader, put_back_copy, put_back_copy_and_restart, start_copy,
         damage_then_replace, damage_then_restart, return_from_afar,
-        correct_clock, sleep_all, upgrade, damage_packs, refuse_packs, fail_upkeep,
+        correct_clock, sleep_all, upgrade, damage_packs, refuse_packs, fail_upkeep, corrupt,
     )
 }  # fmt: skip

@@ -82,6 +82,7 @@ class Cluster:
             pack_bytes=plan.pack_bytes,
             body_cache_bytes=plan.body_cache_bytes,
             erase_seconds=plan.erase_seconds,
+            compare_seconds=plan.compare_seconds,
         )
         if plan.block_rows:
             node.configure(archive=plan.archive, idempotency_seconds=plan.key_seconds)

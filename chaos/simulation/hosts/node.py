@@ -9,12 +9,13 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any, Protocol, cast
 
 from quorate.chaos.simulation.hosts.clock import World
 from quorate.chaos.simulation.hosts.event_loop import SimulatedLoop
 from quorate.chaos.simulation.hosts.host import SimulatedHost
 from quorate.chaos.simulation.hosts.network import Network
+from quorate.cluster.agreement.trouble import Trouble
 from quorate.cluster.errors import QuorateError, StorageDamaged, StorageMismatch
 from quorate.cluster.host import Host
 from quorate.cluster.raft.engine import Engine
@@ -24,6 +25,7 @@ from quorate.cluster.replication.leader import Duty
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.snapshots.recovery import Recovered
 from quorate.cluster.state_machine.commands import Command
+from quorate.cluster.state_machine.machine import StateMachine
 
 RAFT_PORT = 7000
 SCRUB_SECONDS = 5.0
@@ -31,6 +33,24 @@ UPGRADE_SECONDS = 0.5  # How soon the rules change after all members support new
 EXIT_SECONDS = 0.01  # Time between the failure of a replica and the exit of its process.
 
 Operation = Callable[[Replica], Awaitable[Any]]
+
+
+def _change_hash(machine: StateMachine) -> None:
+    machine.state_hash = bytes(byte ^ 1 for byte in machine.state_hash)
+
+
+def _break_events(machine: StateMachine) -> None:
+    """The entry raises at its very end, when it has made all its changes."""
+    machine.state.ring = cast("Any", None)
+
+
+def _change_state(machine: StateMachine) -> None:
+    """No event shows this."""
+    machine.state.term_starts = ((0, 0), *machine.state.term_starts)
+
+
+# What a bug may do to one node.
+CORRUPTIONS = {"diverge": _change_hash, "raise": _break_events, "drift": _change_state}
 
 
 class Witness(Protocol):
@@ -101,13 +121,23 @@ class WatchedReplica(Replica):
         self._sequencer.decide = failing  # type: ignore[method-assign]
 
     def apply(self, index: int, term: int, command: bytes | None) -> None:
+        if self.node.corruption is not None and command is not None:
+            CORRUPTIONS[self.node.corruption](self.machine)
+            self.node.corruption = None
         super().apply(index, term, command)
+        if self.is_out:
+            return
         witness = self.node.witness
         witness.applied(self.node, index, term, command, self.machine.state_hash)
         if command is None:
             for content, at, _ in self._engine.log.configurations:
                 if at == index:
                     witness.configured(self.node, index, unpack(content))
+
+    @property
+    def trouble(self) -> Trouble | None:
+        """The same as in `status`."""
+        return self._watchdog.trouble
 
     def engine_moved(self) -> None:
         super().engine_moved()
@@ -151,6 +181,7 @@ class SimulatedNode:
         self.has_exited = False
         self._disk_quotas = disk_quotas
         self.starts = 0
+        self.corruption: str | None = None  # One of `CORRUPTIONS`, which strikes at the next entry.
         self._world = world
         self._network = network
         self._settings = ReplicaSettings(

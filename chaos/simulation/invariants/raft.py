@@ -19,6 +19,7 @@ from quorate.chaos.checkers.evidence import Entry
 from quorate.chaos.simulation.hosts.clock import World
 from quorate.chaos.simulation.hosts.network import Network
 from quorate.chaos.simulation.hosts.node import InjectedError, SimulatedNode
+from quorate.chaos.simulation.invariants import agreement
 from quorate.chaos.simulation.invariants.cluster_time import HostClocks, Reading
 from quorate.chaos.simulation.invariants.leader_stability import Calm
 from quorate.chaos.simulation.invariants.membership import Members
@@ -31,7 +32,6 @@ from quorate.cluster.raft.membership import Configuration
 from quorate.cluster.state_machine import invariants
 from quorate.cluster.state_machine.memory import disk_quota
 from quorate.cluster.state_machine.operations.records import Operations
-from quorate.cluster.state_machine.statistics.queries import GetStatistics
 
 
 class _Seen(NamedTuple):
@@ -147,6 +147,7 @@ class Judge:
         self.observer = Observer(world)
         # For each node, the injected disk fault that allows the node to fail.
         self.excuses: dict[str, str] = {}
+        self.corrupted = agreement.Corrupted()
         self.nodes: list[SimulatedNode] = []
         self.tell: Callable[[str], None] = _discard  # Writes a line to the event log.
         self._world = world
@@ -176,6 +177,8 @@ class Judge:
     def applied(
         self, node: SimulatedNode, index: int, term: int, command: bytes | None, state_hash: bytes
     ) -> None:
+        if self.corrupted.is_excused(node.name, self._world.now, agreement.OUT_SECONDS):
+            return
         self.observer.applied(node, Entry(index, term, command), state_hash)
         last = self._applied.get(node.name, 0)
         if index <= last:
@@ -341,6 +344,10 @@ class Judge:
                     self.broken("log matching", f"{node.name}, {other.name}: entry {parted}")
             self._check_majority(node, engine)
             assert node.replica is not None
+            for rule, what in self.corrupted.look(node, self._world.now):
+                self.broken(rule, what)
+            if engine.is_out or self.corrupted.is_excused(node.name, self._world.now):
+                continue
             self.observer.look(node, engine.applied_index, node.replica.machine.state_hash)
             for sentence in invariants.check(node.replica.machine):
                 self.broken("the state machine's invariants", f"{node.name}: {sentence}")
@@ -379,18 +386,13 @@ class Judge:
 
     def compare_states(self) -> None:
         """Check that all nodes end with the same state, even those that installed a snapshot."""
-        statistics = []  # The hash does not cover them.
-        for node in self.nodes:
-            if node.replica is None or not self.members.include(node.name):
-                continue
-            machine = node.replica.machine
-            if machine.state_hash != self.ledger[self._newest].state_hash:
+        members = [node for node in self.nodes if self.members.include(node.name)]
+        newest = self.ledger[self._newest].state_hash
+        for node in members:
+            if node.replica is not None and node.replica.machine.state_hash != newest:
                 self.broken("all nodes converge", f"{node.name} has a different state at the end")
-            statistics.append(
-                [machine.answer(GetStatistics(name, 0)) for name in machine.state.statistics.tables]
-            )
-            if statistics[-1] != statistics[0]:
-                self.broken("all nodes converge", f"{node.name} has other statistics at the end")
+        for rule, what in agreement.compare_states(members):
+            self.broken(rule, what)
 
 
 def engine_of(node: SimulatedNode) -> Engine | None:

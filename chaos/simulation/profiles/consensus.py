@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from quorate.chaos.simulation.faults import clocks, generators, sequences
+from quorate.chaos.simulation.faults.corruption import corrupt_one
 from quorate.chaos.simulation.profiles.profile import WorkloadProfile
 
 PROFILES: dict[str, WorkloadProfile] = {
@@ -288,6 +289,25 @@ PROFILES: dict[str, WorkloadProfile] = {
             "segment_bytes": (8_000, 100_000),
             "sync_seconds": ((0.001, 0.004),),
         },
+    ),
+    "corrupted": WorkloadProfile(
+        "a bug strikes one node: an entry raises, or its events or its state differ",
+        (corrupt_one,),
+        (1.0, 2.0),
+        {
+            "nodes": (3, 3, 5),
+            "seconds": (22.0,),
+            "submitters": (1, 2),
+            "workers": (0, 1),
+            "pause_seconds": (0.1, 0.6),
+            "burst": (1,),
+            "payload_bytes": (16, 2_000),
+            "sync_seconds": ((0.001, 0.004),),
+            "tail_entries": (100, 10_000),
+            "snapshot_bytes": (40_000, 64 * 1024 * 1024),
+            "compare_seconds": (1.5,),
+        },
+        is_drawn=False,
     ),
     "distant-follower": WorkloadProfile(
         "a follower catches up over a slow link under steady writes",

@@ -624,22 +624,22 @@ def test_a_bad_command_is_refused_and_those_after_it_go_on(stage):
     stage.verify()
 
 
-def test_a_bug_in_apply_stops_the_process_loudly_and_only_where_it_is(stage):
-    """R7 (D7). Applying an entry raises an exception on one node, which must stop with an error.
+def test_a_bug_in_apply_halts_only_the_node_that_has_it(stage):
+    """R7 (D7). Applying an entry raises an exception on one node, which must say so, and heal.
 
     pysyncobj 0.3.17: the node keeps running but never applies anything again.
     """
     leader = stage.form()
     follower, _ = stage.others(leader)
-    stage.may_fail.add(follower.name)
-    follower.replica.machine.apply_entry = _raise_a_bug
+    stage.judge.corrupted.since[follower.name] = stage.world.now
+    follower.corruption = "raise"
 
     told = stage.submit(follower, "poison")
     through_leader = stage.submit(leader, "after")
-    stage.wait(lambda: not follower.is_up, within=1.0)
-    stage.run(0.5)
+    stage.wait(lambda: follower.replica.is_out, within=1.0)
+    assert "AttributeError" in follower.replica.trouble.message
+    stage.wait(lambda: not follower.replica.is_out, within=3.0)
 
-    assert str(stage.failures[follower.name]) == "a bug of a callback's"
     assert told.is_ended
     assert through_leader.is_acknowledged
     stage.verify()
@@ -664,7 +664,7 @@ def test_what_is_no_command_never_reaches_the_log(stage):
     stage.verify()
 
 
-def test_a_poisonous_command_stops_a_majority_and_wedges_none(stage, monkeypatch):
+def test_a_poisonous_command_halts_all_nodes_and_wedges_none(stage, monkeypatch):
     """R7 (D7). A command raises an exception on every node: no node may continue without it.
 
     Once the bug is fixed, the nodes execute that command, and continue with the next one.
@@ -672,20 +672,18 @@ def test_a_poisonous_command_stops_a_majority_and_wedges_none(stage, monkeypatch
     leader = stage.form()
     kept = stage.submit(leader, "kept")
     stage.run(0.5)
-    stage.may_fail.update(node.name for node in stage.nodes)
+    stage.judge.corrupted.since = {node.name: stage.world.now for node in stage.nodes}
     with monkeypatch.context() as patch:
         patch.setitem(COMMANDS, Submit, COMMANDS[Submit]._replace(handler=_raise_a_bug))
         poison = stage.submit(leader, "poison", timeout_seconds=5.0)
-        stage.wait(lambda: sum(node.is_up for node in stage.nodes) <= 1, within=5.0)
-        # The last node may never learn that the command is committed. Alone, it can do nothing.
+        stage.wait(lambda: all(node.replica.is_out for node in stage.nodes), within=5.0)
+        stage.run(0.1)
         for node in stage.nodes:
-            assert node.is_up == (node.name not in stage.failures)
-            if node.is_up:
-                node.kill()
+            node.kill()
     assert poison.is_ended
     assert not poison.is_acknowledged
 
-    stage.may_fail.clear()
+    stage.judge.corrupted.since.clear()
     for node in stage.nodes:
         node.start()
     leader = stage.wait_leader(stage.nodes)
