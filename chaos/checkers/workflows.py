@@ -247,7 +247,7 @@ def _idle_wakes(events: Iterable[Event]) -> Iterator[_Complaint]:
 
 
 def notifications(evidence: Evidence) -> Verdict:
-    """Each end of a task that `notify` names creates exactly one delivery task."""
+    """Each end of a task that `notify` names creates one delivery task, unless that is refused."""
     if not evidence.has_all_events:
         return inconclusive(0, "the newest events were not read")
     seen = evidence.workflows
@@ -255,6 +255,11 @@ def notifications(evidence: Evidence) -> Verdict:
         (event.task_id or "", str(event.kind))
         for event in evidence.events
         if event.kind in seen.notify.get(event.task_id or "", ())
+    )
+    ends -= Counter(
+        (event.task_id or "", str(event.status))
+        for event in evidence.events
+        if event.kind == "notification_refused"
     )
     made = Counter(seen.deliveries.values())
     complaints = (

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 import sys
 import time
 from pathlib import Path
+from subprocess import PIPE, STDOUT
 from typing import Any
 
+import aiohttp
 import pytest
 from opentelemetry.sdk.trace import TracerProvider
 
@@ -19,6 +22,7 @@ from quorate.gateway.tracing import active
 from quorate.gateway.tracing.spans import Spans
 from quorate.node.applying import ApplyOptions, applied
 from quorate.node.local.child_process import QUORATE, Child
+from quorate.node.local.cluster import wait_until
 from quorate.node.worker.context import Context
 from quorate.node.worker.tasks import task
 from tests.conftest import StartCluster
@@ -232,3 +236,43 @@ async def test_a_program_of_0_3_0_uses_its_features_whatever_is_upgraded(
         "large": 2_200_000,
         "locked": [True, False],
     }
+
+
+@pytest.mark.integration
+async def test_a_released_client_waits_for_maintenance_and_reports_a_refused_type(
+    start_cluster: StartCluster, released_root: Path
+) -> None:
+    cluster = await start_cluster(nodes=1, workers=0)
+
+    async def submit(task_type: str) -> tuple[int | None, str]:
+        command = (
+            "-m",
+            *program(released_root),
+            "submit",
+            task_type,
+            "1",
+            "--url",
+            cluster.urls[0],
+        )
+        process = await asyncio.create_subprocess_exec(
+            sys.executable, *command, cwd=REPOSITORY, stdout=PIPE, stderr=STDOUT
+        )
+        said, _ = await process.communicate()
+        return process.returncode, said.decode()
+
+    async def was_refused() -> bool:
+        async with aiohttp.request("GET", f"{cluster.urls[0]}/metrics") as answer:
+            counted = re.search(r'code="in_maintenance"} (\S+)', await answer.text())
+        return counted is not None and float(counted[1]) > 0
+
+    async with Client(cluster.urls) as client:
+        await client.begin_maintenance()
+        await client.refuse_type("bad", "a bug")
+        waiting = asyncio.create_task(submit("good"))
+        status, said = await submit("bad")
+        await wait_until(was_refused, what="a refused submission", timeout_seconds=30)
+        await client.end_maintenance()
+
+        assert (status, "refused tasks of the type bad (a bug)" in said) == (1, True)
+        assert (await waiting)[0] == 0
+        assert [each["type"] async for each in client.tasks()] == ["good"]

@@ -26,8 +26,11 @@ ONE_PATH = ("--phases", "fuzzing", "--include-path", "/tasks")
 # These parameters would make hundreds of requests wait for nothing.
 WAITING = {"wait", "min_index"}
 # These paths are not tested. Streams never end, and adding a member would make the node connect to
-# a randomly generated address.
-LEFT_OUT = ("/connect", "/events", "/metrics", "/cluster/members", "/cluster/members/{id}")
+# a randomly generated address. After the last two, the node would refuse valid submissions.
+LEFT_OUT = (
+    *("/connect", "/events", "/metrics", "/cluster/members", "/cluster/members/{id}"),
+    *("/maintenance/begin", "/maintenance/refuse"),
+)
 
 
 def described(url: str) -> dict[str, Any]:
