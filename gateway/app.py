@@ -18,6 +18,7 @@ from quorate.cluster.replica import Replica
 from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.access.permits import acting_with
 from quorate.gateway.access.roles import ALL, Roles
+from quorate.gateway.access.tls import ServerTls
 from quorate.gateway.http_submissions import ROUTE as GROUPED_ROUTE
 from quorate.gateway.http_submissions import HttpSubmissions
 from quorate.gateway.pages import docs
@@ -106,11 +107,18 @@ def create_app(
     return app
 
 
-def open_app(app: web.Application, replica: Replica, *, backups: BackupAge | None = None) -> None:
+def open_app(
+    app: web.Application,
+    replica: Replica,
+    *,
+    backups: BackupAge | None = None,
+    tls: ServerTls | None = None,
+) -> None:
     """Serve *replica*.
 
     Start the replica before this call, and stop it after the application has ended. *backups*
-    provides the age of the node's latest periodic backup for the metrics.
+    provides the age of the node's latest periodic backup for the metrics, and *tls* the dates of
+    the certificates for HTTPS.
     """
     state = app[_STATE]
     assert state.service is None, "open_app was called twice"
@@ -121,6 +129,7 @@ def open_app(app: web.Application, replica: Replica, *, backups: BackupAge | Non
         authenticator=state.authenticator,
         measures=state.measures,
         backups=backups,
+        tls=tls,
     )
     state.service = service
     state.submissions = HttpSubmissions(service)

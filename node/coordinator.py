@@ -194,7 +194,7 @@ async def _node(settings: NodeSettings) -> AsyncIterator[Replica]:
         raise
     try:
         backups = RegularBackups(replica, settings.backups) if settings.backups else None
-        open_app(app, replica, backups=backups)
+        open_app(app, replica, backups=backups, tls=settings.tls)
         async with backups.running() if backups else contextlib.nullcontext():
             yield replica
     finally:

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from quorate.cluster.errors import ConfigurationError
+from quorate.gateway.access.certificates import authority_expiry_ms, chain_expiry_ms
 from quorate.gateway.access.watched_files import WatchedFiles
 
 
@@ -19,10 +20,18 @@ class TlsFiles(NamedTuple):
     client_authority: Path | None = None
 
 
+class Loaded(NamedTuple):
+    """What the files had when they were read."""
+
+    context: ssl.SSLContext
+    expiries_ms: dict[str, int | None]  # In Unix time, by the option that names the file.
+
+
 class ServerTls(ssl.SSLContext):
     """A TLS context for servers. Each new connection uses the current content of the files."""
 
-    files: WatchedFiles[ssl.SSLContext]
+    files: WatchedFiles[Loaded]
+    verifies_clients: bool
 
     def __new__(cls, files: TlsFiles) -> ServerTls:
         """Read the files.
@@ -33,7 +42,8 @@ class ServerTls(ssl.SSLContext):
         """
         self = super().__new__(cls, ssl.PROTOCOL_TLS_SERVER)
         paths = tuple(path for path in files if path is not None)
-        self.files = WatchedFiles("--http-tls-cert", paths, lambda: _context(files))
+        self.files = WatchedFiles("--http-tls-cert", paths, lambda: _load(files))
+        self.verifies_clients = files.client_authority is not None
         return self
 
     def __init__(self, _files: TlsFiles) -> None:
@@ -48,8 +58,16 @@ class ServerTls(ssl.SSLContext):
         session: ssl.SSLSession | None = None,
     ) -> ssl.SSLObject:
         """Start a connection. asyncio calls this method for each one."""
-        current = self.files.value
+        current = self.files.value.context
         return current.wrap_bio(incoming, outgoing, server_side, server_hostname, session)
+
+
+def _load(files: TlsFiles) -> Loaded:
+    context = _context(files)
+    expiries_ms = {"http-tls-cert": chain_expiry_ms(files.certificate)}
+    if files.client_authority is not None:
+        expiries_ms["http-tls-client-ca"] = authority_expiry_ms(files.client_authority)
+    return Loaded(context, expiries_ms)
 
 
 def _context(files: TlsFiles) -> ssl.SSLContext:

@@ -25,8 +25,10 @@ from quorate.gateway.schema.metrics import counter, counters, gauge, gauges
 from quorate.gateway.schema.resource import ALL_QUEUES, stream
 from quorate.gateway.server import time_slices
 from quorate.gateway.server.calls import header_of
+from quorate.gateway.server.installation import Installation
 from quorate.gateway.server.measurements import Measures
 from quorate.gateway.server.service import Service
+from quorate.gateway.wire.ids import wall_ms
 from quorate.gateway.wire.offload import run_on_thread
 
 
@@ -37,6 +39,7 @@ async def scrape(request: web.Request, service: Service) -> web.StreamResponse:
     families = [
         *_node_metrics(service),
         _upkeep_metric(service),
+        *_installation_metrics(service.installation),
         *(await _state_metrics(service) if has_state else ()),
         *_gateway_metrics(service),
     ]
@@ -133,6 +136,8 @@ def _disk_space_metrics(usage: Usage, settings: ReplicaSettings) -> Iterator[Met
             min(usage.disk_quotas.values(), default=None),
         ),
         ("memory_max_bytes", "Memory quota that suits this node.", settings.memory_bytes_max),
+        ("unfinished_bytes", "Estimated memory used by unfinished tasks.", usage.unfinished_bytes),
+        ("unfinished_max_bytes", "Memory that they may use.", usage.unfinished_bytes_max),
         ("stored_bytes", "Estimated disk space used by all tasks.", usage.stored_bytes),
         ("stored_max_bytes", "Disk space that all tasks may use.", usage.stored_bytes_max),
         (
@@ -177,6 +182,17 @@ def _trouble_metrics(status: ClusterStatus, usage: Usage) -> Iterator[Metric]:
         yield gauge(kind, description, status.trouble is not None and status.trouble.kind is kind)
     yield counter("heals", "Replacements of this node's state by the majority's.", status.heals)
     yield gauge("evidence_files", "Reports of bugs in the data directory.", usage.evidence_files)
+
+
+def _installation_metrics(installation: Installation) -> Iterator[Metric]:
+    if (free_bytes := installation.free_bytes()) is not None:
+        yield gauge("disk_free_bytes", "Free space on the file system of the data.", free_bytes)
+    yield gauges(
+        "certificate_remaining_seconds",
+        "Time until a certificate in use expires, by the option that names its file.",
+        "option",
+        {name: (ms - wall_ms()) / 1000 for name, ms in installation.expiries_ms().items()},
+    )
 
 
 def _member_metrics(status: ClusterStatus) -> Iterator[Metric]:

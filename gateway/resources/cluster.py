@@ -46,6 +46,7 @@ from quorate.gateway.schema.retry_safety import RetrySafety
 from quorate.gateway.server import time_slices
 from quorate.gateway.server.calls import Call
 from quorate.gateway.server.history import HistoryResponse
+from quorate.gateway.server.installation import Protection
 from quorate.gateway.server.member_views import url_of
 from quorate.gateway.server.service import Service
 from quorate.gateway.wire.ids import wall_ms
@@ -120,6 +121,11 @@ class ClusterResponse(TypedDict):
     unfinished_stored_bytes_max: Count | None
     disk_bytes: Count
     disk_bytes_max: Count | None
+    disk_free_bytes: Annotated[Count | None, "What the file system of the data can still take."]
+    backup_age_seconds: Seconds | None
+    backup_interval_seconds: Seconds | None
+    certificates: Annotated[dict[str, str], "When each expires, by the option that names its file."]
+    protection: Protection
     damaged_files: Count
     lost_backups: Count
     missing_bodies: Count
@@ -190,6 +196,8 @@ async def get_cluster_history(call: Call) -> Reply[HistoryResponse]:
 def _own_view(service: Service) -> ClusterResponse:
     """This node's own view of the cluster, and the memory and disk space that it uses."""
     status, usage = service.replica.status(), service.replica.usage()
+    installation, backups = service.installation, service.backups
+    expiries_ms = installation.expiries_ms()
     maintenance = service.replica.machine.state.maintenance
     return {
         "node_id": status.node_id,
@@ -218,6 +226,11 @@ def _own_view(service: Service) -> ClusterResponse:
         "unfinished_stored_bytes_max": usage.unfinished_stored_bytes_max,
         "disk_bytes": usage.disk_bytes,
         "disk_bytes_max": min(usage.disk_quotas.values(), default=None),
+        "disk_free_bytes": installation.free_bytes(),
+        "backup_age_seconds": None if backups is None else backups.age_seconds,
+        "backup_interval_seconds": None if backups is None else backups.interval_seconds,
+        "certificates": {name: timestamps.written(ms) for name, ms in expiries_ms.items()},
+        "protection": installation.protection,
         "damaged_files": usage.damaged_files,
         "lost_backups": usage.lost_backups,
         "missing_bodies": usage.missing_bodies,

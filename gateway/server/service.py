@@ -25,6 +25,7 @@ from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.access.callers import Caller
 from quorate.gateway.access.permits import current_caller, renewed_caller, while_allowed
 from quorate.gateway.access.signatures import signed
+from quorate.gateway.access.tls import ServerTls
 from quorate.gateway.delivery.long_poll import Polls
 from quorate.gateway.delivery.notifier import Notifier
 from quorate.gateway.delivery.registrations import Registrations
@@ -38,6 +39,7 @@ from quorate.gateway.server import time_slices
 from quorate.gateway.server.costly_answers import CostlyAnswers
 from quorate.gateway.server.event_readers import Readers
 from quorate.gateway.server.history import Recorder
+from quorate.gateway.server.installation import Installation
 from quorate.gateway.server.lingering import Lingering
 from quorate.gateway.server.measurements import Measures
 from quorate.gateway.server.member_views import MemberViews
@@ -99,6 +101,7 @@ class Service:
     defaults: SubmitDefaults
     lease_seconds: float
     backups: BackupAge | None = None  # None if this node makes no regular backups.
+    tls: ServerTls | None = None  # For HTTPS.
     authenticator: Authenticator = field(default_factory=Authenticator)
     measures: Measures = field(default_factory=Measures)
     notifier: Notifier = field(default_factory=Notifier)
@@ -112,6 +115,7 @@ class Service:
     # Held while a large page is built.
     large_pages: asyncio.Lock = field(default_factory=asyncio.Lock)
     searching: asyncio.Lock = field(default_factory=asyncio.Lock)  # Held during a step of a search.
+    installation: Installation = field(init=False)
     polls: Polls = field(init=False)
     sessions: Sessions = field(init=False)
     readiness: Readiness = field(init=False)
@@ -123,6 +127,7 @@ class Service:
 
     def __post_init__(self) -> None:
         self.now = asyncio.get_running_loop().time
+        self.installation = Installation(self.replica.settings, self.authenticator, self.tls)
         self.sessions = Sessions(self.replica, self.notifier)
         self.polls = Polls(self.replica, self.notifier)
         self.readiness = Readiness(self.replica, self.notifier)

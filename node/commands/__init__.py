@@ -78,6 +78,7 @@ COMMANDS = {
     "operations": Home("operations", "operations", "List running bulk operations, or cancel one"),
     "token": Home("token", "token", "Create access tokens for the HTTP API"),
     "cluster": Home("cluster", "cluster", "Show the nodes; add, remove, restart or upgrade them"),
+    "doctor": Home("doctor", "doctor", "Check the cluster, and say what to do"),
 }
 # Commands that people expect, and what to say instead.
 HINTS = {

@@ -268,6 +268,8 @@ async def test_the_documentation_names_every_number_and_no_other(
         "quorate_memory_max_bytes",
         "quorate_stored_max_bytes",
         "quorate_unfinished_stored_max_bytes",
+        "quorate_unfinished_max_bytes",
+        "quorate_backup_failing",
         "quorate_backup_age_seconds",
         "quorate_backup_interval_seconds",
     }

@@ -1,0 +1,87 @@
+"""`quorate doctor`: check a cluster, and say what to do. It changes nothing."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import shutil
+import sys
+import textwrap
+from collections.abc import Sequence
+from pathlib import Path
+
+import click
+
+from quorate.cluster.errors import StorageError
+from quorate.gateway.client.urls import parse_urls
+from quorate.node.commands.options import FILE, Number, json_option, url_option
+from quorate.node.commands.output import as_json
+from quorate.node.doctor.bundle import bundle
+from quorate.node.doctor.checks import examine
+from quorate.node.doctor.findings import Finding, Level
+from quorate.node.doctor.survey import survey
+from quorate.node.terminal import echo
+
+_LEVEL_WIDTH, _CHECK_WIDTH, _TEXT_WIDTH_MIN = 9, 14, 40
+
+
+@click.command()
+@url_option
+@json_option
+@click.option(
+    "--timeout",
+    type=Number(0.1, 600),
+    default=5.0,
+    show_default=True,
+    help="Seconds to wait for each answer of a node.",
+)
+@click.option("--strict", "is_strict", is_flag=True, help="Exit with 1 for warnings too.")
+@click.option(
+    "--bundle",
+    "path",
+    type=FILE,
+    help="Also write what a bug report needs to this file, without tasks' data or secrets.",
+)
+def doctor(
+    *, url: str, wants_json: bool, timeout: float, is_strict: bool, path: Path | None
+) -> int:
+    """Check the cluster, and say what to do. The exit status is 1 if there is an error.
+
+    It needs no leader. Give --url all nodes, in case some of them are down.
+    """
+    found = asyncio.run(survey(parse_urls(url), timeout_seconds=timeout, with_log=bool(path)))
+    findings = examine(found)
+    if wants_json:
+        for finding in findings:
+            echo(as_json({"check": finding.check, **finding._asdict()}))
+    else:
+        _show(findings)
+    if path is not None:
+        try:
+            path.write_text(json.dumps(bundle(found, findings), indent=1) + "\n")
+        except OSError as error:
+            raise StorageError(f"cannot write --bundle {path}: {error.strerror}") from None
+        echo(f"wrote {path}", err=True)
+    failing = {Level.ERROR, Level.WARNING} if is_strict else {Level.ERROR}
+    return int(any(finding.level in failing for finding in findings))
+
+
+def _show(findings: Sequence[Finding]) -> None:
+    for level, message, advice, nodes, detail, check in findings:
+        said = ": ".join(filter(None, (", ".join(nodes), message, detail)))
+        head = f"{level:<{_LEVEL_WIDTH}}{check:<{_CHECK_WIDTH}}"
+        for line in (*_wrapped(said), *_wrapped(advice or "")):
+            echo(head + line)
+            head = " " * len(head)
+    errors, warnings = (
+        sum(finding.level is level for finding in findings)
+        for level in (Level.ERROR, Level.WARNING)
+    )
+    echo(f"\nerrors: {errors}, warnings: {warnings}")
+
+
+def _wrapped(text: str) -> list[str]:
+    """The lines of *text*. Piped output is not wrapped."""
+    columns = shutil.get_terminal_size().columns if sys.stdout.isatty() else sys.maxsize
+    width = max(_TEXT_WIDTH_MIN, columns - _LEVEL_WIDTH - _CHECK_WIDTH)
+    return textwrap.wrap(text, width, break_on_hyphens=False, break_long_words=False)

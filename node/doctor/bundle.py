@@ -1,0 +1,87 @@
+"""The bundle for a bug report: one JSON document that its sender can read.
+
+It must have neither tasks' data nor secrets. So it takes numbers, and of all texts only those in
+the fields that are listed here. A text in a field that a later release adds is left out.
+"""
+
+from __future__ import annotations
+
+import platform
+from collections.abc import Iterable, Sequence
+from importlib.metadata import version
+from typing import Any
+
+from prometheus_client.samples import Sample
+
+from quorate.gateway.client.failover import Object
+from quorate.gateway.schema import timestamps
+from quorate.node.doctor.findings import Finding
+from quorate.node.doctor.survey import Node, Survey
+
+LEFT_OUT = "(left out)"
+# The fields of `GET /cluster` whose texts a node writes, or its operator.
+_PLAIN_FIELDS = frozenset({
+    "node_id", "role", "leader", "state_hash", "version",
+    "members.id", "members.raft", "members.http", "members.role", "members.waits_for",
+    "certificates.http-tls-cert", "certificates.http-tls-client-ca",
+    "certificates.tls-cert", "certificates.tls-ca",
+    "trouble.kind", "trouble.message", "trouble.commands", "trouble.traceback",
+})  # fmt: skip
+# The values of other labels, such as `queue`, are names that users have chosen.
+_PLAIN_LABELS = frozenset({
+    "code", "evictable", "kind", "le", "member", "method", "node_id", "operation", "option",
+    "outcome", "route", "status", "version",
+})  # fmt: skip
+
+
+def bundle(survey: Survey, findings: Sequence[Finding]) -> Object:
+    """The content of the bundle."""
+    aliases: dict[tuple[str, str], str] = {}
+    return {
+        "created_at": timestamps.written(survey.now_ms),
+        "doctor": {
+            "quorate": version("quorate"),
+            "python": platform.python_version(),
+            "platform": platform.platform(),
+        },
+        "findings": [finding._replace(detail=None)._asdict() for finding in findings],
+        "hashes": survey.hashes,
+        "nodes": [_node(node, aliases) for node in survey.nodes],
+    }
+
+
+def _node(node: Node, aliases: dict[tuple[str, str], str]) -> Object:
+    return {
+        "id": node.id,
+        "cluster": _without_texts(node.view, "") or None,
+        "metrics": [_sample(each, aliases) for each in node.samples],
+        "log": [_entry(each) for each in node.log],
+    }
+
+
+def _without_texts(value: Any, path: str) -> Any:
+    if isinstance(value, dict):
+        return {
+            name: _without_texts(each, f"{path}.{name}".lstrip(".")) for name, each in value.items()
+        }
+    if isinstance(value, list):
+        return [_without_texts(each, path) for each in value]
+    return LEFT_OUT if isinstance(value, str) and path not in _PLAIN_FIELDS else value
+
+
+def _sample(sample: Sample, aliases: dict[tuple[str, str], str]) -> str:
+    """A line as in `/metrics`. A user's name gets the same alias on all nodes."""
+    labels = []
+    for label, value in sample.labels.items():
+        is_plain = label in _PLAIN_LABELS or sample.name == "quorate_tasks_evicted_total"
+        shown = value if is_plain else aliases.setdefault((label, value), f"#{len(aliases) + 1}")
+        labels.append(f"{label}={shown}")
+    return f"{sample.name}{{{','.join(labels)}}} {sample.value!r}".replace("{}", "")
+
+
+def _entry(entry: Object) -> Object:
+    commands: Iterable[Object] = entry["commands"]
+    return {
+        **{name: entry.get(name) for name in ("index", "term", "wall_time", "commit_seconds")},
+        "commands": " ".join(str(command.get("op")) for command in commands),
+    }

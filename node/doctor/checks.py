@@ -1,0 +1,30 @@
+"""The list of all checks, and what each says if it finds nothing. It does no I/O."""
+
+from __future__ import annotations
+
+from quorate.node.doctor import cluster_checks, host_checks
+from quorate.node.doctor.findings import Finding, Level, merged
+from quorate.node.doctor.survey import Survey
+
+_CHECKS = (
+    ("nodes", cluster_checks.nodes, "all members answer, and are connected"),
+    ("quorum", cluster_checks.quorum, "there is a leader with a majority"),
+    ("versions", cluster_checks.versions, "the nodes run the same version"),
+    ("hashes", cluster_checks.hashes, "no node has halted or diverged"),
+    ("clocks", cluster_checks.clocks, "the clocks agree"),
+    ("maintenance", cluster_checks.maintenance, "nothing is held or refused"),
+    ("space", host_checks.space, "the disks and the quotas have room"),
+    ("disks", host_checks.disks, "syncs are quick, and no file is damaged"),
+    ("backups", host_checks.backups, "no regular backup is overdue"),
+    ("certificates", host_checks.certificates, "none expires within two weeks"),
+    ("protection", host_checks.protection, "nothing is missing"),
+)
+
+
+def examine(survey: Survey) -> list[Finding]:
+    """At least one finding for each check. If no node answers, there is only the first check."""
+    return [
+        finding._replace(check=name)
+        for name, check, if_sound in (_CHECKS if survey.answering else _CHECKS[:1])
+        for finding in merged(check(survey)) or [Finding(Level.OK, if_sound)]
+    ]

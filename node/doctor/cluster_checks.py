@@ -1,0 +1,157 @@
+"""The checks of how the nodes work together: quorum, versions, states and an operator's stops.
+
+They do no I/O. A field that older releases lack is read with `get`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from quorate.node.doctor.findings import Finding, Level, duration, origin
+from quorate.node.doctor.survey import Node, Survey
+
+BEHIND_ENTRIES = 10_000
+CLOCK_SECONDS = 1.0  # How far a node's clock may be from the majority's.
+OWN_CLOCK_SECONDS = 5.0  # And from this host's, which is measured less exactly.
+_BUGS = "docs/operating/bugs.md"
+_TROUBLE_ADVICE = {
+    "halted": f"Do not delete any data directory, and follow {_BUGS}.",
+    "diverged": f"It repairs itself once. If it stays out of service, follow {_BUGS}.",
+    "disputed": f"Save a backup of each node, and follow {_BUGS}.",
+}
+
+
+def nodes(survey: Survey) -> Iterator[Finding]:
+    """All members answer, reach each other, and keep up."""
+    known = {origin(node.url) for node in survey.nodes if node.url}
+    for url, reason in survey.failures.items():
+        if origin(url) not in known:
+            level = Level.WARNING if survey.answering else Level.ERROR
+            advice = "Check --url, QUORATE_TOKEN, and whether the node runs."
+            yield Finding(level, f"cannot ask {origin(url)}", advice, detail=reason)
+    for node in survey.nodes:
+        if node.view:
+            yield from _links(node, survey)
+        else:
+            yield _silence(node, survey)
+
+
+def _silence(node: Node, survey: Survey) -> Finding:
+    detail = survey.failures.get(node.url or "") or node.error
+    members = (member for each in survey.answering for member in each.view["members"])
+    if any(member["id"] == node.id and member["reachable"] for member in members):
+        message = "is connected to the other nodes, but does not answer over HTTP"
+        advice = "Add its address to --url. If that does not help, read its log."
+        return Finding(Level.WARNING, message, advice, (node.id,), detail)
+    advice = "Read its log, and start it again. If its disk is lost, replace the node."
+    return Finding(Level.ERROR, "does not answer", advice, (node.id,), detail)
+
+
+def _links(node: Node, survey: Survey) -> Iterator[Finding]:
+    answering = {each.id for each in survey.answering}
+    members = {member["id"]: member for member in node.view["members"]}
+    if node.id not in members:
+        advice = "Add it with `quorate cluster add`, or stop it."
+        yield Finding(Level.WARNING, "is not a member", advice, (node.id,))
+        return
+    if cut := [id_ for id_, each in members.items() if id_ in answering and not each["reachable"]]:
+        advice = "Check the network, --cluster, and that all nodes have the same secret and CA."
+        yield Finding(Level.ERROR, f"is not connected to {', '.join(cut)}", advice, (node.id,))
+    for other in members[node.id].get("waits_for", ()):
+        message = f"has an older copy of its data, and does not vote until {other} is back"
+        advice = f"Start {other}, or run `quorate cluster continue-without {other}` if it is lost."
+        yield Finding(Level.ERROR, message, advice, (node.id,))
+    behind = max(each.view["commit_index"] for each in survey.answering)
+    if (behind := behind - node.view["applied_index"]) > BEHIND_ENTRIES:
+        advice = "If it does not catch up, look at its processor, disk and network."
+        yield Finding(Level.WARNING, f"is {behind:,} log entries behind", advice, (node.id,))
+
+
+def quorum(survey: Survey) -> Iterator[Finding]:
+    """There is a leader, and the cluster can lose a node."""
+    without = tuple(node.id for node in survey.answering if not node.view["quorum"])
+    if len(without) == len(survey.answering):
+        advice = "Bring a majority of the nodes back into service. Do not delete their data."
+        yield Finding(Level.ERROR, "there is no leader, so no tasks are accepted", advice)
+    elif without:
+        advice = "Check the network between the nodes."
+        yield Finding(Level.ERROR, "sees no leader with a quorum", advice, without)
+    count = max(len(node.view["members"]) for node in survey.answering)
+    if count < 3:
+        message = (
+            f"the cluster has {count} {'nodes' if count > 1 else 'node'}, and stops if one fails"
+        )
+        yield Finding(Level.WARNING, message, "Run three nodes: see `quorate cluster add --help`.")
+
+
+def versions(survey: Survey) -> Iterator[Finding]:
+    """All nodes run the same version, and use its features."""
+    found = {
+        node.id: (node.view["version"], bool(node.view.get("upgrade_pending")))
+        for node in survey.answering
+    }
+    if len(set(found.values())) > 1:
+        each = ", ".join(
+            f"{id_} {version}{' (newer rules)' if is_pending else ''}"
+            for id_, (version, is_pending) in found.items()
+        )
+        advice = "Finish the upgrade: see docs/operating/operating.md."
+        yield Finding(Level.WARNING, f"the nodes run different versions: {each}", advice)
+    elif any(is_pending for _, is_pending in found.values()):
+        advice = "Once all nodes run it and you will not roll back, run `quorate cluster upgrade`."
+        yield Finding(Level.WARNING, "the features of the new version are not enabled", advice)
+
+
+def hashes(survey: Survey) -> Iterator[Finding]:
+    """No node has halted, and the nodes have the same state at the same log index."""
+    for node in survey.answering:
+        if trouble := node.view.get("trouble"):
+            advice = _TROUBLE_ADVICE.get(trouble["kind"], f"Follow {_BUGS}.")
+            message = f"has {trouble['message']}"
+            yield Finding(Level.ERROR, message, advice, (node.id,), trouble["error"])
+        elif node.view.get("heals") or node.view.get("evidence_files"):
+            message = "has halted or diverged earlier, and has kept the evidence"
+            yield Finding(Level.WARNING, message, f"Report the bug: see {_BUGS}.", (node.id,))
+    differing = [index for index, each in survey.hashes.items() if len(set(each.values())) > 1]
+    if differing:
+        found = sorted(survey.hashes[differing[0]].items())
+        each = ", ".join(f"{id_} {value[:8]}" for id_, value in found)
+        message = f"the states differ at log entry {differing[0]}: {each}"
+        yield Finding(Level.ERROR, message, _TROUBLE_ADVICE["disputed"])
+    # Newer nodes compare their states themselves.
+    older = [node.id for node in survey.answering if "trouble" not in node.view]
+    if uncompared := tuple(id_ for id_ in survey.uncompared if id_ in older):
+        message = "was never seen at the same log index as another node"
+        yield Finding(
+            Level.UNKNOWN, message, "Try again when the cluster is less busy.", uncompared
+        )
+
+
+def clocks(survey: Survey) -> Iterator[Finding]:
+    """The clocks agree with each other, and with this host's."""
+    for node in survey.answering:
+        error, other = node.view.get("clock_error", 0), "the majority's"
+        if abs(error) <= CLOCK_SECONDS:
+            error, other = node.clock_ahead_seconds, "this host's"
+            if abs(error) <= OWN_CLOCK_SECONDS:
+                continue
+        message = (
+            f"its clock is {duration(abs(error))} {'ahead of' if error > 0 else 'behind'} {other}"
+        )
+        yield Finding(Level.WARNING, message, "Check NTP on the hosts.", (node.id,))
+
+
+def maintenance(survey: Survey) -> Iterator[Finding]:
+    """No operator has stopped any work, and the nodes' own work succeeds."""
+    newest = max((node.view for node in survey.answering), key=lambda view: view["applied_index"])
+    if newest.get("maintenance"):
+        message = "the cluster is in maintenance mode, and accepts no tasks"
+        yield Finding(Level.WARNING, message, "When you are done, run `quorate maintenance off`.")
+    if count := newest.get("refused_types"):
+        advice = "`quorate maintenance` lists them, and `quorate maintenance accept` allows one."
+        yield Finding(Level.WARNING, f"task types that an operator has refused: {count}", advice)
+    for node in survey.answering:
+        if count := node.metric("upkeep_failures_total"):
+            message = f"errors in its upkeep since it started: {count:.0f}"
+            advice = f"Its log has the traceback. Report the bug: see {_BUGS}."
+            yield Finding(Level.WARNING, message, advice, (node.id,))

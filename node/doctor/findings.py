@@ -1,0 +1,63 @@
+"""What a check says, and how its texts write sizes, durations and addresses.
+
+Only `Finding.detail` may quote what users or other programs have written.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from enum import StrEnum
+from typing import NamedTuple
+from urllib.parse import urlsplit
+
+_SIZES = (("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10))
+_DURATIONS = (("days", 86_400), ("hours", 3_600), ("minutes", 60))
+
+
+class Level(StrEnum):
+    """How bad a finding is."""
+
+    OK = "ok"
+    UNKNOWN = "unknown"  # It could not be checked.
+    WARNING = "warning"
+    ERROR = "error"
+
+
+class Finding(NamedTuple):
+    """One result of a check."""
+
+    level: Level
+    message: str
+    advice: str | None = None
+    nodes: tuple[str, ...] = ()  # Empty if it concerns the whole cluster.
+    detail: str | None = None  # A bundle leaves it out.
+    check: str = ""
+
+
+def merged(findings: Iterable[Finding]) -> list[Finding]:
+    """Make one finding of those that differ only in their nodes."""
+    nodes: dict[Finding, tuple[str, ...]] = {}
+    for finding in findings:
+        alike = finding._replace(nodes=())
+        nodes[alike] = nodes.get(alike, ()) + finding.nodes
+    return [finding._replace(nodes=ids) for finding, ids in nodes.items()]
+
+
+def size(count: float) -> str:
+    """A number of bytes, such as `1.5 GiB`."""
+    unit, factor = next((each for each in _SIZES if count >= each[1]), _SIZES[-1])
+    return f"{count / factor:.1f} {unit}"
+
+
+def duration(seconds: float) -> str:
+    """A time, such as `3 days`."""
+    for unit, factor in _DURATIONS:
+        if seconds >= 2 * factor:
+            return f"{seconds // factor:.0f} {unit}"
+    return f"{seconds:.3g} s"
+
+
+def origin(url: str) -> str:
+    """*url* without user, password and path, each of which may be a secret."""
+    parts = urlsplit(url)
+    return f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}"

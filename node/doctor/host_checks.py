@@ -1,0 +1,187 @@
+"""The checks of each node's installation: disk, backups, certificates and protection.
+
+They do no I/O. A field that older releases lack is read with `get`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from urllib.parse import urlsplit
+
+from quorate.gateway.schema import timestamps
+from quorate.node.config import Address
+from quorate.node.doctor.findings import Finding, Level, duration, origin, size
+from quorate.node.doctor.survey import Node, Survey
+
+LOW_SPACE_SHARE = 0.1  # Of the disk quota.
+SMALL_NODE_SHARE = 0.95  # Of the cluster's quota.
+FULL_SHARE = 0.8  # Of what unfinished tasks may use.
+SLOW_SYNC_SECONDS = 0.1  # For the 99th percentile.
+BACKUP_INTERVALS = 2
+CERTIFICATE_SECONDS = 14 * 86_400
+
+
+def _untold(what: str, node: Node) -> Finding:
+    return Finding(Level.UNKNOWN, f"does not report {what}", None, (node.id,))
+
+
+def space(survey: Survey) -> Iterator[Finding]:
+    """The disks have room for the quota, and the quotas have room for new tasks."""
+    for node in survey.answering:
+        yield from _free_space(node)
+        yield from _own_quotas(node)
+    newest = max((node.view for node in survey.answering), key=lambda view: view["applied_index"])
+    for name, what, option in (
+        ("unfinished_bytes", "memory", "--memory-bytes-max"),
+        ("unfinished_stored_bytes", "disk space", "--disk-bytes-max"),
+    ):
+        if (most := newest.get(f"{name}_max")) and newest[name] > FULL_SHARE * most:
+            message = f"unfinished tasks use {newest[name] / most:.0%} of their {what}"
+            advice = f"Start more workers, purge tasks, or raise {option}."
+            yield Finding(Level.WARNING, message, advice)
+
+
+def _free_space(node: Node) -> Iterator[Finding]:
+    free, quota = node.view.get("disk_free_bytes"), node.view.get("disk_bytes_max")
+    if free is None:
+        yield _untold("its free disk space", node)
+    elif quota and free < (allowed := quota - node.view["disk_bytes"]):
+        yield Finding(
+            Level.ERROR if free < LOW_SPACE_SHARE * quota else Level.WARNING,
+            f"its disk has {size(free)} free, but its quota lets it write {size(allowed)} more",
+            "Free some space or enlarge the disk, because a node stops when its disk is full. A "
+            "lower --disk-bytes-max also helps, but may remove finished tasks.",
+            (node.id,),
+        )
+
+
+def _own_quotas(node: Node) -> Iterator[Finding]:
+    for what, own_name, name in (
+        ("disk", "disk_max_bytes", "cluster_disk_max_bytes"),
+        ("memory", "memory_max_bytes", "state_max_bytes"),
+    ):
+        own, applied = node.metric(own_name), node.metric(name)
+        if own and applied and own < SMALL_NODE_SHARE * applied:
+            message = f"has room for {size(own)} of the cluster's {what} quota of {size(applied)}"
+            advice = "Follow QuorateNodeTooSmall in docs/operating/alerts.md."
+            yield Finding(Level.WARNING, message, advice, (node.id,))
+
+
+def disks(survey: Survey) -> Iterator[Finding]:
+    """The disks sync quickly, and have lost nothing."""
+    for node in survey.answering:
+        ids, seconds = (node.id,), node.view.get("sync_seconds") or 0
+        advice = "Look for other programs that use the disk, and avoid network disks."
+        if node.metric("disk_too_slow"):
+            yield Finding(Level.ERROR, "its disk is too slow to serve requests", advice, ids)
+        elif seconds > SLOW_SYNC_SECONDS:
+            message = f"syncs took up to {duration(seconds)} in the last minute"
+            yield Finding(Level.WARNING, message, advice, ids)
+        if count := node.view.get("damaged_files"):
+            advice = "Check the disk, and replace it if this happens again."
+            yield Finding(Level.WARNING, f"damaged files since it started: {count}", advice, ids)
+        if node.view.get("missing_bodies"):
+            message = "lacks the data of tasks, and cannot fetch it"
+            advice = "Follow QuorateBodiesMissing in docs/operating/alerts.md."
+            yield Finding(Level.ERROR, message, advice, ids)
+        if node.view.get("lost_backups"):
+            advice = (
+                "Give lost-….backup in its data directory to `quorate resubmit`, and remove it."
+            )
+            yield Finding(Level.ERROR, "has saved tasks that the cluster has lost", advice, ids)
+
+
+def backups(survey: Survey) -> Iterator[Finding]:
+    """Some node makes regular backups, and each such node has a recent one."""
+    untold, making, advice = [], 0, "Look for `backup failed` in its log."
+    for node in survey.answering:
+        age, interval = (
+            node.view.get(name, node.metric(name))
+            for name in ("backup_age_seconds", "backup_interval_seconds")
+        )
+        if age is None or interval is None:
+            if "backup_age_seconds" not in node.view and not node.samples:
+                untold.append(_untold("its backups", node))
+            continue
+        making += 1
+        if age > BACKUP_INTERVALS * interval:
+            message = (
+                f"has made no backup for {duration(age)}, instead of one in {duration(interval)}"
+            )
+            yield Finding(Level.ERROR, message, advice, (node.id,))
+        elif node.metric("backup_failing"):
+            message = "its last backup has failed, or is incomplete"
+            yield Finding(Level.WARNING, message, advice, (node.id,))
+    yield from untold
+    if not making and not untold:
+        advice = "Give a node --backup-dir, unless you run `quorate backup` regularly."
+        yield Finding(Level.WARNING, "no node that answers makes regular backups", advice)
+
+
+def certificates(survey: Survey) -> Iterator[Finding]:
+    """No certificate expires within two weeks."""
+    reported = set()
+    for node in survey.answering:
+        if "certificates" not in node.view:
+            yield _untold("its certificates", node)
+        for option, expires_at in node.view.get("certificates", {}).items():
+            expiry_ms = timestamps.parse(expires_at) or 0
+            reported.add(expiry_ms)
+            is_reloaded = option.startswith("http")
+            advice = "Replace the file." if is_reloaded else "Replace it, and restart the node."
+            for finding in _expiry(f"--{option}", expiry_ms, survey, advice):
+                yield finding._replace(nodes=(node.id,))
+    for url, expiry_ms in survey.served_expiries_ms.items():
+        if expiry_ms not in reported:
+            yield from _expiry(f"the certificate of {origin(url)}", expiry_ms, survey, "Renew it.")
+
+
+def _expiry(what: str, expiry_ms: int, survey: Survey, advice: str) -> Iterator[Finding]:
+    left = (expiry_ms - survey.now_ms) / 1000
+    if left <= 0:
+        yield Finding(Level.ERROR, f"{what} expired {duration(-left)} ago", advice)
+    elif left < CERTIFICATE_SECONDS:
+        yield Finding(Level.WARNING, f"{what} expires in {duration(left)}", advice)
+
+
+def protection(survey: Survey) -> Iterator[Finding]:
+    """Requests need a token, the nodes prove who they are, and what leaves a host is encrypted."""
+    for node in survey.answering:
+        known = node.view.get("protection")
+        if known is None:
+            yield _untold("how it protects the traffic between the nodes", node)
+            known = {"tokens": node.needs_token, "https": (node.url or "").startswith("https:")}
+        for finding in (*_of_http(node, known), *_of_raft(node, known)):
+            yield finding._replace(nodes=(node.id,))
+
+
+def _of_http(node: Node, known: dict[str, bool | None]) -> Iterator[Finding]:
+    is_exposed = node.url is not None and _is_exposed(node.url)
+    if known["tokens"] is False and not known.get("client_certificates"):
+        who = "who can reach it" if is_exposed else "on its host"
+        yield Finding(
+            Level.ERROR if is_exposed else Level.WARNING,
+            f"needs no token, so everybody {who} may read and change everything",
+            "Give it --tokens-file: see docs/operating/access.md.",
+        )
+    if is_exposed and not known["https"]:
+        advice = "Give it --http-tls-cert, unless its network is private."
+        yield Finding(Level.WARNING, "serves plain HTTP, which shows tokens and data", advice)
+
+
+def _of_raft(node: Node, known: dict[str, bool | None]) -> Iterator[Finding]:
+    members = node.view["members"]
+    if "secret" not in known or len(members) == 1:
+        return
+    advice = "Stop all nodes, and start them with the same --secret-file."
+    if not known["secret"] and not known["raft_tls"]:
+        yield Finding(Level.WARNING, "has no secret, so any program can pose as a node", advice)
+    elif not known["secret"] and known["tokens"]:
+        yield Finding(Level.WARNING, "has no secret, so it cannot show the other nodes", advice)
+    if not known["raft_tls"] and any(_is_exposed(f"//{each['raft']}") for each in members):
+        advice = "Unless their network is private, use --tls-cert: see docs/operating/deploy.md."
+        yield Finding(Level.WARNING, "sends tasks to the other nodes without TLS", advice)
+
+
+def _is_exposed(url: str) -> bool:
+    return not Address(urlsplit(url).hostname or "", 0).is_loopback

@@ -1,0 +1,56 @@
+"""The checks of states that nodes on loopback addresses, of this release, cannot be in."""
+
+import pytest
+
+from quorate.node.doctor import cluster_checks, host_checks
+from quorate.node.doctor.findings import Level
+from quorate.node.doctor.survey import Node, Survey
+
+NONE = dict.fromkeys(("tokens", "https", "client_certificates", "secret", "raft_tls"), False)
+
+
+@pytest.mark.parametrize(
+    ("present", "missing"),
+    [
+        (
+            "secret",
+            [("error", "--tokens-file"), ("warning", "--http-tls-cert"), ("warning", "--tls-cert")],
+        ),
+        ("https client_certificates raft_tls", []),
+        ("tokens https raft_tls", [("warning", "--secret-file")]),
+    ],
+)
+def test_a_node_that_other_hosts_reach_needs_more_protection(present, missing):
+    view = {
+        "members": [{"raft": "node1.example:7600"}, {"raft": "node2.example:7600"}],
+        "protection": NONE | dict.fromkeys(present.split(), True),
+    }
+
+    found = list(host_checks.protection(Survey([Node("node1", "http://node1.example", view)])))
+
+    assert [each.level for each in found] == [level for level, _ in missing]
+    assert all(option in each.advice for each, (_, option) in zip(found, missing, strict=True))
+
+
+@pytest.mark.parametrize(
+    ("hashes", "levels"),
+    [
+        ({7: {"node1": "aa", "node2": "aa"}}, []),
+        ({7: {"node1": "aa", "node2": "bb"}}, [Level.ERROR]),
+        ({7: {"node1": "aa"}, 8: {"node2": "bb"}}, [Level.UNKNOWN]),
+    ],
+)
+def test_the_hashes_of_older_nodes_are_compared_at_equal_indexes_only(hashes, levels):
+    nodes = [Node(id_, view={"version": "0.3.0"}) for id_ in ("node1", "node2")]
+
+    found = cluster_checks.hashes(Survey(nodes, hashes=hashes))
+
+    assert [each.level for each in found] == levels
+
+
+def test_clocks_that_agree_with_each_other_can_differ_from_this_hosts():
+    node = Node("node1", view={"clock_error": 0}, clock_ahead_seconds=-600)
+
+    (found,) = cluster_checks.clocks(Survey([node]))
+
+    assert found.message == "its clock is 10 minutes behind this host's"

@@ -1,0 +1,35 @@
+"""`quorate doctor` checks released nodes, also while some of them are upgraded."""
+
+import asyncio
+import json
+
+import pytest
+
+from quorate.node.local.cluster import QUORATE
+from tests.upgrade.released import program
+
+
+@pytest.mark.integration
+async def test_released_nodes_are_checked_as_far_as_they_tell(
+    start_cluster, command_line, released_root
+):
+    cluster = await start_cluster(nodes=3, workers=0, node_program=program(released_root))
+
+    async def levels():
+        options = ("--url", cluster.urls[0], "--json", "--bundle", "bundle.json")
+        done = await asyncio.to_thread(command_line.run, "doctor", *options)
+        assert done.returncode == 0, done.stdout + done.stderr
+        return {
+            (each["check"], each["level"]) for each in map(json.loads, done.stdout.splitlines())
+        }
+
+    released = await levels()
+    await cluster.kill("node3")
+    cluster.programs["node3"] = QUORATE
+    await cluster.start_node("node3")
+    await cluster.wait_ready()
+    mixed = await levels()
+
+    expected = {("hashes", "ok"), ("space", "unknown"), ("backups", "warning")}
+    assert released >= {("versions", "ok"), *expected}
+    assert mixed >= {("versions", "warning"), *expected}
