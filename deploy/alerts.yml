@@ -111,11 +111,11 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} transferred the leadership because its disk is slow"
       - alert: QuorateMemoryNearlyFull
-        expr: max(quorate_state_bytes / quorate_state_max_bytes) > 0.7
+        expr: max(quorate_unfinished_bytes / quorate_unfinished_max_bytes) > 0.8
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Tasks use {{ $value | humanizePercentage }} of their memory"
+          summary: "Unfinished tasks use {{ $value | humanizePercentage }} of their memory"
       - alert: QuorateDiskNearlyFull
         expr: max(quorate_unfinished_stored_bytes / quorate_unfinished_stored_max_bytes) > 0.8
         for: 1m
@@ -136,6 +136,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has room for only {{ $value | humanizePercentage }} of the cluster's quota"
+      - alert: QuorateDiskSpaceLow
+        expr: >-
+          quorate_disk_free_bytes < 0.1 * quorate_disk_max_bytes
+          and quorate_disk_free_bytes < quorate_disk_max_bytes - quorate_disk_bytes
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has only {{ $value | humanize1024 }}B free"
       - alert: QuorateTasksEvicted
         expr: max(increase(quorate_tasks_evicted_total[10m])) > 0
         labels: {severity: warning}
@@ -145,12 +153,13 @@ groups:
         expr: >-
           max(quorate_idempotency_keys / quorate_idempotency_keys_max) > 0.7
           or max(quorate_idempotency_key_bytes / quorate_state_max_bytes) > 0.5
+          or max(quorate_archive_bytes{kind="keys"} / ignoring (kind) quorate_unfinished_stored_max_bytes) > 0.5
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "Idempotency keys are close to filling the cluster"
       - alert: QuorateRequestsRefused
-        expr: rate(quorate_problems_total{code=~"overloaded|connections_full"}[5m]) > 0
+        expr: rate(quorate_problems_total{code=~"overloaded|connections_full|queue_full|cluster_full|idempotency_full"}[5m]) > 0
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -167,6 +176,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The newest backup of {{ $labels.instance }} is {{ $value | humanizeDuration }} old"
+      - alert: QuorateCertificateExpires
+        expr: quorate_certificate_remaining_seconds < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "--{{ $labels.option }} of {{ $labels.instance }} has {{ $value | humanizeDuration }} left"
 
   - name: quorate-tasks
     rules:
@@ -196,9 +210,7 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of the attempts of {{ $labels.type }} fail"
       - alert: QuorateQueueNearlyFull
-        expr: >-
-          max by (queue) (quorate_queue_tasks{status="pending"})
-          / max by (queue) (quorate_queue_length_max) > 0.8
+        expr: max by (queue) (quorate_queue_length / quorate_queue_length_max) > 0.8
         for: 1m
         labels: {severity: warning}
         annotations:

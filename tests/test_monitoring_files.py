@@ -1,4 +1,7 @@
-"""The alert rules for Prometheus and the dashboard for Grafana."""
+"""The alert rules for Prometheus and the dashboard for Grafana.
+
+`tests/deploy/test_alerts.py` tests when each alert fires.
+"""
 
 from __future__ import annotations
 
@@ -22,13 +25,6 @@ def promtool(*arguments: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
         [program, *arguments], capture_output=True, text=True, timeout=60, check=False
     )
-
-
-@pytest.mark.slow
-def test_the_rules_fire_when_they_should() -> None:
-    done = promtool("test", "rules", str(ROOT / "tests" / "deploy" / "alerts.yml"))
-
-    assert done.returncode == 0, done.stdout + done.stderr
 
 
 def test_each_alert_is_explained() -> None:

@@ -298,6 +298,12 @@ def _metrics(service: Service) -> list[Metric]:
             {queue.name: queue.is_paused for queue in queues},
         ),
         metrics.gauges(
+            "queue_length",
+            "Waiting tasks that count towards the queue's maximum length.",
+            "queue",
+            {queue.name: queue.length for queue in queues if queue.settings.max_length is not None},
+        ),
+        metrics.gauges(
             "queue_length_max",
             "Maximum number of waiting tasks in the queue.",
             "queue",

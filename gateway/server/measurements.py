@@ -12,6 +12,14 @@ NO_ROUTE = "_none"  # The label for requests that match no route.
 # names never begin with `_`.
 OTHER = "_other"
 LAG_EVERY_SECONDS = 0.5
+# These counters exist from the start, because Prometheus sees no increase in a new series.
+_ALERTED_PROBLEMS = (
+    "overloaded",
+    "connections_full",
+    "queue_full",
+    "cluster_full",
+    "idempotency_full",
+)
 
 
 class Measures:
@@ -21,7 +29,7 @@ class Measures:
         self.requests: dict[tuple[str, str, int], Distribution] = defaultdict(Distribution)
         # The calls over `/connect`, successful or not, by name.
         self.calls: dict[str, Distribution] = defaultdict(Distribution)
-        self.problems: Counter[str] = Counter()
+        self.problems: Counter[str] = Counter(dict.fromkeys(_ALERTED_PROBLEMS, 0))
         self.commit_seconds = Distribution()
         self.lag_seconds = Distribution()
         self.output_values = self.output_values_dropped = self.output_readers = 0

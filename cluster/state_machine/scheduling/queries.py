@@ -176,6 +176,7 @@ class QueueView(NamedTuple):
     settings: QueueSettings = NO_SETTINGS
     owners: tuple[str, ...] = ()
     dead_letters: int = 0  # The failed tasks, without children.
+    length: int = 0  # The tasks that count towards `max_length`.
 
 
 class QueuePage(NamedTuple):
@@ -267,6 +268,7 @@ def _queue(namespace: Namespace, queue: Queue) -> QueueView:
         settings=queue.settings,
         owners=queue.owners,
         dead_letters=namespace.dead.count(queue=queue.name),
+        length=queue.waiting,
     )
 
 
