@@ -12,6 +12,7 @@ from quorate.cluster.state_machine.events_part import EVENTS
 from quorate.cluster.state_machine.flow_control.part import LIMITS, SAVINGS
 from quorate.cluster.state_machine.flow_control.pauses import PAUSES
 from quorate.cluster.state_machine.maintenance.part import MAINTENANCE
+from quorate.cluster.state_machine.memory.notification_room import NOTIFICATION_ROOM
 from quorate.cluster.state_machine.operations.part import OPERATIONS
 from quorate.cluster.state_machine.output.part import OUTPUT
 from quorate.cluster.state_machine.owners.part import OWNERS
@@ -56,5 +57,6 @@ PARTS = Parts(
     DISK,
     STATISTICS,
     KEPT_CHILDREN,
+    NOTIFICATION_ROOM,
     MAINTENANCE,
 )

@@ -92,6 +92,7 @@ Version 5:
 - All stored results of steps count with a part of their size. One without room in the cluster
   fails only its step, and leaves room for the compensation (`step_space.py`).
 - A failed child is kept while its parent is unfinished or a dead letter (`kept_children.py`).
+- A task with `notify` starts only if its notification has room (`memory/notification_room.py`).
 - A retry from a step can discard the signals that arrived after it (`later_signals.py`).
 - An operator can hold the cluster in maintenance mode, refuse a task type (`maintenance/`), and
   cancel an operation (`bulk_operations.cancel`).

@@ -42,6 +42,7 @@ _REASONS = (
     "queue",
     "tenant",
     "rate",
+    "notifications",
     "free_worker",
     "slot",
     "snooze",

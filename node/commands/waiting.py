@@ -67,7 +67,7 @@ async def _reason(client: Client, task: Object) -> str:
             return _unserved(task)
         case "pending", "key" | "earlier_run" | "queue" | "tenant" | "rate" | "free_worker":
             return str(task["waiting_detail"])
-        case "pending", str(reason) if reason.startswith("limit:"):
+        case "pending", str(reason) if reason == "notifications" or reason.startswith("limit:"):
             return str(task["waiting_detail"])
         case "pending", _:
             is_paused = (await client.queue(task["queue"]))["paused"]

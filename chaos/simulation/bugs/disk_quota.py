@@ -13,7 +13,7 @@ from quorate.chaos.simulation.bugs.patching import (
     skip_sections,
 )
 from quorate.cluster.replication.disk_quotas import DiskQuotas
-from quorate.cluster.state_machine.memory import disk_quota, quota
+from quorate.cluster.state_machine.memory import disk_quota, notification_room, quota
 from quorate.cluster.state_machine.records import disk_use
 from quorate.cluster.state_machine.records.disk_use import DiskUse
 from quorate.cluster.state_machine.records.sizes import UNBOUNDED_BYTES
@@ -109,3 +109,8 @@ def _output_fills_the_disk(stack: ExitStack) -> None:
 def _details_fill_the_disk(stack: ExitStack) -> None:
     replace(stack, quota, "left_for_details", constant(UNBOUNDED_BYTES))
     replace(stack, quota, "is_left_for_details", constant(True))
+
+
+@planted("notifications-fill-the-disk", removes="room is kept for notifications", profile=PROFILE)
+def _notifications_fill_the_disk(stack: ExitStack) -> None:
+    replace(stack, notification_room, "holds_back", constant(False))

@@ -16,8 +16,9 @@ from quorate.cluster.state_machine.commands import Command, Refusal, Refused
 from quorate.cluster.state_machine.disk.part import SetDiskQuota
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.memory import notification_room
 from quorate.cluster.state_machine.memory.disk_quota import EVICTED
-from quorate.cluster.state_machine.model import FINAL
+from quorate.cluster.state_machine.model import FINAL, PROCESSING
 from quorate.cluster.state_machine.output.commands import Emit, KeepLogs
 from quorate.cluster.state_machine.records import disk_use
 from quorate.cluster.state_machine.records.sizes import task_bytes
@@ -78,6 +79,10 @@ class _Scan:
             for task in state.all_tasks()
             if task.run and task.run.steps and (task.run.steps.failed or task.run.cancel_requested)
         }
+        self.notifying = {  # The running tasks with `notify`.
+            task.id for task in state.all_tasks() if task.spec.notify and task.status is PROCESSING
+        }
+        self.suspects = {task.id for task in state.all_tasks() if task.run and task.run.is_suspect}
         self.has_only_dead = all(each.is_dead for each in self.ended.values()) and all(
             each.is_dead for each in state.archive.classes
         )
@@ -124,6 +129,8 @@ class DiskPromises:
             yield from _evictions(before, after, events)
             if len(answered) == 1:
                 yield from _admission(before, after, room, *answered[0])
+            if len(answered) == 1 and state.machine_version >= notification_room.ROOM_FROM:
+                yield from _notifying_starts(before, after, max(room, self._room))
 
     def _archive_evictions(self, answered: Sequence[tuple[Command[Any], Any]]) -> Iterator[Finding]:
         for command, reply in answered:
@@ -152,6 +159,14 @@ def _admission(
             yield "history goes before a submission is refused", reply.detail
     if (grown := _growth(before, after, command)) > left:
         yield f"the disk quota limits {command.op}", f"{grown} bytes were added, {left} were left"
+
+
+def _notifying_starts(before: _Scan, after: _Scan, room: int) -> Iterator[Finding]:
+    started = after.notifying - before.notifying - after.suspects
+    running = len(started | (before.notifying & after.notifying))
+    need = min(before.unended, after.unended) + running * notification_room.DISK_BYTES
+    if started and running > 1 and need > room // 16 * notification_room.SIXTEENTHS:
+        yield "a task starts only if its notification has room", f"{need} of {room}: {min(started)}"
 
 
 def _growth(before: _Scan, after: _Scan, command: Any) -> int:

@@ -20,6 +20,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from quorate.cluster.state_machine.flow_control import lines
+from quorate.cluster.state_machine.memory import notification_room
 from quorate.cluster.state_machine.records.lane_bundles import LaneBundle
 from quorate.cluster.state_machine.records.limit_registry import Limiters
 from quorate.cluster.state_machine.records.limiters import Limiter, Waiter
@@ -228,6 +229,8 @@ def _order(task: Task) -> int:
 
 def _may_save(state: State, saver: Task, sub_queue: SubQueue, saved: Limiter) -> bool:
     """Whether *saver* can run, and only tasks behind it keep it from other limiters."""
+    if notification_room.holds_back(state, saver):
+        return False
     for limiter, units in state.flow.limiters_of(saver.spec):
         if limiter.concurrency is not None and units > limiter.concurrency:
             return False

@@ -15,6 +15,7 @@ from typing import Final
 
 from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.flow_control import savings, usage
+from quorate.cluster.state_machine.memory import notification_room
 from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.state_machine.records import keys
 from quorate.cluster.state_machine.records.sub_queues import Head, Lane, SubQueue
@@ -41,7 +42,8 @@ KEYS_AHEAD_FROM: Final = 4  # The first state machine version that prefetches ta
 AHEAD_EXPIRY_MS: Final = 1_000  # A task that expires within this time is not prefetched.
 
 # The task lists that are hidden in the current pass, each with the saving to which it yields.
-_Hidden = list[tuple[Head, savings.Saving]]
+# A list without one waits for room for notifications.
+_Hidden = list[tuple[Head, savings.Saving | None]]
 
 
 def match(state: State) -> None:
@@ -110,13 +112,18 @@ def _show_again(hidden: _Hidden, to_check: dict[SubQueue | WorkerGroup, None]) -
 def _serve(state: State, sub_queue: SubQueue, token_max: int, hidden: _Hidden) -> bool:
     """Lease the sub-queue's first task, or end it if it has expired; False if it must wait.
 
-    If the task's units are saved for another task, its list is hidden and added to *hidden*.
+    If the task's units are saved for another task, or its notification has no room, its list is
+    hidden and added to *hidden*.
     """
     worker = least_loaded(sub_queue)
     if worker is None or state.newest_token == token_max:
         return False
     task = sub_queue.next_task()
     assert task is not None, "a sub-queue that is ready to be served must have a task"
+    if task.spec.notify is not None and notification_room.holds_back(state, task):
+        task = _notification_behind(state, task, hidden)
+        if task is None:
+            return True
     run = task.run
     if run is not None and run.unstarted_by:
         worker = _least_loaded_other(sub_queue, run.unstarted_by) or worker
@@ -148,10 +155,25 @@ def _yields(state: State, task: Task, sub_queue: SubQueue, hidden: _Hidden) -> b
     elif isinstance(head, Lane) and head.bundled_in and head.bundled_in in saving.limiter.waiters:
         head.bundled_in.yields_from = task.sort_key
         head = head.bundled_in
+    _hide(head, saving, hidden)
+    return True
+
+
+def _notification_behind(state: State, task: Task, hidden: _Hidden) -> Task | None:
+    """The notification for which *task* waits, if it is in the same list. Else hide that list."""
+    head = task.spec.head
+    assert head is not None, "a pending task must have a sub-queue or lane"
+    newest = notification_room.unfinished_newest(state)
+    if newest is not None and head.tasks.get(newest.sort_key) is newest:
+        return newest
+    _hide(head, None, hidden)
+    return None
+
+
+def _hide(head: Head, saving: savings.Saving | None, hidden: _Hidden) -> None:
     head.is_yielding = True
     head.refresh()
     hidden.append((head, saving))
-    return True
 
 
 def _suspect_before(state: State, task: Task, worker: Worker) -> Task | None:
@@ -232,6 +254,8 @@ def _may_wait_in_worker(state: State, task: Task) -> bool:
     spec = task.spec
     # Limits and timeouts take effect when a task is leased, so such a task must start at once.
     if spec.has_limiters or spec.policy.timeout_ms is not None:
+        return False
+    if spec.notify is not None and notification_room.holds_back(state, task):
         return False
     # The waits of all tasks with one key would add up.
     if task.has_key and (state.machine_version < KEYS_AHEAD_FROM or keys.is_awaited(task)):

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.flow_control import savings
+from quorate.cluster.state_machine.memory import notification_room
 from quorate.cluster.state_machine.model import BLOCKED, PENDING, RETRYING, TaskStatus
 from quorate.cluster.state_machine.records import keys
 from quorate.cluster.state_machine.records.limiters import Limiter
@@ -35,8 +36,8 @@ def waiting(state: State, task: Task) -> Waiting:
     """Return the first reason that explains why *task* is waiting.
 
     The reason is one of `paused`, `worker`, `key`, `earlier_run`, `limit:NAME`, `queue`, `tenant`,
-    `rate`, `free_worker` or `slot` for a pending task, and `snooze` for a task that is retried
-    without having failed.
+    `rate`, `notifications`, `free_worker` or `slot` for a pending task, and `snooze` for a task
+    that is retried without having failed.
     """
     if task.status is BLOCKED:
         return _for_steps(task)
@@ -60,6 +61,7 @@ def waiting(state: State, task: Task) -> Waiting:
         or _for_key(task)
         or _for_pause(state, spec)
         or _for_limiter(state, spec)
+        or _for_notifications(state, task)
         or _for_saving(state, task)
         or _for_slot(state, task, groups)
     )
@@ -151,6 +153,13 @@ def _for_key(task: Task) -> Waiting | None:
     if owner.status is TaskStatus.FAILED:
         detail += " until it is retried or deleted"
     return Waiting("key", detail)
+
+
+def _for_notifications(state: State, task: Task) -> Waiting | None:
+    if not notification_room.holds_back(state, task):
+        return None
+    detail = "the cluster has no room for its notification: start workers for the notifications"
+    return Waiting("notifications", f"{detail} that wait, delete them, or raise the quota")
 
 
 def _for_pause(state: State, spec: SharedSpec) -> Waiting | None:

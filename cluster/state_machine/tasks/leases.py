@@ -16,6 +16,7 @@ from typing import Final
 from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.flow_control import usage
+from quorate.cluster.state_machine.memory.notification_room import Notifying
 from quorate.cluster.state_machine.model import (
     ARRIVALS_PER_MS,
     LOST,
@@ -70,6 +71,8 @@ def grant(state: State, task: Task, worker: Worker) -> None:
         run.stepped_at_ms = min(run.stepped_at_ms, state.now.cluster_ms)
         set_timeout(state, task, task.spec.policy.timeout_ms)
     worker.leases[token] = task.id
+    if task.spec.notify is not None:
+        state.of(Notifying).running += 1
     if run.is_suspect:
         state.groups.add_suspect(worker, token, run.suspects_max)
     state.bytes_used += sizes.LEASE_BYTES
@@ -109,6 +112,8 @@ def take_back(state: State, task: Task) -> Worker:
     assert run.lease_token is not None, "a running task must have a token"
     worker = task.spec.namespace_record.workers[run.worker_id]
     del worker.leases[run.lease_token]
+    if task.spec.notify is not None:
+        state.of(Notifying).running -= 1
     if state.groups.suspects_of:
         state.groups.remove_suspect(worker, run.lease_token)
     if task.spec.has_limiters:

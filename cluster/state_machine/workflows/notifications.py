@@ -6,6 +6,7 @@ from hashlib import blake2b
 from typing import Any, Final
 
 from quorate.cluster.state_machine import calendar, payloads
+from quorate.cluster.state_machine.memory import notification_room
 from quorate.cluster.state_machine.new_task import (
     DEFAULT_QUEUE,
     LEFT_OUT_BITS,
@@ -59,6 +60,7 @@ def submit(state: State, task: Task, notify: Notify) -> None:
     state.bytes_used += sizes.blob_bytes(payload) - sizes.blob_bytes(notification.payload)
     state.disk.bytes_used += payloads.stored_size(payload)
     notification.payload = payload
+    notification_room.note_submitted(state, notification)
     steps.spend(state, 3 * steps.STEPS_A_UNIT)
 
 

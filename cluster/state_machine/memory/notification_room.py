@@ -1,0 +1,102 @@
+"""Keeps room for notifications. They are never refused, so the tasks that cause them must wait.
+
+Each running task with `notify` may end with a notification of the largest size. Another one starts
+only if all of these fit. Results, deletions and the notifications' own runs are never held back.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from quorate.cluster.state_machine.memory import disk_quota
+from quorate.cluster.state_machine.parts import Contents, Loading, Part, Section
+from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.state import State
+
+ROOM_FROM: Final = 5  # The first state machine version that keeps room for notifications.
+# With notifications, unfinished tasks may fill this many sixteenths of a quota. That is more than
+# submissions may, so a full cluster drains, and less than what would evict all dead letters.
+SIXTEENTHS: Final = 13
+# The room for one notification: its record, and its data with a result and an error.
+MEMORY_BYTES: Final = 2 << 10
+DISK_BYTES: Final = 84 << 10
+
+
+class Notifying:
+    """The notifications that are still to come, and the last one that came."""
+
+    __slots__ = ("newest", "running")
+
+    def __init__(self) -> None:
+        self.running = 0  # How many tasks with `notify` are leased.
+        self.newest: tuple[str, str] | None = None  # Its namespace and id.
+
+
+def holds_back(state: State, task: Task) -> bool:
+    """Whether *task* must not start now, because its notification might not fit."""
+    if task.spec.notify is None or state.machine_version < ROOM_FROM:
+        return False
+    running = state.of(Notifying).running
+    memory = state.bytes_used - state.bytes_ended + (running + 1) * MEMORY_BYTES
+    disk = disk_quota.unended(state) + (running + 1) * DISK_BYTES
+    if (
+        memory <= state.memory_bytes_max // 16 * SIXTEENTHS
+        and disk <= state.disk.room // 16 * SIXTEENTHS
+    ):
+        return False
+    # Tasks with `notify` may have filled the cluster themselves, and only their ends free it. So
+    # they still run one at a time, for as long as each notification is dealt with.
+    return running > 0 or unfinished_newest(state) is not None
+
+
+def note_submitted(state: State, notification: Task) -> None:
+    """Remember a new notification."""
+    if state.machine_version >= ROOM_FROM:
+        state.of(Notifying).newest = notification.spec.namespace, notification.id
+
+
+def unfinished_newest(state: State) -> Task | None:
+    """The newest notification, unless it has ended or was removed."""
+    newest = state.of(Notifying).newest
+    task = None if newest is None else state.task(*newest)
+    return None if task is None or task.status.is_final else task
+
+
+def _running(state: State) -> int:
+    return sum(
+        namespace.tasks[task_id].spec.notify is not None
+        for namespace in state.namespaces.values()
+        for worker in namespace.workers.values()
+        for task_id in worker.leases.values()
+    )
+
+
+def _dump(state: State) -> Contents:
+    newest = state.of(Notifying).newest
+    if newest is not None:
+        yield newest
+
+
+def _load(loading: Loading, namespace: str, task_id: str) -> None:
+    loading.state.of(Notifying).newest = namespace, task_id
+
+
+def _count_running(loading: Loading) -> None:
+    loading.state.of(Notifying).running = _running(loading.state)
+
+
+def _check(state: State) -> Iterator[str]:
+    counted, found = state.of(Notifying).running, _running(state)
+    if counted != found:
+        yield f"{counted} tasks with notify are counted as running, {found} found"
+
+
+NOTIFICATION_ROOM = Part(
+    records=Notifying,
+    sections=(Section("newest_notification", _dump, _load),),
+    loaded=_count_running,
+    free=None,
+    check=_check,
+    bytes_used=None,
+)

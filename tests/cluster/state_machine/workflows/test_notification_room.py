@@ -1,0 +1,143 @@
+"""Tasks with `notify` wait while the cluster has no room for their notifications."""
+
+import pytest
+
+from quorate.cluster.state_machine.disk.part import SetDiskQuota
+from quorate.cluster.state_machine.invariants import check
+from quorate.cluster.state_machine.memory import disk_quota
+from quorate.cluster.state_machine.memory.notification_room import Notifying
+from quorate.cluster.state_machine.new_task import Notify
+from quorate.cluster.state_machine.scheduling.commands import BeginTerm, Offer
+from quorate.cluster.state_machine.tasks.commands import Cancel, Submit
+from tests.cluster.state_machine.workflows.conftest import WorkflowDriver, new
+
+HOOK = Notify("hook")
+ROOM = 800_000
+RESULT = bytes(60_000)
+
+
+def put(driver, count, notify=HOOK, **options):
+    tasks = (new(f"t{n}", notify=notify, **options) for n in range(count))
+    driver.do(Submit(tuple(each._replace(spec=each.spec._replace(type="job")) for each in tasks)))
+
+
+def finish_all(driver, worker="w", result=RESULT):
+    """Complete what the worker gets until it gets no more, and return the ids."""
+    done = []
+    while held := driver.held(worker):
+        driver.complete(held[0], result=result)
+        driver.reload()
+        done.append(held[0])
+    return done
+
+
+def limited(version=5):
+    driver = WorkflowDriver(version)
+    driver.do(SetDiskQuota("n1", 3 * ROOM))
+    return driver
+
+
+@pytest.fixture
+def full():
+    """A cluster whose notifications have used up their room, because they have no worker."""
+    driver = limited()
+    driver.limit("api", concurrency=2)
+    put(driver, 30)
+    driver.put("heavy", notify=HOOK, limits=(("api", 2),))
+    driver.put("light", limits=(("api", 1),))
+    driver.put("plain")
+    driver.worker(types=("job",))
+    finish_all(driver)
+    return driver
+
+
+@pytest.mark.parametrize(("slots", "ahead"), [(1, ()), (30, ()), (1, (("job", 30),))])
+def test_notifications_without_a_worker_stay_within_the_disk_quota(slots, ahead):
+    driver = limited()
+    driver.give_up("dead")
+    put(driver, 30)
+    driver.register(slots=slots, types=("job",))
+    driver.do(Offer("w", 1, slots, is_standing=True, ahead=ahead))
+
+    done = finish_all(driver)
+
+    assert 5 < len(done) == len(driver.listed(type="hook")) < 30
+    assert disk_quota.unended(driver.machine.state) <= ROOM * 13 // 16
+    assert driver.status("dead") == "failed"
+
+
+def test_notifications_without_a_worker_stay_within_the_memory_quota(driver):
+    driver.do(BeginTerm(memory_bytes_max=40_000))
+    put(driver, 50)
+    driver.worker(types=("job",))
+
+    done = finish_all(driver, result=b'"%s"' % (b"x" * 300))
+
+    assert 0 < len(done) < 50
+    assert driver.machine.bytes_unended <= 40_000 * 13 // 16
+
+
+def test_version_4_starts_them_all():
+    driver = limited(version=4)
+    put(driver, 30)
+    driver.worker(types=("job",))
+
+    assert len(finish_all(driver)) == 30
+
+
+def test_a_task_says_that_it_waits_for_notifications(full):
+    task = full.task("t29")
+
+    assert (task.status, task.waiting_for) == ("pending", "notifications")
+    assert "start workers for the notifications" in task.waiting_detail
+
+
+def test_tasks_without_notify_still_start(full):
+    full.worker("other", types=("job", "plain"))
+
+    assert full.held("other") == ["plain"]
+
+
+def test_all_tasks_run_once_the_notifications_have_a_worker(full):
+    full.worker("hooks", types=("hook",))
+
+    while finish_all(full, "hooks", b"1") + finish_all(full):
+        pass
+
+    assert not full.listed(status="pending", type="job")
+
+
+def test_tasks_start_again_when_notifications_are_cancelled(full):
+    full.entry(*[Cancel(task.id) for task in full.listed(type="hook")])
+
+    assert full.held()
+
+
+def test_a_notification_passes_the_waiting_tasks_of_its_own_type():
+    driver = limited()
+    put(driver, 30, Notify("job"))
+    driver.worker(types=("job",))
+
+    assert len(finish_all(driver)) == 60
+
+
+def test_tasks_that_fill_the_cluster_themselves_run_one_at_a_time():
+    driver = limited()
+    put(driver, 3, Notify("hook", ("failed",)))
+    driver.do(SetDiskQuota("n1", 3_000))
+    driver.worker(slots=3)
+
+    assert driver.held() == ["t0"]
+    assert finish_all(driver) == ["t0", "t1", "t2"]
+
+
+def test_a_waiting_task_saves_no_units_against_others(full):
+    full.worker("other", types=("heavy", "light"))
+
+    assert full.held("other") == ["light"]
+
+
+def test_a_wrong_count_of_running_tasks_is_noticed(full):
+    full.machine.state.of(Notifying).running += 1
+
+    assert "1 tasks with notify are counted as running, 0 found" in check(full.machine)
