@@ -94,6 +94,7 @@ class Replica:
         self._view = View(settings, driver, machine, self._clock, self._watchdog)
         self._upgrade = open_upgrade(settings, driver, machine)
         self._membership_changes = MembershipChanges(driver, machine=machine, upgrade=self._upgrade)
+        self.joining = self._membership_changes.newcomer.progress
         self._read_index = ReadIndex(driver)
         self._applied_waiters = AppliedWaiters(
             lambda: self._engine.applied_index, driver.after_tick

@@ -195,7 +195,10 @@ class Driver:
         connection = self.mesh.connections.get(peer)
         if connection is None:
             return False
-        connection.write(pack_frame(channel, content))
+        frame = pack_frame(channel, content)
+        connection.write(frame)
+        if channel is Channel.SNAPSHOT:
+            connection.copied_bytes += len(frame)
         return True
 
     # The mesh calls these methods (`Receiver`).

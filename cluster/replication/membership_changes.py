@@ -22,10 +22,12 @@ from quorate.cluster.errors import (
 )
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.raft.membership import Configuration, Member
+from quorate.cluster.replication.newcomer import Newcomer
 from quorate.cluster.replication.upgrade import Upgrade
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.transport.mesh import split_address
 
+# How long one request waits for a new node, and how long that node then waits for the next one.
 CATCH_UP_SECONDS = 60.0
 HAND_OVER_SECONDS = 2.0
 
@@ -48,8 +50,7 @@ class MembershipChanges:
         self._loop = asyncio.get_running_loop()
         self._moved = asyncio.Event()
         self._is_busy = False
-        # The new node that is catching up. None if there is none, or if its removal was requested.
-        self._adding: str | None = None
+        self.newcomer = Newcomer(driver)
         self._requests = 0
         # Requests that the leader has not answered yet: request number -> (leader's id, future).
         self._asked: dict[int, tuple[str, asyncio.Future[None]]] = {}
@@ -149,6 +150,7 @@ class MembershipChanges:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
+        self.newcomer.dismiss()
 
     # These methods run on the leader.
 
@@ -176,37 +178,53 @@ class MembershipChanges:
             if address == member.raft:
                 raise ChangeRefused(f"{address} is already the address of {member.id}")
         _check_address(address)
-        self._driver.learn(node_id, address)
-        self._adding = node_id
+        self.newcomer.admit(node_id, address)
         try:
-            async with asyncio.timeout(CATCH_UP_SECONDS):
-                await self._until(
-                    lambda: (
-                        self._adding is None
-                        or not engine.is_serving
-                        or engine.has_caught_up(node_id)
-                    )
-                )
-            if self._adding is None:
-                raise ChangeRefused(f"{node_id} was removed before it caught up")
-        except TimeoutError:
-            raise ChangeRefused(
-                f"{node_id} at {address} did not catch up within {CATCH_UP_SECONDS:.0f} s. "
-                "Is it running, with this cluster's members in --cluster? If it is still copying "
-                "a large backlog, repeat this request: it keeps what it has copied"
-            ) from None
-        finally:
-            self._adding = None
-            self._driver.unlearn(node_id)
+            await self._until_caught_up(node_id, address)
+        except (ChangeRefused, asyncio.CancelledError):
+            self.newcomer.dismiss_after(CATCH_UP_SECONDS if engine.is_leader else 0)
+            raise
+        self.newcomer.dismiss()
         incarnation = engine.incarnation_of(node_id) or ""
         member = Member(node_id, address, incarnation)
         await self._change(lambda now: now.with_member(member))
 
+    async def _until_caught_up(self, node_id: str, address: str) -> None:
+        """Wait for the new node, or until this node no longer leads.
+
+        Raises:
+            ChangeRefused: it was removed, has made no progress, or needs another request.
+        """
+        engine, newcomer = self._engine, self.newcomer
+        before = newcomer.progress()
+        try:
+            async with asyncio.timeout(CATCH_UP_SECONDS):
+                await self._until(
+                    lambda: (
+                        newcomer.id is None
+                        or not engine.is_serving
+                        or engine.has_caught_up(node_id)
+                    )
+                )
+        except TimeoutError:
+            if newcomer.has_moved_since(before):
+                raise ChangeRefused(
+                    f"{node_id} is still copying the cluster's data. Repeat this request within "
+                    f"{CATCH_UP_SECONDS:.0f} s, and it goes on without a break"
+                ) from None
+            newcomer.dismiss()
+            raise ChangeRefused(
+                f"{node_id} at {address} has received nothing for {CATCH_UP_SECONDS:.0f} s. "
+                "Is it running, with this cluster's members in --cluster?"
+            ) from None
+        if newcomer.id is None:
+            raise ChangeRefused(f"{node_id} was removed before it caught up")
+
     async def _remove(self, node_id: str) -> None:
         engine = self._engine
         await self._until_sure()
-        if node_id == self._adding:
-            self._adding = None
+        if node_id == self.newcomer.id and engine.configuration.member(node_id) is None:
+            self.newcomer.dismiss()
             self._moved.set()
             return
         if engine.configuration.member(node_id) is None:

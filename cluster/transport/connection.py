@@ -102,6 +102,7 @@ class PeerConnection(asyncio.Protocol):
         self.greeting: Greeting | None = None
         self.opened_at = self.heard_at = 0.0
         self.clock = PeerClock()
+        self.copied_bytes = 0  # How much of snapshots and bodies this node has sent to the peer.
         # Whether this node has refused the connection. If so, it ignores further frames, and the
         # peer must close the connection.
         self._is_refused = False

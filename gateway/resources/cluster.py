@@ -94,6 +94,12 @@ class _ShownMember(TypedDict):
     disk_bytes_max: Count | None
 
 
+class _ShownJoining(TypedDict):
+    id: str
+    copied_bytes: Count
+    match_index: Count
+
+
 class ClusterResponse(TypedDict):
     node_id: str
     role: _Role
@@ -102,6 +108,9 @@ class ClusterResponse(TypedDict):
     commit_index: Count
     applied_index: Count
     members: list[_ShownMember]
+    joining: NotRequired[
+        Annotated[_ShownJoining, "On the leader: the new node that is catching up."]
+    ]
     quorum: bool
     state_hash: str
     cluster_time: ClusterTime
@@ -199,7 +208,7 @@ def _own_view(service: Service) -> ClusterResponse:
     installation, backups = service.installation, service.backups
     expiries_ms = installation.expiries_ms()
     maintenance = service.replica.machine.state.maintenance
-    return {
+    view: ClusterResponse = {
         "node_id": status.node_id,
         "role": status.role.value,
         "term": status.term,
@@ -240,6 +249,10 @@ def _own_view(service: Service) -> ClusterResponse:
         "sync_seconds": service.recorder.recent_syncs().percentile(0.99),
         "uptime_seconds": round(status.uptime_seconds, 3),
     }
+    if (joining := service.replica.joining()) is not None:
+        id_, copied_bytes, match_index = joining
+        view["joining"] = {"id": id_, "copied_bytes": copied_bytes, "match_index": match_index}
+    return view
 
 
 def _member(member: MemberStatus, disk_bytes_max: int | None) -> _ShownMember:
@@ -418,7 +431,8 @@ _CHANGE_PROBLEMS = ("member_unknown", "change_refused")
 async def add_member(call: Call, body: Members) -> Reply[SuccessResponse]:
     """Add a running node to the cluster.
 
-    It becomes a voter once it has caught up.
+    It becomes a voter once it has caught up. If that takes longer than a request may wait, repeat
+    the request for as long as the leader's `GET /cluster` shows the node as `joining`.
     """
     wait_seconds = min(body[WAIT] / 1000, WAIT_SECONDS_MAX) + _GRACE_SECONDS
     await call.service.replica.add_member(body[NODE_ID], body[RAFT], timeout_seconds=wait_seconds)

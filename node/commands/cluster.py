@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 from collections.abc import Iterator
 
 import click
 
 from quorate.cluster.agreement.trouble import MANUAL
-from quorate.cluster.errors import NoQuorum
+from quorate.cluster.errors import NoQuorum, QuorateError
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import RequestRefused
 from quorate.gateway.client.failover import Object
@@ -18,7 +20,8 @@ from quorate.node.commands.roll import roll
 from quorate.node.local.cluster import wait_until
 from quorate.node.terminal import echo
 
-ADD_SECONDS = 60.0  # How long a new node may take to catch up.
+ADD_SECONDS = 60.0  # How long each request waits for a new node to catch up.
+PROGRESS_SECONDS = 5.0  # Between two lines about its progress.
 LEAD_SECONDS = 10.0  # How long the contacted node may take to learn of the new leader.
 
 
@@ -54,11 +57,17 @@ def add(*, node_id: str, raft: str, url: str, patience: float, wants_json: bool)
     """Add the node with this ID and this Raft ADDRESS (host:port) to the cluster.
 
     Start the new node first, with a --cluster option that lists all members and the new node. The
-    node becomes a member once it has caught up with the log, which may take up to 60 seconds.
+    node becomes a member once it has caught up. The command shows its progress, and waits for as
+    long as there is any.
     """
 
     async def work(client: Client) -> int:
-        await client.call("add_member", {"id": node_id, "raft": raft}, wait=ADD_SECONDS)
+        showing = asyncio.create_task(_show_progress(client, node_id))
+        try:
+            await _add(client, node_id, raft)
+        finally:
+            showing.cancel()
+            await asyncio.wait([showing])
         return await _changed(client, f"{node_id} is a member", wants_json=wants_json)
 
     return with_client(url, patience, work)
@@ -154,6 +163,47 @@ def continue_without(*, node_id: str, url: str, patience: float, wants_json: boo
 cluster.add_command(roll)
 
 
+async def _add(client: Client, node_id: str, raft: str) -> None:
+    """Repeat the request for as long as the leader goes on copying to the node."""
+    clock = asyncio.get_running_loop()
+    while True:
+        began = clock.time()
+        try:
+            await client.call("add_member", {"id": node_id, "raft": raft}, wait=ADD_SECONDS)
+        except RequestRefused as error:
+            # A refusal at once has another reason, such as another request for the same node.
+            has_waited = clock.time() - began > ADD_SECONDS / 2
+            if not (
+                error.code == "change_refused" and has_waited and await _copier(client, node_id)
+            ):
+                raise
+        else:
+            return
+
+
+async def _show_progress(client: Client, node_id: str) -> None:
+    while True:
+        await asyncio.sleep(PROGRESS_SECONDS)
+        with contextlib.suppress(QuorateError):  # The request to add the node reports failures.
+            if view := await _copier(client, node_id):
+                echo(_progress(view), err=True)
+
+
+async def _copier(client: Client, node_id: str) -> Object | None:
+    """The view of the leader, if it is copying to this node."""
+    views = (node["cluster"] or {} for node in (await client.call("nodes"))["nodes"])
+    return next((view for view in views if view.get("joining", {}).get("id") == node_id), None)
+
+
+def _progress(view: Object) -> str:
+    joining = view["joining"]
+    if joining["match_index"]:
+        entries = f"{joining['match_index']:,} of {view['commit_index']:,}"
+        return f"{joining['id']} has the log up to entry {entries}"
+    copied, stored = joining["copied_bytes"] / 1e6, view["stored_bytes"] / 1e6
+    return f"{joining['id']} has received {copied:,.1f} of about {stored:,.1f} MB"
+
+
 def _findings(view: Object) -> Iterator[str]:
     """What the operator must know about the node whose own view is *view*."""
     node = view["node_id"]
@@ -185,9 +235,8 @@ def _show(view: Object, *, wants_json: bool) -> None:
     if wants_json:
         echo(as_json(view))
         return
-    print_object(
-        {name: value for name, value in view.items() if name not in ("members", "trouble")}
-    )
+    apart = ("members", "trouble", "joining")
+    print_object({name: value for name, value in view.items() if name not in apart})
     quota = ("disk_bytes_max",) if view.get("disk_bytes_max") else ()
     print_table(
         view["members"],
@@ -196,6 +245,8 @@ def _show(view: Object, *, wants_json: bool) -> None:
     )
     if view.get("maintenance"):
         echo("The cluster is in maintenance mode. To end it, run: quorate maintenance off")
+    if "joining" in view:
+        echo(_progress(view))
     for member in view["members"]:
         for other in member.get("waits_for", ()):
             echo(

@@ -60,7 +60,7 @@ class MemberStatus(NamedTuple):
     type=Number(1, SECONDS_MAX),
     default=600.0,
     show_default=True,
-    help="Seconds that each node may take to restart and catch up.",
+    help="Seconds that each node may take to restart, and then without progress in catching up.",
 )
 @click.option("--dry-run", is_flag=True, help="Only print the commands, in their order.")
 @client_options
@@ -202,29 +202,41 @@ class Rolling:
     ) -> None:
         """Wait until the cluster is healthy and *problem_of* finds no problem either.
 
-        All nodes must have applied what was committed when the wait began.
+        All nodes must have applied what was committed when the wait began. The time starts again
+        if a node has moved towards that.
 
         Raises:
             TimeoutError: this took too long. The message says what the problem is.
         """
         problem: str | None = None
         committed = 0
+        behind: dict[str, tuple[int, int]] = {}  # The applied index and disk use of such nodes.
+        has_moved = False
 
         async def is_healthy() -> bool:
-            nonlocal problem, committed
+            nonlocal problem, committed, has_moved
             try:
                 nodes = await self._nodes()
             except QuorateError as error:
                 problem = str(error)
                 return False
             committed = committed or max(each.view["commit_index"] for each in nodes if each.view)
+            for node_id, mark in _behind(nodes, committed).items():
+                has_moved |= mark > behind.setdefault(node_id, mark)
+                behind[node_id] = max(behind[node_id], mark)
             problem = _problem(nodes, committed) or problem_of(nodes)
             return problem is None
 
-        try:
-            await wait_until(is_healthy, what=what, timeout_seconds=seconds)
-        except TimeoutError as error:
-            raise TimeoutError(f"{error} ({problem})") from None
+        while True:
+            has_moved = False
+            try:
+                await wait_until(is_healthy, what=what, timeout_seconds=seconds)
+            except TimeoutError as error:
+                if not has_moved:
+                    raise TimeoutError(f"{error} ({problem})") from None
+                echo(f"{problem}; still waiting, because it makes progress", err=True)
+            else:
+                return
 
     async def _nodes(self) -> list[MemberStatus]:
         """All members, each with its own view."""
@@ -279,6 +291,15 @@ def _problem(nodes: Sequence[MemberStatus], committed: int) -> str | None:
             return f"{node.id} is catching up"
     leaders = {node.view["leader"] for node in nodes if node.view}
     return None if len(leaders) == 1 else "the nodes do not agree on a leader"
+
+
+def _behind(nodes: Sequence[MemberStatus], committed: int) -> dict[str, tuple[int, int]]:
+    """How far the nodes that catch up have come. While one copies bodies, only its files grow."""
+    return {
+        node.id: (node.view["applied_index"], node.view.get("disk_bytes", 0))
+        for node in nodes
+        if node.view and node.view["applied_index"] < committed
+    }
 
 
 def _leader_of(nodes: Sequence[MemberStatus]) -> str | None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import math
 import os
 import signal
 import tempfile
@@ -164,7 +165,8 @@ async def _start(
 ) -> None:
     started = time.monotonic()
     _tell_places(cluster, narrator)
-    await cluster.start_nodes()
+    # Loading takes as long as the data is large, and a node that fails to load ends.
+    await cluster.start_nodes(timeout_seconds=math.inf)
     leader = ""
     can_run = True
     if settings.modules:

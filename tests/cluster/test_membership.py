@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import shutil
 
 import pytest
 
+from quorate.chaos.lab.tcp_proxy import Relay
 from quorate.cluster.errors import ChangeRefused, MemberUnknown, NoQuorum, OutcomeUnknown
+from quorate.cluster.replication import membership_changes
 from quorate.cluster.replication.status import MemberStatus, Role
 from quorate.cluster.results import Consistency
+from quorate.cluster.state_machine.new_task import NewTask
+from quorate.cluster.state_machine.tasks.commands import Submit
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.node.local.cluster import wait_until
 from tests.cluster.conftest import Cluster, MakeCluster, a_task
@@ -74,6 +79,43 @@ async def test_who_never_comes_is_let_go_by_a_removal(cluster: MakeCluster) -> N
         with pytest.raises(ChangeRefused, match="node4 was removed before it caught up"):
             await adding
     await nodes.leader().remove_member(follower.node_id)  # No change is in progress any more.
+
+
+async def test_a_new_member_goes_on_copying_between_requests(cluster) -> None:
+    nodes = await cluster(1, tail_entries=0, segment_bytes=4_096)
+    leader = nodes.leader()
+    for batch in range(20):  # Their data is in the snapshot, of which a broken transfer keeps none.
+        tasks = (NewTask.of(f"{batch}-{n}", "echo", os.urandom(500), "a/b") for n in range(100))
+        await leader.propose(Submit(tuple(tasks)))
+    async with leader.copy():
+        nodes.addresses["node2"] = f"127.0.0.1:{next_port()}"
+    relay = await Relay.start(nodes.addresses["node2"])
+    relay.throttle(600_000)
+    nodes.addresses["node1"] = f"127.0.0.1:{next_port()}"  # So that only the relay connects them.
+    await nodes.start("node2")
+    timeouts = 0
+
+    async with asyncio.timeout(30):
+        while len(leader.status().members) == 1:
+            try:
+                await leader.add_member("node2", relay.address, timeout_seconds=0.5)
+            except OutcomeUnknown:
+                timeouts += 1
+
+    assert timeouts > 1
+    assert leader.joining() is None
+    await nodes.close()
+    await relay.stop()
+
+
+async def test_a_new_member_that_receives_nothing_is_given_up(cluster, monkeypatch) -> None:
+    monkeypatch.setattr(membership_changes, "CATCH_UP_SECONDS", 0.1)
+    leader = (await cluster(1)).leader()
+
+    with pytest.raises(ChangeRefused, match="has received nothing"):
+        await leader.add_member("node2", f"127.0.0.1:{next_port()}")
+
+    assert leader.joining() is None
 
 
 async def test_a_removed_member_is_no_longer_needed(cluster: MakeCluster) -> None:
