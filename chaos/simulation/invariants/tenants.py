@@ -3,7 +3,8 @@
 The check covers only queues with default settings. Tasks with keys or limits do not count as
 waiting, because the key or the limit may be what delays them. Neither does a schedule's task with a
 timeout, whose retry may wait for its own earlier run. Nor does a task with steps, which needs a
-suitable worker. The check is valid only if every worker can run every other task.
+suitable worker. Under a disk quota, a tenant that uses `notify` may wait for room instead of its
+turn. The check is valid only if every worker can run every other task.
 """
 
 from __future__ import annotations
@@ -37,6 +38,7 @@ class TenantTurns:
         self._waiting: defaultdict[tuple[str, str | None], set[str]] = defaultdict(set)
         # For each queue and waiting tenant: the tenants that started a task during the wait.
         self._passed_by: defaultdict[tuple[str, str | None], list[str | None]] = defaultdict(list)
+        self._notifying: set[tuple[str, str | None]] = set()
 
     def after(self, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
@@ -74,6 +76,8 @@ class TenantTurns:
         task = self._machine.state.task(DEFAULT_NAMESPACE, event.task_id or "")
         if task is None:
             return  # The task was submitted and removed by the same log entry.
+        if task.spec.notify is not None:
+            self._notifying.add((task.spec.queue, task.spec.tenant))
         has_key = task.extras is not None and task.extras.key is not None
         may_overrun = task.spec.schedule is not None and task.spec.policy.timeout_ms is not None
         is_free = not (has_key or task.spec.limits or may_overrun)
@@ -100,6 +104,8 @@ class TenantTurns:
             return
         for (name, tenant), waiting in self._waiting.items():
             if name != task.queue or tenant == task.tenant or not waiting:
+                continue
+            if self._machine.state.disk.quotas and (name, tenant) in self._notifying:
                 continue
             passed_by = self._passed_by[name, tenant]
             if task.tenant in passed_by:
