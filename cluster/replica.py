@@ -103,6 +103,7 @@ class Replica:
         self.topics = Topics(driver)
         self.idle_heartbeats = IdleHeartbeats(machine, self._view)
         self._backlog = open_backlog(settings)
+        self.refuse_submissions = self._backlog.refuse_submissions
         self._sequencer = open_sequencer(
             settings,
             driver=driver,

@@ -40,6 +40,7 @@ from quorate.node.backups import BackupSettings, RegularBackups
 from quorate.node.capacity import connection_limit
 from quorate.node.config import Address
 from quorate.node.local.child_process import announce
+from quorate.node.reserve import Reserve
 from quorate.node.runtime import tidied, unless_set
 from quorate.node.signals import stop_signal
 
@@ -195,7 +196,10 @@ async def _node(settings: NodeSettings) -> AsyncIterator[Replica]:
     try:
         backups = RegularBackups(replica, settings.backups) if settings.backups else None
         open_app(app, replica, backups=backups, tls=settings.tls)
-        async with backups.running() if backups else contextlib.nullcontext():
+        async with (
+            Reserve(replica).kept(),
+            backups.running() if backups else contextlib.nullcontext(),
+        ):
             yield replica
     finally:
         try:

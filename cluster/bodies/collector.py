@@ -8,13 +8,14 @@ dead, unless an older snapshot that is still being read lists them.
 from __future__ import annotations
 
 import asyncio
+import copy
 import logging
 from collections.abc import Awaitable, Callable, Collection, Sequence
 
 from quorate.cluster.bodies.live_list import LiveList
 from quorate.cluster.bodies.pack import Pack, References, batches, size_of
 from quorate.cluster.bodies.peers import Run
-from quorate.cluster.bodies.store import BodyStore, Shortfall
+from quorate.cluster.bodies.store import FETCH_SECONDS, BodyStore, Shortfall
 from quorate.cluster.errors import StorageError
 from quorate.cluster.state_machine.packing import pack_reference
 from quorate.cluster.state_machine.payloads import Stored, digest_of
@@ -52,6 +53,7 @@ class Collector:
         self._has_guessed = False  # Whether it has kept bodies because of an unreadable manifest.
         self.missing: set[Stored] = set()  # The live bodies that the last repair could not get.
         store.on_missed = self.start
+        store.make_room = self._make_room
 
     def start(self, *, erases: bool = False) -> None:
         """Collect soon. With *erases*, leave no dead body, even in a pack that is mostly live."""
@@ -60,6 +62,26 @@ class Collector:
         if not self._is_running:
             self._is_running = True
             self._run(self._work())
+
+    async def _make_room(self, newer: LiveList) -> None:
+        """Delete what a newer snapshot does not list, although this node's state still needs it.
+
+        That snapshot is committed, so these bodies are dead on the leader. If the transfer fails,
+        this node lacks only data of removed tasks, until it has caught up.
+        """
+        store, lists = self._store, [copy.copy(newer)]
+        logger.warning("the disk is full; deleting the data of tasks that the cluster has removed")
+        for pack in self._packs.all:
+            # The new manifests may not be on this disk yet.
+            manifests = newer.archived.near(pack.first, pack.last)
+            unread = [each for each in manifests if each not in newer.carried]
+            fetched = await store.load(unread, timeout_seconds=FETCH_SECONDS)
+            lists[0].carried = newer.carried | fetched
+            kept = await store.on_thread(self._to_move, pack, lists, 0)
+            if kept == []:
+                await store.on_thread(self._packs.remove, pack)
+            elif kept is not None:
+                await self._rewrite([(pack, kept)])
 
     async def _work(self) -> None:
         while self._is_due:

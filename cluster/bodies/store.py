@@ -7,8 +7,9 @@ pack to be written. `collector.py` deletes and repairs packs.
 from __future__ import annotations
 
 import asyncio
+import errno
 import logging
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Executor
 from typing import NamedTuple, TypeVar
 
@@ -67,6 +68,7 @@ class BodyStore:
         # For each range, the manifests whose bodies are known to be here. Damage resets this.
         self.checked: dict[int, set[Stored]] = {}
         self.on_missed: Callable[[], None] = lambda: None
+        self.make_room: Callable[[LiveList], Awaitable[None]] | None = None  # See `Collector`.
         self._run = run
         self._loop = asyncio.get_running_loop()
         self._log_thread = log_thread
@@ -97,6 +99,20 @@ class BodyStore:
         for stored, content in found.items():
             self.memory.cache(stored, content)
         return found
+
+    async def receive(self, live: LiveList, sender: str) -> Shortfall:
+        """Like `complete`, for a snapshot that is about to replace this node's state.
+
+        The disk may be too small for the bodies of both. Those that the cluster has deleted since
+        then go first. The caller must hold `deleting`.
+        """
+        try:
+            return await self.complete(live, first=sender)
+        except OSError as error:
+            if error.errno != errno.ENOSPC or self.make_room is None:
+                raise
+        await self.make_room(live)
+        return await self.complete(live, first=sender)
 
     async def complete(self, live: LiveList, *, first: str | None = None) -> Shortfall:
         """Store in packs whatever a snapshot needs and does not carry. Ask the peer *first* first.

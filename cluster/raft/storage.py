@@ -21,6 +21,9 @@ from typing import Protocol, Self
 from quorate.cluster.crash_points import reach
 from quorate.cluster.errors import StorageError
 
+# Holds disk space for a node whose disk is full (`node/reserve.py`). It is named like a draft,
+# so it is removed at each start, also by released versions.
+RESERVE_FILE = "reserve.tmp"
 _DRAFT_SYNC_BYTES = 1024 * 1024
 # macOS has no `fdatasync`, and its `fsync` leaves data in the disk's own cache. Apple's manual page
 # fsync(2) says to use F_FULLFSYNC instead. Some file systems support only `fsync`.

@@ -33,6 +33,11 @@ class Backlog:
         self._bytes_max = bytes_max
         self._commands = 0
         self._bytes = 0
+        self._refusal: str | None = None
+
+    def refuse_submissions(self, reason: str | None) -> None:
+        """Refuse all submissions with this message. None accepts them again."""
+        self._refusal = reason
 
     def check(self, traffic: Traffic) -> None:
         """Check that one more request of this class may start.
@@ -40,6 +45,8 @@ class Backlog:
         Raises:
             Overloaded: the limit is reached. The request had no effect.
         """
+        if self._refusal is not None and traffic is Traffic.SUBMISSION:
+            raise Overloaded(self._refusal)
         quarters = _QUARTERS[traffic]
         if (
             self._commands * 4 >= self._commands_max * quarters

@@ -7,6 +7,8 @@ to the new state in one step.
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import errno
 import logging
 from collections.abc import Awaitable, Callable, Coroutine
 from concurrent.futures import Executor
@@ -18,7 +20,7 @@ from quorate.cluster.bodies.store import BodyStore
 from quorate.cluster.crash_points import reach
 from quorate.cluster.errors import QuorateError, StorageError, WireError
 from quorate.cluster.raft.driver import Driver
-from quorate.cluster.raft.storage import Draft, Storage
+from quorate.cluster.raft.storage import RESERVE_FILE, Draft, Storage
 from quorate.cluster.snapshots import file
 from quorate.cluster.snapshots.file import SnapshotPoint
 from quorate.cluster.snapshots.sender import FLIGHT_BYTES, FLIGHT_FRAMES
@@ -120,6 +122,9 @@ class SnapshotReceiver:
             logger.warning("cannot receive the snapshot from %s: %s", transfer.peer, error)
             self._paused_until = self._loop.time() + PAUSE_SECONDS
             self._stop_later(transfer.peer, transfer.number)
+            if getattr(error, "errno", None) == errno.ENOSPC:
+                with contextlib.suppress(OSError):  # The next transfer may use the reserve.
+                    await self._write(self._storage.remove, RESERVE_FILE)
             return
         finally:
             # Discard the file on the storage thread, after the current write. If the file were
@@ -170,7 +175,7 @@ class SnapshotReceiver:
         """
         if not live.references:
             return
-        short = await self._bodies.complete(live, first=sender)
+        short = await self._bodies.receive(live, sender)
         if sender in short.silent:
             raise StorageError("it does not answer requests for bodies")
         missed, self._missed = self._missed, short.bodies
