@@ -1,0 +1,89 @@
+"""The runbooks of `backup.md` and `maintenance.md` lose nothing on a nearly full cluster."""
+
+import asyncio
+import re
+import signal
+
+import pytest
+
+from quorate import Client
+from tests.ports import next_base
+from tests.runbooks.site import SECONDS, end
+
+pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
+
+
+async def restore(site, runbook):
+    book = runbook("backup.md#restore")
+    await site.stop_all()
+    await book.run("quorate restore", on=1)
+    move = next(each for each in book.unused if each.startswith("mv "))
+    book.unused.remove(move)
+    for number in (2, 3):
+        await site.run(move, on=number)
+    await site.start_all()
+
+
+async def test_a_backup_is_restored_beside_the_old_directories(site, tasks, runbook):
+    making = runbook("backup.md#make-one")
+    await making.run("quorate backup quorate.backup")
+    await making.run("gzip")
+    await runbook("backup.md#check-one").run("--check")
+
+    await restore(site, runbook)
+
+    await tasks.check()
+
+
+async def test_the_last_disk_of_a_cluster_is_enough(site, tasks, runbook):
+    for host in site.running:
+        await host.kill()
+
+    await runbook("backup.md#from-a-stopped-node").run("--data", on=2)
+    await restore(site, runbook)
+
+    await tasks.check()
+
+
+async def test_deleted_tasks_are_submitted_again(site, tasks, runbook):
+    await site.run("quorate backup quorate.backup; quorate delete --queue waiting --yes")
+
+    await runbook("backup.md#submit-lost-tasks-again").run("--dry-run")
+
+    await tasks.check()
+
+
+async def test_a_restore_is_practised_beside_the_running_cluster(site, tasks, runbook):
+    await site.run("quorate backup quorate.backup")
+    script = runbook("backup.md#practise-it").script("quorate up")
+
+    up = await site.launch(f"export QUORATE_PORT={next_base()}\n{script}")
+    try:
+        async with asyncio.timeout(SECONDS):
+            while not (url := re.search(rb"http://[\w.]+:\d+", line := await up.stdout.readline())):
+                assert line, "quorate up has ended"
+        async with Client(url[0].decode(), patience_seconds=SECONDS) as client:
+            practised = {task["id"] async for task in client.tasks()}
+    finally:
+        await end(up, signal.SIGINT)
+
+    assert practised == tasks.known.keys()
+    await tasks.check()
+
+
+async def test_a_cluster_is_restored_in_maintenance_mode_and_a_type_deleted(site, tasks, runbook):
+    async with site.client() as client:
+        await client.submit("send_invoice")
+    await site.run("quorate backup queue.backup")
+    await site.stop_all()
+    for number in site.hosts:
+        await site.run("mv /var/lib/quorate /var/lib/quorate.old", on=number)
+
+    await runbook("maintenance.md#start-a-restored-cluster-in-maintenance-mode").run("restore")
+    await site.start_all()
+    await site.run(runbook("maintenance.md#refuse-a-task-type").script("delete") + " --yes")
+    await site.run("quorate maintenance off")
+
+    async with site.client() as client:
+        assert {task["id"] async for task in client.tasks()} == tasks.known.keys()
+    await tasks.check()

@@ -1,0 +1,32 @@
+"""No page gets a runbook that no test runs."""
+
+import re
+from pathlib import Path
+
+from tests.manual.pages import ROOT
+from tests.runbooks.pages import runbooks
+
+# The runbooks that need more than the hosts of `site.py`, each with the file that tests it.
+ELSEWHERE = {
+    "backup.md#encrypt-backups": "tests/node/backup_storage/test_age.py",
+    "backup.md#keep-backups-in-s3": "tests/node/backup_storage/test_s3.py",
+    "backup.md#undo-a-mistaken-purge": "tests/test_own_bugs.py",
+    "bugs.md#all-nodes-have-halted": "tests/test_own_bugs.py",
+    "bugs.md#no-majority-agrees": "tests/test_own_bugs.py",
+    "bugs.md#one-node-has-halted-or-diverged": "tests/test_own_bugs.py",
+    "docker.md#docker": "tests/docker/test_compose_cluster.py",
+    "kubernetes.md#change-the-number-of-nodes": "tests/docker/test_kubernetes_pods.py",
+    "kubernetes.md#upgrade": "tests/docker/test_kubernetes_pods.py",
+    "kubernetes.md#when-something-fails": "tests/docker/test_kubernetes_pods.py",
+    "alerts.md#quoratebodiesmissing": "tests/gateway/test_cold_bodies.py",
+}
+# These only name a command, or are meant to delete everything.
+NO_RUNBOOKS = {"access.md#roles", "kubernetes.md#remove"}
+
+
+def test_each_runbook_has_a_test():
+    tests = "".join(file.read_text() for file in Path(__file__).parent.glob("test_*.py"))
+    run_here = set(re.findall(r'runbook\("(\w+\.md#[\w-]+)"\)', tests))
+
+    assert runbooks() - NO_RUNBOOKS == run_here | ELSEWHERE.keys()
+    assert [file for file in ELSEWHERE.values() if not (ROOT / file).is_file()] == []
