@@ -285,6 +285,8 @@ def _problem(nodes: Sequence[MemberStatus], committed: int) -> str | None:
     for node in nodes:
         if node.view is None:
             return f"{node.id}: {node.error}"
+        if trouble := node.view.get("trouble"):
+            return f"{node.id} has {trouble['message']}"
         if not node.view["quorum"]:
             return f"{node.id} sees no quorum"
         if node.view["applied_index"] < committed:

@@ -255,6 +255,7 @@ def test_a_node_that_does_not_vote_is_named_with_the_member_that_it_waits_for(ta
         ("lost_backups", "bad", "quorate resubmit"),
         ("damaged_files", "warn", "Check the disk"),
         ("missing_bodies", "bad", "is damaged"),
+        ("evidence_files", "warn", "healed after a bug"),
     ],
 )
 def test_lost_tasks_and_damaged_files_are_shown(tab: Page, field, colour, words) -> None:
@@ -263,3 +264,11 @@ def test_lost_tasks_and_damaged_files_are_shown(tab: Page, field, colour, words)
     assert found[0] == colour
     assert "node3" in found[1]
     assert words in found[1]
+
+
+def test_a_node_that_has_halted_is_shown_before_all_else(tab: Page) -> None:
+    halted = node("node3", trouble={"message": "halted at log entry 7"}, lost_backups=1)
+
+    colour, text = verdict(tab, "ofCluster", nodes(halted))
+
+    assert (colour, text.startswith("node3 has halted at log entry 7.")) == ("bad", True)

@@ -45,7 +45,9 @@ class Run(NamedTuple):
 @pytest.fixture(scope="module")
 def run(released_root: Path, tmp_path_factory: pytest.TempPathFactory) -> Run:
     """Upgrade, downgrade and upgrade one cluster."""
-    return asyncio.run(upgrade(released_root, tmp_path_factory.mktemp("upgraded")))
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("QUORATE_COMPARE_SECONDS", "3")
+        return asyncio.run(upgrade(released_root, tmp_path_factory.mktemp("upgraded")))
 
 
 async def upgrade(released_root: Path, data: Path) -> Run:
@@ -115,6 +117,14 @@ def test_every_acknowledged_task_is_there_once_and_completed(run: Run) -> None:
 
     assert {final[task_id] for task_id in submitted} == {"completed"}
     assert {name: verdicts[name].why for name in PROMISES if verdicts[name].status} == {}
+
+
+def test_the_states_that_two_releases_have_built_are_never_found_to_differ(run: Run) -> None:
+    logs = "".join(run.rolling.target.logs().values())
+
+    assert "snapshot at" in logs
+    assert "this node has diverged" not in logs
+    assert "no majority that agrees" not in logs
 
 
 def test_large_waiting_and_finished_tasks_keep_their_data_and_results(run: Run) -> None:
