@@ -205,7 +205,7 @@ def wake_up(evidence: Evidence) -> Verdict:
 
 
 def _forgotten_waits(evidence: Evidence) -> Iterator[_Complaint]:
-    indexes = sorted({event.index for event in evidence.events})
+    indexes = sorted(set(_indexes_with_timers(evidence.events)))
     of_task: dict[str | None, list[Event]] = defaultdict(list)
     for event in evidence.events:
         of_task[event.task_id].append(event)
@@ -223,6 +223,17 @@ def _forgotten_waits(evidence: Evidence) -> Iterator[_Complaint]:
                 if (last.status in FINAL or last.kind == "removed") and since > FOLLOW_UP_ENTRIES:
                     why = f"step {step.name} of {listed.task_id} is open, but its task has ended"
                     yield why, last, listed
+
+
+def _indexes_with_timers(events: Iterable[Event]) -> Iterator[int]:
+    """The index of each event outside the maintenance mode."""
+    is_held = False
+    for event in events:
+        is_held = event.kind == "maintenance_began" or (
+            is_held and event.kind != "maintenance_ended"
+        )
+        if not is_held:
+            yield event.index
 
 
 def _is_retried_after(events: Sequence[Event], first: int, last: int) -> bool:

@@ -122,6 +122,7 @@ class DiskPromises:
         due_ms = self._machine.next_deadline().cluster_ms
         is_idle = due_ms is None or due_ms > state.now.cluster_ms
         is_idle &= not state.archive.tasks  # `Judge.unsettled` waits for the leader to evict.
+        is_idle &= state.maintenance.mode is None
         if after.ended and after.used > self._room // 8 * 7 and is_idle:
             yield "history makes room on the disk", f"{after.used} of {self._room} are used"
         # In other entries, the scans do not show what the rules have seen.

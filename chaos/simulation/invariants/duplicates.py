@@ -156,7 +156,8 @@ class DuplicatePromises:
         while self._keys and (self._archived > 0 or not only_archived):
             key, first = next(iter(self._keys.items()))
             # An entry whose work budget is used up leaves some old keys to the next one.
-            is_left = not state.units_left and len(self._keys) <= len(state.keys)
+            is_waiting = not state.units_left or state.maintenance.mode is not None
+            is_left = is_waiting and len(self._keys) <= len(state.keys)
             if first.wall_ms > since_ms or (is_left and not only_archived):
                 return
             del self._keys[key]

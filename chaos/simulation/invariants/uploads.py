@@ -122,6 +122,8 @@ class UploadPromises:
                 yield "a task has the chunks that were sent", f"{task_id} lacks chunk {number}"
 
     def _expire(self) -> None:
+        if self._machine.state.maintenance.mode is not None:
+            return
         now_ms = self._machine.cluster_time_ms
         self._uploads = {
             name: each for name, each in self._uploads.items() if each.expires_ms > now_ms
