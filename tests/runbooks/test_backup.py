@@ -3,6 +3,7 @@
 import asyncio
 import re
 import signal
+from datetime import UTC, datetime
 
 import pytest
 
@@ -49,6 +50,19 @@ async def test_deleted_tasks_are_submitted_again(site, tasks, runbook):
     await site.run("quorate backup quorate.backup; quorate delete --queue waiting --yes")
 
     await runbook("backup.md#submit-lost-tasks-again").run("--dry-run")
+
+    await tasks.check()
+
+
+async def test_a_mistaken_purge_is_undone(site, tasks, runbook):
+    async with site.client() as client:
+        tasks.known[(await client.submit("job", "hello", queue="mail")).id] = "pending", "hello"
+    await tasks.check()
+    before = datetime.now(UTC).isoformat()
+    await site.run("quorate delete --queue mail --yes")
+    script = runbook("backup.md#undo-a-mistaken-purge").script("--until")
+
+    await site.run(re.sub(r"--until \S+", f"--until {before}", script), on=2)
 
     await tasks.check()
 

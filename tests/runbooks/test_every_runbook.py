@@ -10,7 +10,6 @@ from tests.runbooks.pages import runbooks
 ELSEWHERE = {
     "backup.md#encrypt-backups": "tests/node/backup_storage/test_age.py",
     "backup.md#keep-backups-in-s3": "tests/node/backup_storage/test_s3.py",
-    "backup.md#undo-a-mistaken-purge": "tests/test_own_bugs.py",
     "bugs.md#all-nodes-have-halted": "tests/test_own_bugs.py",
     "bugs.md#no-majority-agrees": "tests/test_own_bugs.py",
     "bugs.md#one-node-has-halted-or-diverged": "tests/test_own_bugs.py",
