@@ -12,6 +12,7 @@ from collections.abc import Mapping, Sequence
 from typing import Annotated, Literal, NotRequired, TypedDict, cast
 
 from quorate.cluster.replication.log_reader import EntryView
+from quorate.cluster.replication.newcomer import Joining
 from quorate.cluster.replication.status import MemberStatus, Role
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Committed
 from quorate.cluster.state_machine.model import TaskStatus
@@ -108,9 +109,7 @@ class ClusterResponse(TypedDict):
     commit_index: Count
     applied_index: Count
     members: list[_ShownMember]
-    joining: NotRequired[
-        Annotated[_ShownJoining, "On the leader: the new node that is catching up."]
-    ]
+    joining: Annotated[_ShownJoining | None, "On the leader: the new node that is catching up."]
     quorum: bool
     state_hash: str
     cluster_time: ClusterTime
@@ -208,7 +207,7 @@ def _own_view(service: Service) -> ClusterResponse:
     installation, backups = service.installation, service.backups
     expiries_ms = installation.expiries_ms()
     maintenance = service.replica.machine.state.maintenance
-    view: ClusterResponse = {
+    return {
         "node_id": status.node_id,
         "role": status.role.value,
         "term": status.term,
@@ -216,6 +215,7 @@ def _own_view(service: Service) -> ClusterResponse:
         "commit_index": status.commit_index,
         "applied_index": status.applied_index,
         "members": [_member(each, usage.disk_quotas.get(each.id)) for each in status.members],
+        "joining": _joining(service.replica.joining()),
         "quorum": status.has_quorum,
         "state_hash": status.state_hash,
         "cluster_time": status.cluster_time_ms,
@@ -249,10 +249,12 @@ def _own_view(service: Service) -> ClusterResponse:
         "sync_seconds": service.recorder.recent_syncs().percentile(0.99),
         "uptime_seconds": round(status.uptime_seconds, 3),
     }
-    if (joining := service.replica.joining()) is not None:
-        id_, copied_bytes, match_index = joining
-        view["joining"] = {"id": id_, "copied_bytes": copied_bytes, "match_index": match_index}
-    return view
+
+
+def _joining(node: Joining | None) -> _ShownJoining | None:
+    if node is None:
+        return None
+    return {"id": node.id, "copied_bytes": node.copied_bytes, "match_index": node.match_index}
 
 
 def _member(member: MemberStatus, disk_bytes_max: int | None) -> _ShownMember:

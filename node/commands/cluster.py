@@ -192,7 +192,7 @@ async def _show_progress(client: Client, node_id: str) -> None:
 async def _copier(client: Client, node_id: str) -> Object | None:
     """The view of the leader, if it is copying to this node."""
     views = (node["cluster"] or {} for node in (await client.call("nodes"))["nodes"])
-    return next((view for view in views if view.get("joining", {}).get("id") == node_id), None)
+    return next((view for view in views if (view.get("joining") or {}).get("id") == node_id), None)
 
 
 def _progress(view: Object) -> str:
@@ -245,7 +245,7 @@ def _show(view: Object, *, wants_json: bool) -> None:
     )
     if view.get("maintenance"):
         echo("The cluster is in maintenance mode. To end it, run: quorate maintenance off")
-    if "joining" in view:
+    if view.get("joining"):
         echo(_progress(view))
     for member in view["members"]:
         for other in member.get("waits_for", ()):
