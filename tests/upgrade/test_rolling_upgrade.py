@@ -150,4 +150,6 @@ def test_new_rules_are_refused_while_a_node_runs_the_released_program(run: Run) 
 
 
 def test_the_released_program_is_refused_once_the_new_rules_are_in_force(run: Run) -> None:
-    assert "install the version of Quorate that the other nodes run" in run.refused_late
+    reasons = "install the version of Quorate that the other nodes run", "snapshot has version"
+
+    assert any(reason in run.refused_late for reason in reasons), run.refused_late

@@ -9,6 +9,7 @@ from quorate.chaos.simulation.invariants.workflows.changes import Change, TaskCo
 from quorate.cluster.state_machine.archiving.removals import RemoveArchived
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.model import FAILED
+from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.step_values import StepStatus
 
 FAMILIES_FROM = 5
@@ -30,7 +31,7 @@ class FamilyPromises:
         for task_id in change.before:
             del self._tasks[task_id]
         self._tasks.update(change.after)
-        if getattr(change.accepted, "kind", None) == "delete":
+        if isinstance(change.accepted, ActOnTasks) and change.accepted.action == "delete":
             self._deletable.update(self._tasks)
         if change.version < FAMILIES_FROM:
             return
