@@ -27,7 +27,7 @@ from quorate.gateway.server import time_slices
 from quorate.gateway.server.calls import header_of
 from quorate.gateway.server.installation import Installation
 from quorate.gateway.server.measurements import Measures
-from quorate.gateway.server.service import Service
+from quorate.gateway.server.service import BackupAge, Service
 from quorate.gateway.wire.ids import wall_ms
 from quorate.gateway.wire.offload import run_on_thread
 
@@ -103,13 +103,7 @@ def _node_metrics(service: Service) -> Iterator[Metric]:
         status.staleness_seconds,
     )
     if service.backups is not None:
-        yield gauge("backup_age_seconds", "Age of the newest backup.", service.backups.age_seconds)
-        yield gauge(
-            "backup_interval_seconds",
-            "Intended time between two backups.",
-            service.backups.interval_seconds,
-        )
-        yield gauge("backup_failing", "Whether the last backup failed.", service.backups.is_failing)
+        yield from _backup_metrics(service.backups)
     yield from _member_metrics(status)
     yield from _disk_space_metrics(usage, service.replica.settings)
     yield from _disk_fault_metrics(status, usage)
@@ -119,6 +113,14 @@ def _node_metrics(service: Service) -> Iterator[Metric]:
         "Duration of fdatasync on the log.",
         service.replica.sync_seconds,
     )
+
+
+def _backup_metrics(backups: BackupAge) -> Iterator[Metric]:
+    yield gauge("backup_age_seconds", "Age of the newest backup.", backups.age_seconds)
+    yield gauge(
+        "backup_interval_seconds", "Intended time between two backups.", backups.interval_seconds
+    )
+    yield gauge("backup_failing", "Whether the last backup failed.", backups.is_failing)
 
 
 def _upkeep_metric(service: Service) -> Metric:
