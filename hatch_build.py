@@ -1,7 +1,7 @@
-"""Build hook: compiles the busiest modules to C if QUORATE_COMPILED asks for it.
+"""Build hook: puts the parts into the package, and compiles modules to C on request.
 
-Compiling takes minutes, so by default these modules run interpreted. With `1`, the build fails if
-they cannot be compiled. With `auto`, it leaves them interpreted in that case.
+Compiling takes minutes, so by default these modules run interpreted. With QUORATE_COMPILED=1, the
+build fails if they cannot be compiled. With `auto`, it leaves them interpreted in that case.
 
 The compiled modules are installed in a separate folder, with a hash of their sources and of all
 sources that they import. They are used only while this hash matches the installed sources
@@ -24,6 +24,7 @@ from typing import Any
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 ROOT = Path(__file__).resolve().parent
+PARTS = ("cluster", "gateway", "node", "chaos")  # In the repository, `quorate` has links to them.
 COMPILED = "QUORATE_COMPILED"
 COMPILER = ("mypy[mypyc]==1.20.2", "setuptools>=75")  # The tests use this version of mypy.
 # Only the modules that process every task. The others gain little from compilation.
@@ -88,7 +89,7 @@ StateMachine().apply_entry((Tick(),), index=1, term=1, cluster_time_ms=1, wall_t
 
 
 class CustomBuildHook(BuildHookInterface[Any]):
-    """Adds the compiled modules to a wheel, also to that of an editable installation."""
+    """Adds the parts and the compiled modules to a wheel. An editable one gets only the latter."""
 
     def dependencies(self) -> list[str]:
         # The build imports the modules, so it needs Quorate's own dependencies too.
@@ -96,6 +97,13 @@ class CustomBuildHook(BuildHookInterface[Any]):
         return [*COMPILER, *self.metadata.core.dependencies] if will_compile else []
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
+        if version != "editable":
+            build_data["force_include"] |= {str(ROOT / part): f"quorate/{part}" for part in PARTS}
+        elif not all((ROOT / "quorate" / part).is_dir() for part in PARTS):
+            sys.exit(
+                "An editable installation needs the symbolic links in quorate/. Install without"
+                " --editable, or clone with `git clone -c core.symlinks=true`"
+            )
         if _wish() == "0":
             return
         if obstacle := _obstacle():
@@ -103,8 +111,9 @@ class CustomBuildHook(BuildHookInterface[Any]):
             return
         try:
             self._built = Path(tempfile.mkdtemp(prefix="quorate-build-"))
-            files = _compile(self._built)
-            _try_out(self._built, files)
+            sources = _copy_package(self._built / "sources")
+            files = _compile(sources, self._built)
+            _try_out(sources, self._built, files)
         except (Exception, SystemExit) as error:  # noqa: BLE001 - `_give_up` reports it.
             self._give_up(str(error))
             return
@@ -143,7 +152,15 @@ def _obstacle() -> str:
     return "" if header.exists() else f"the Python headers are not installed ({header})"
 
 
-def _compile(scratch: Path) -> dict[str, str]:
+def _copy_package(root: Path) -> Path:
+    """Copy the package into *root* as a wheel has it, so that no link is needed. Returns *root*."""
+    shutil.copytree(ROOT / "quorate", root / "quorate", ignore=shutil.ignore_patterns(*PARTS))
+    for part in PARTS:
+        shutil.copytree(ROOT / part, root / "quorate" / part)
+    return root
+
+
+def _compile(root: Path, scratch: Path) -> dict[str, str]:
     """Compile in *scratch*. Returns the path of each built file and where to install it."""
     from mypyc.build import mypycify  # noqa: PLC0415 - only installed when needed.
     from setuptools import Distribution  # noqa: PLC0415
@@ -156,10 +173,10 @@ def _compile(scratch: Path) -> dict[str, str]:
         "--follow-imports=silent",  # `make check` reports the type errors of all other modules.
         f"--cache-dir={scratch / 'cache'}",
     ]
-    imported = _run(IMPORTS + LIST_SOURCES, scratch, **{compiled.INTERPRETED: "1"}).splitlines()
-    fingerprint = compiled.fingerprint(ROOT / "quorate", imported)
+    imported = _run(IMPORTS + LIST_SOURCES, root, scratch, **{compiled.INTERPRETED: "1"})
+    fingerprint = compiled.fingerprint(root / "quorate", imported.splitlines())
     before = Path.cwd()
-    os.chdir(ROOT)
+    os.chdir(root)
     try:
         extensions = mypycify(
             [*options, *sources],
@@ -190,7 +207,7 @@ def _compile(scratch: Path) -> dict[str, str]:
     return files
 
 
-def _try_out(scratch: Path, files: dict[str, str]) -> None:
+def _try_out(root: Path, scratch: Path, files: dict[str, str]) -> None:
     """Check that the compiled modules can be imported and can apply an entry.
 
     Raises:
@@ -200,16 +217,17 @@ def _try_out(scratch: Path, files: dict[str, str]) -> None:
     for built, place in files.items():
         (site / place).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(built, site / place)
-    _run(IMPORTS + TRIAL, site)
+    _run(IMPORTS + TRIAL, root, site)
 
 
-def _run(program: str, site: Path, **environment: str) -> str:
-    """Run a Python program that can import Quorate and the modules in *site*. Return its output."""
+def _run(program: str, root: Path, site: Path, **environment: str) -> str:
+    """Run a Python program that imports from *root* and *site*. Return its output."""
     # pip adds the build dependencies only to this process's `sys.path`, so pass them on.
-    path = os.pathsep.join([str(site), str(ROOT), *sys.path])
+    path = os.pathsep.join([str(site), str(root), *sys.path])
     done = subprocess.run(  # noqa: S603 - runs our own code with this interpreter.
         [sys.executable, "-B", "-c", program],
         env={**os.environ, **environment, "PYTHONPATH": path},
+        cwd=root,
         capture_output=True,
         text=True,
         check=False,

@@ -1,4 +1,4 @@
-"""The content of a wheel: one package, and a file that keeps the names of 0.1.0 importable."""
+"""The wheel and the source archive: what they contain, and that they work once installed."""
 
 from __future__ import annotations
 
@@ -6,12 +6,16 @@ import os
 import shutil
 import subprocess
 import sys
+import sysconfig
+import tarfile
 import tomllib
 import zipfile
 from pathlib import Path
 from typing import Any
 
 import pytest
+from hatchling.builders.sdist import SdistBuilder
+from hatchling.builders.wheel import WheelBuilder
 
 pytestmark = pytest.mark.slow
 
@@ -30,18 +34,18 @@ def project() -> dict[str, Any]:
     return table
 
 
-def build(folder, **variables):
+def build(folder, source=ROOT, **variables):
     """Build a wheel in *folder* as a user's pip does."""
     pip = [sys.executable, "-m", "pip", "wheel", "--verbose", "--no-deps"]
     kept = {name: text for name, text in os.environ.items() if not name.startswith("QUORATE_")}
     return subprocess.run(
-        [*pip, "--wheel-dir", str(folder), str(ROOT)],
+        [*pip, "--wheel-dir", str(folder), str(source)],
         env=kept | variables,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,
         check=False,
-        timeout=300,
+        timeout=1500,
     )
 
 
@@ -59,6 +63,101 @@ def built(tmp_path_factory):
 def wheel_names(built):
     with zipfile.ZipFile(built[0]) as archive:
         return archive.namelist()
+
+
+@pytest.fixture(scope="module")
+def source_archive(tmp_path_factory):
+    return next(SdistBuilder(str(ROOT)).build(directory=str(tmp_path_factory.mktemp("sdist"))))
+
+
+@pytest.fixture
+def unpacked_archive(source_archive, tmp_path):
+    with tarfile.open(source_archive) as archive:
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)
+        archive.extractall(tmp_path / "unpacked")  # noqa: S202 - It is our own archive.
+    return next((tmp_path / "unpacked").iterdir())
+
+
+@pytest.fixture
+def clone_without_links(tmp_path):
+    """The sources as git writes them with `core.symlinks=false`: a link is a file with its path."""
+    clone = tmp_path / "clone"
+    for name in ("quorate", "former_names", *PACKAGES):
+        ignored = shutil.ignore_patterns("__pycache__")
+        shutil.copytree(ROOT / name, clone / name, symlinks=True, ignore=ignored)
+    for name in ("pyproject.toml", "hatch_build.py", "README.md", "LICENSE", ".gitignore"):
+        shutil.copy(ROOT / name, clone)
+    for name in PACKAGES:
+        (clone / "quorate" / name).unlink()
+        (clone / "quorate" / name).write_text(f"../{name}")
+    return clone
+
+
+def run_installed(wheel, site, program):
+    """Run *program* with the libraries of this environment, and with Quorate only from *wheel*."""
+    pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", "--no-compile"]
+    subprocess.run([*pip, "--no-index", "--target", site, wheel], check=True)
+    # With -S, Python does not read the file that points to this repository.
+    return subprocess.run(
+        [sys.executable, "-S", "-c", program],
+        cwd=site,
+        env={"PYTHONPATH": sysconfig.get_path("purelib")},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+
+
+@pytest.mark.parametrize("source", ["unpacked_archive", "clone_without_links"])
+def test_sources_without_links_give_the_same_working_wheel(
+    request, source, wheel_names, tmp_path, monkeypatch
+):
+    monkeypatch.setenv("QUORATE_COMPILED", "0")
+    builder = WheelBuilder(str(request.getfixturevalue(source)))
+    load_all = """
+from importlib.metadata import Distribution
+from pathlib import Path
+for each in Distribution.at(next(Path().glob("quorate-*.dist-info"))).entry_points:
+    if not each.group.startswith(("celery", "kombu")):
+        each.load()
+"""
+
+    wheel = next(builder.build(directory=str(tmp_path), versions=["standard"]))
+    done = run_installed(wheel, tmp_path / "site", load_all)
+
+    assert done.returncode == 0, done.stderr
+    with zipfile.ZipFile(wheel) as archive:
+        assert sorted(archive.namelist()) == sorted(wheel_names)
+
+
+@pytest.mark.integration
+@pytest.mark.timeout(1800)
+def test_pip_compiles_the_source_archive(source_archive, tmp_path):
+    built = build(tmp_path, source_archive, QUORATE_COMPILED="1", MYPYC_OPT_LEVEL="0")
+    assert built.returncode == 0, built.stdout
+    program = "from quorate.cluster import compiled; assert compiled.is_compiled()"
+
+    done = run_installed(next(tmp_path.glob("*.whl")), tmp_path / "site", program)
+
+    assert done.returncode == 0, done.stderr
+
+
+def test_an_editable_installation_has_no_copy_of_the_sources(tmp_path, monkeypatch):
+    monkeypatch.setenv("QUORATE_COMPILED", "0")
+
+    wheel = next(WheelBuilder(str(ROOT)).build(directory=str(tmp_path), versions=["editable"]))
+
+    with zipfile.ZipFile(wheel) as archive:
+        assert not [name for name in archive.namelist() if name.startswith("quorate/")]
+        paths = [archive.read(name) for name in archive.namelist() if name.endswith(".pth")]
+    assert bytes(ROOT) in paths
+
+
+def test_an_editable_installation_without_links_is_refused(clone_without_links, tmp_path):
+    builder = WheelBuilder(str(clone_without_links))
+
+    with pytest.raises(SystemExit, match="needs the symbolic links"):
+        next(builder.build(directory=str(tmp_path), versions=["editable"]))
 
 
 def test_by_default_pip_neither_compiles_nor_installs_the_compiler(built):

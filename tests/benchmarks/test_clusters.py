@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from benchmarks import s3_server
+
 ROOT = Path(__file__).resolve().parents[2]
 
 
@@ -53,6 +55,16 @@ def test_every_key_is_measured(arguments: tuple[str, ...], keys: set[str]) -> No
     results = json.loads(done.stdout)
     assert set(results) == keys
     assert all(result["bar"] > 0 for result in results.values())
+
+
+@pytest.mark.skipif(s3_server.program("weed") is None, reason="SeaweedFS is not installed")
+def test_backups_that_are_cut_off_leave_the_older_ones_in_s3_alone() -> None:
+    command = sys.executable, "-m", "benchmarks.s3_backups", "--gigabytes=0.2"
+
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, timeout=500, check=False)
+
+    assert done.returncode == 0, done.stderr
+    assert json.loads(done.stdout)["backups_changed_by_cuts"]["value"] == 0
 
 
 def test_a_small_backlog_survives_every_phase() -> None:
