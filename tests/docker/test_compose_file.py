@@ -45,6 +45,14 @@ async def test_nobody_is_root_or_writes_outside_its_volumes(
             assert host["Init"], name
 
 
+async def test_the_image_has_the_libraries_for_backups(containers, client):
+    node = client.containers.get(containers["node1"][0]["Id"])
+
+    status, output = node.exec_run(["python", "-c", "import boto3, pyrage"])
+
+    assert status == 0, output
+
+
 async def test_the_secret_is_made_once_and_every_node_has_it(
     containers: dict[str, list[Any]],
 ) -> None:

@@ -15,8 +15,14 @@ from quorate import BlockingClient
 from quorate.cluster.errors import StorageDamaged, StorageError
 from quorate.cluster.snapshots import copies, targets
 from quorate.cluster.snapshots.file import frames
+from quorate.cluster.snapshots.offline import read_directory
 from quorate.gateway.wire.ids import new_id
 from quorate.node.backup_storage import age, places
+from tests.cluster import conftest
+from tests.cluster.bodies.test_archive import archived
+from tests.cluster.bodies.test_store import DATA, backup_of, data_in
+
+cluster = conftest.cluster
 
 OLD = Path(__file__).resolve().parents[2] / "fixtures" / "version-0.2.backup"
 PRIVATE = pyrage.x25519.Identity.generate()
@@ -163,3 +169,16 @@ def test_a_node_that_lacks_an_extra_says_so_at_its_start(command_line, library, 
 
     assert done.returncode == 2
     assert f"pip install 'quorate[{extra}]'" in done.stderr
+
+
+async def test_a_stream_with_archived_tasks_is_checked_and_restored(cluster, command_line):
+    nodes = await archived(cluster, 1)
+    content = await backup_of(nodes.replicas["node1"])
+    (command_line.directory / "b").write_bytes(pyrage.encrypt(content, [PUBLIC]))
+    (command_line.directory / "own").write_text(str(PRIVATE))
+
+    checked = command_line.run("restore", "b", "--check", "--identity", "own")
+    command_line.run("restore", "b", "--data", "new", "--identity", "own")
+
+    assert checked.stdout.startswith(f"b is complete: {len(DATA)} tasks")
+    assert data_in(read_directory(command_line.directory / "new")) == DATA
