@@ -16,7 +16,7 @@ from quorate.node.backups import BackupSettings
 from quorate.node.commands.options import DIRECTORY, SECONDS_MAX, F, Number, option
 
 
-class _Parsed(click.ParamType):
+class _Parsed(click.ParamType):  # type: ignore[type-arg]  # In Click 8.1, it is not generic.
     """A value for which a function raises `ConfigurationError` if it is invalid."""
 
     def __init__(self, name: str, parse: Callable[[str], object]) -> None:
