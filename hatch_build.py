@@ -111,7 +111,7 @@ class CustomBuildHook(BuildHookInterface[Any]):
             return
         try:
             self._built = Path(tempfile.mkdtemp(prefix="quorate-build-"))
-            sources = _copy_package(self._built / "sources")
+            sources = _copy_package(self._built / "copy")
             files = _compile(sources, self._built)
             _try_out(sources, self._built, files)
         except (Exception, SystemExit) as error:  # noqa: BLE001 - `_give_up` reports it.

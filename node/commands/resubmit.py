@@ -88,10 +88,12 @@ def resubmit(
 ) -> int:
     """Submit the unfinished tasks of SOURCE that the cluster does not have, and print their ids.
 
-    SOURCE is a backup, or the data directory of a stopped node. The tasks keep their ids, their
-    order and their options, so the command can safely be repeated. Tasks that a schedule submitted
-    are left out, because only the schedule can give a task its occurrence. So are children, and
-    tasks with a dependency that is neither in the cluster nor submitted with them.
+    SOURCE is a backup (a file or an s3:// URL), or the data directory of a stopped node.
+
+    The tasks keep their ids, their order and their options, so the command can safely be repeated.
+    Tasks that a schedule submitted are left out, because only the schedule can give a task its
+    occurrence. So are children, and tasks with a dependency that is neither in the cluster nor
+    submitted with them.
     """
     machine = _read(source, identities or [])
     tasks = (
