@@ -6,7 +6,6 @@ import asyncio
 import re
 import sys
 from datetime import UTC, datetime
-from pathlib import Path
 
 import aiohttp
 import pytest
@@ -18,13 +17,8 @@ from quorate.node.local.cluster import wait_until
 pytestmark = pytest.mark.slow
 
 
-@pytest.fixture(autouse=True)
-def _planted_node_is_found(monkeypatch):
-    monkeypatch.setenv("PYTHONPATH", str(Path(__file__).parent.parent))
-
-
 def planted(bug):
-    return "tests.planted_node", bug
+    return "quorate.chaos.lab.bug_injection", f"{bug}-raises"
 
 
 async def fetch(url):
@@ -92,13 +86,13 @@ async def test_a_cluster_gets_past_a_bug_of_all_nodes_without_a_mended_build(
 
     said = await quorate("cluster", status=1)
     (index,) = set(re.findall(r"has halted at log entry (\d+), which raised KeyError", said))
-    assert "raise KeyError(4711)" in said
+    assert "raise KeyError(POISON)" in said
     for url, log in zip(cluster.urls, sorted((tmp_path / "logs").glob("node*")), strict=True):
         status, ready = await fetch(f"{url}/readyz")
-        assert (status, f"entry {index}" in ready, "planted_node.py" in ready) == (503, True, True)
+        assert (status, f"entry {index}" in ready, "bug_injection.py" in ready) == (503, True, True)
         assert "quorate_halted 1" in (await fetch(f"{url}/metrics"))[1]
         assert (await fetch(f"{url}/tasks/{acknowledged[0]}?consistency=stale"))[0] == 503
-        assert "KeyError: 4711" in log.read_text()
+        assert "KeyError: 'poison'" in log.read_text()
 
     await cluster.stop()
     assert f"--until {index}" in await back_up(bug, tmp_path)
@@ -129,7 +123,7 @@ async def test_a_diverged_node_leaves_the_service_and_returns_without_an_operato
 ):
     cluster = await start_cluster(workers=0)
     await cluster.kill("node1")
-    cluster.programs["node1"] = planted("divergence")
+    cluster.programs["node1"] = ("quorate.chaos.lab.bug_injection", "id-reversed")
     await cluster.start_node("node1")
     await cluster.start_worker("worker1")
     await cluster.wait_ready()

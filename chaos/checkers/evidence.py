@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from quorate.chaos.lab.history import Row
 from quorate.chaos.lab.worker_runs import WorkerRun
+from quorate.cluster.agreement.trouble import Kind
 from quorate.cluster.state_machine.events import Event
 
 EVERYONE = "all processes"  # `Fault.target` of a fault that hits every node and worker.
@@ -37,6 +38,13 @@ class Sight(NamedTuple):
     hears: tuple[str, ...] = ()  # The members that this node heard from in the last second.
     leader: str | None = None  # The node that this node believes to be the leader.
     is_only_member: bool = False
+    trouble: str | None = None  # "halted", "diverged" or "disputed".
+    heals: int = 0  # How often the node was healed since it started.
+
+    @property
+    def is_out(self) -> bool:
+        """Whether the node has taken itself out of service."""
+        return self.trouble in (Kind.HALTED, Kind.DIVERGED)
 
 
 class Fault(NamedTuple):
@@ -120,6 +128,8 @@ class Evidence:
     faults: Sequence[Fault] = ()
     # Nodes that restarted with an empty disk, each with the time of its restart.
     begun_anew: Sequence[tuple[str, float]] = ()
+    # When a new cluster was made from a backup. It counts its terms on from that of the backup.
+    restores: Sequence[float] = ()
     # The status of each task after the queues were drained.
     final: Mapping[str, str | None] | None = None
     is_drained: bool = True  # Whether all tasks had time to end.

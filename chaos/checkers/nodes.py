@@ -6,6 +6,7 @@ matching and state machine safety. Equal states also require a deterministic sta
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Sequence
 
@@ -19,6 +20,7 @@ from quorate.chaos.checkers.evidence import (
     Sight,
 )
 from quorate.chaos.checkers.verdicts import Verdict, broken, held, inconclusive
+from quorate.cluster.agreement.trouble import Kind
 
 # A node shows a new term at once, but the term may take this long to reach the node's disk.
 STORE_SECONDS = 2.0
@@ -29,6 +31,8 @@ def replicas(evidence: Evidence) -> Verdict:
     first: dict[int, Sight] = {}
     compared = 0
     for sight in evidence.sights:
+        if sight.trouble == Kind.HALTED:
+            continue  # It has applied only a part of its last entry, and has no hash for that.
         earlier = first.setdefault(sight.applied_index, sight)
         compared += earlier.node != sight.node
         # Compare two observations of the same node too, since it may have restarted between them.
@@ -43,7 +47,7 @@ def replicas(evidence: Evidence) -> Verdict:
 
 def raft(evidence: Evidence) -> Verdict:
     """Each term has at most one leader, logs agree, and only disk loss can lower a stored term."""
-    leaders: dict[int, Sight] = {}
+    leaders: dict[tuple[int, int], Sight] = {}  # By the number of restores so far, and the term.
     seen: dict[str, list[Sight]] = defaultdict(list)
     checked = 0
     for sight in evidence.sights:
@@ -56,7 +60,8 @@ def raft(evidence: Evidence) -> Verdict:
             earlier[:] = [each for each in earlier if each.term <= sight.term]
         earlier.append(sight)
         if sight.role == "leader":
-            leader = leaders.setdefault(sight.term, sight)
+            restores = bisect_left(evidence.restores, sight.at)
+            leader = leaders.setdefault((restores, sight.term), sight)
             if leader.node != sight.node:
                 why = f"{leader.node} and {sight.node} both led term {sight.term}"
                 return broken(checked, why, leader, sight)

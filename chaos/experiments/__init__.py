@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from quorate.chaos.experiments import (
+    every_node_has_the_same_bug,
     flip_one_bit,
     interrupt_a_saga,
     kill_a_worker,
@@ -11,6 +12,7 @@ from quorate.chaos.experiments import (
     leader_in_the_minority,
     monitor_the_log,
     network_partition,
+    one_node_computes_something_else,
     one_way_cut,
     priorities,
     pull_the_plug,
@@ -47,5 +49,7 @@ SHEETS: dict[str, Sheet] = {
         pull_the_plug,
         flip_one_bit,
         thundering_herd,
+        every_node_has_the_same_bug,
+        one_node_computes_something_else,
     )
 }

@@ -1,30 +1,44 @@
 """Run a node with a planted bug: `python -m quorate.chaos.lab.bug_injection BUG node …`.
 
-Only experiments use this module. A normal node has no option that plants bugs. Each bug disables
-one of the node's safeguards, and the experiment shows what goes wrong without it. BUG names either
-one of the simulation's bugs or a bug in `LESSONS`. The bugs in `LESSONS` are not simulated, because
-they either change only the speed or the order of tasks, or need real processes with separate clocks
-and memory.
+Only experiments and tests use this module. A normal node has no option that plants bugs. Most bugs
+disable one of the node's safeguards, and the experiment shows what goes wrong without it. BUG names
+one of the simulation's bugs or a bug in `LESSONS`, or several with commas between them. The bugs in
+`LESSONS` are not simulated, because they change only the speed or the order of tasks, need real
+processes with separate clocks and memory, or wait for a task of the type `poison`.
 """
 
 from __future__ import annotations
 
+import secrets
 import sys
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import ExitStack
+from functools import partial
 from typing import Any
 
+from quorate.chaos.lab.setting import POISON
 from quorate.chaos.simulation.bugs.catalogue import bugs
-from quorate.chaos.simulation.bugs.patching import Patch, Planted, replace, replace_command
+from quorate.chaos.simulation.bugs.patching import (
+    Patch,
+    Planted,
+    constant,
+    replace,
+    replace_command,
+)
+from quorate.cluster.agreement.watchdog import Watchdog
 from quorate.cluster.raft import storage
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.tasks import transitions
+from quorate.cluster.state_machine.records.archive import ArchiveSettings
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.tasks import submissions, transitions
 from quorate.cluster.state_machine.tasks.commands import Submit
 from quorate.node.cli import main
+from quorate.node.commands import node
 
 HELD_BYTES = 64 * 1024  # A common buffer size for files.
 APPLY_SECONDS = 0.02
+OFFSET_MS_MAX = 86_400_000  # The monotonic clocks of different hosts start at different times.
 
 
 def _priorities_ignored(stack: ExitStack) -> None:
@@ -60,14 +74,64 @@ def _apply_holds_the_loop(stack: ExitStack) -> None:
 
 
 def _clock_of_its_own(stack: ExitStack) -> None:
+    # On one host, two nodes often read the same millisecond. They would then outvote the third.
+    offset_ms = secrets.randbelow(OFFSET_MS_MAX)
+
     def make(original: Any) -> Any:
         def apply_entry(self: StateMachine, entry: Any, **named: Any) -> Any:
-            named["cluster_time_ms"] = time.monotonic_ns() // 1_000_000
+            named["cluster_time_ms"] = time.monotonic_ns() // 1_000_000 + offset_ms
             return original(self, entry, **named)
 
         return apply_entry
 
     replace(stack, StateMachine, "apply_entry", make)
+
+
+def _raising(type_of: Callable[..., str]) -> Callable[[Any], Any]:
+    """An argument for `replace`. *type_of* finds the task's type in the function's arguments."""
+
+    def make(original: Any) -> Any:
+        def poisoned(*arguments: Any) -> Any:
+            if type_of(*arguments) == POISON:
+                raise KeyError(POISON)
+            return original(*arguments)
+
+        return poisoned
+
+    return make
+
+
+def _submission_raises(stack: ExitStack) -> None:
+    replace(stack, submissions, "_add", _raising(lambda _state, news: news[0].spec.type))
+
+
+def _timer_raises(stack: ExitStack) -> None:
+    """Raise when the task's delay is over."""
+    replace(stack, transitions, "make_ready", _raising(lambda _state, task: task.spec.plain.type))
+
+
+def _upkeep_raises(stack: ExitStack) -> None:
+    """Raise when the task is removed from the archive, which takes in ended tasks at once."""
+    replace(stack, State, "removed_archived", _raising(lambda _state, _id, of, *_rest: of.type))
+    archive = ArchiveSettings(block_rows=4, after_ms=100)
+    replace(stack, node, "ReplicaSettings", lambda original: partial(original, archive=archive))
+
+
+def _id_reversed(stack: ExitStack) -> None:
+    """Store the task under its id spelled backwards. Nothing raises."""
+
+    def changed(new: Any) -> Any:
+        return new._replace(id=new.id[::-1]) if new.spec.type == POISON else new
+
+    def make(original: Any) -> Any:
+        return lambda state, news: original(state, tuple(map(changed, news)))
+
+    replace(stack, submissions, "_add", make)
+
+
+def _watchdog_off(stack: ExitStack) -> None:
+    """Neither send hashes, nor compare those of the other nodes."""
+    replace(stack, Watchdog, "look", constant(None))
 
 
 def _lessons(*lessons: tuple[str, str, Patch]) -> Mapping[str, Planted]:
@@ -79,11 +143,16 @@ LESSONS = _lessons(
     ("flush-forgotten", "acknowledged writes have been passed to the kernel", _flush_forgotten),
     ("clock-of-its-own", "applying an entry depends on the log alone", _clock_of_its_own),
     ("apply-holds-the-loop", "applying an entry never blocks", _apply_holds_the_loop),
+    ("submission-raises", "a submission never raises", _submission_raises),
+    ("timer-raises", "a timer never raises", _timer_raises),
+    ("upkeep-raises", "the leader's upkeep never raises", _upkeep_raises),
+    ("id-reversed", "every node computes the same from an entry", _id_reversed),
+    ("watchdog-off", "the nodes compare their state hashes", _watchdog_off),
 )
 
 
 if __name__ == "__main__":
-    bug = sys.argv.pop(1)
     with ExitStack() as stack:
-        (LESSONS.get(bug) or bugs()[bug]).patch(stack)
+        for bug in sys.argv.pop(1).split(","):
+            (LESSONS.get(bug) or bugs()[bug]).patch(stack)
         main()

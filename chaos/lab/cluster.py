@@ -1,6 +1,6 @@
 """The test cluster: running nodes and workers, one clock, and a record of what was observed.
 
-This module injects no faults and sends no requests: `faults.py` and `lab.py` do. Everything that a
+This module injects no faults and sends no traffic: `faults.py` and `lab.py` do. Everything that a
 `TestCluster` opens is closed when its context ends, also after an error.
 """
 
@@ -25,11 +25,14 @@ from quorate.chaos.lab.recording_client import RecordingClient
 from quorate.chaos.lab.setting import USUAL, Setting
 from quorate.chaos.targets.target import Target
 from quorate.cluster.state_machine.events import Event
+from quorate.gateway.client.client import Client
+from quorate.gateway.client.errors import EventsGone
 from quorate.gateway.client.events import EventSource
 from quorate.gateway.client.send_once import send_once
 from quorate.gateway.schema import positions
 
 EVENTS_PATIENCE_SECONDS = 300.0  # How long the event stream keeps reconnecting while no node is up.
+OPERATOR_PATIENCE_SECONDS = 120.0  # Enough for nodes that are only starting.
 SEEN_SECONDS = 60.0  # Default time to wait for an event.
 SESSIONS_SECONDS = 0.5  # How often the workers' session ids are read.
 PAGE_SECONDS = 5.0  # Timeout for a GET request that a node answers from its own state.
@@ -64,6 +67,7 @@ class TestCluster:
     expectations: list[Expectation] = field(default_factory=list)
     faults: list[Fault] = field(default_factory=list)
     begun_anew: list[tuple[str, float]] = field(default_factory=list)  # See `Evidence`.
+    restores: list[float] = field(default_factory=list)  # See `Evidence`.
     events: list[Event] = field(default_factory=list)
     event_times: list[float] = field(default_factory=list)  # When each event was seen.
     sessions: dict[str, str] = field(default_factory=dict)  # Worker's session id -> its name.
@@ -139,6 +143,15 @@ class TestCluster:
         except aiohttp.ClientError as error:
             raise TimeoutError(f"{node} does not answer {path}: {error}") from error
 
+    async def operate(self, name: str, **body: object) -> None:
+        """Call an operation of the gateway as an operator, and repeat it until a node answers.
+
+        The call is not part of the history.
+        """
+        urls = tuple(self.target.urls.values())
+        async with Client(urls, patience_seconds=OPERATOR_PATIENCE_SECONDS) as client:
+            await client.call(name, body)
+
     async def seen(
         self, is_it: Callable[[Event], bool], *, timeout_seconds: float = SEEN_SECONDS
     ) -> Event:
@@ -175,7 +188,18 @@ class TestCluster:
             raise
 
     async def _read_events(self) -> None:
-        """Read every event from the first one on, from any node that is up."""
+        """Read every event from the first one on. Each restore needs a new stream."""
+        while True:
+            try:
+                await self._read_stream()
+            except EventsGone:
+                # This may happen again, on a node that had not received the restored state yet.
+                last_read = self.event_times[-1] if self.event_times else 0.0
+                if not self.restores or last_read > self.restores[-1]:
+                    raise
+
+    async def _read_stream(self) -> None:
+        """Read the events of one cluster, from any node that is up."""
         urls = tuple(self.target.urls.values())
         source = EventSource(urls, from_oldest=True, patience_seconds=EVENTS_PATIENCE_SECONDS)
         async for told in source:
@@ -192,7 +216,11 @@ class TestCluster:
     async def _tell_changes(self) -> None:
         """Print a line when a node's role or leader changes, or when nodes lose or gain contact."""
         await self.observer.until("every node answers", lambda views: None not in views.values())
-        before = dict(self.observer.newest)
+        # A trouble that began while the cluster started is news too.
+        before = {
+            name: sight and sight._replace(trouble=None)
+            for name, sight in self.observer.newest.items()
+        }
         while True:
             after = await self.observer.look()
             for sentence in observer.changes(before, after):

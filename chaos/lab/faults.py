@@ -6,6 +6,7 @@ had no effect, the run is inconclusive.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Mapping
 from contextlib import asynccontextmanager
 from typing import Any
@@ -193,6 +194,40 @@ class FaultInjector(TestCluster):
             )
             await relay.heal()
             self._note("replies lost", node, injected, {"bytes of replies": lost})
+
+    @asynccontextmanager
+    async def bug_set_off(
+        self, target: str, count_effect: Callable[[], int]
+    ) -> AsyncIterator[None]:
+        """Record a fault for a planted bug, which the `async with` block sets off and gets over.
+
+        *count_effect* counts the signs that the bug has struck.
+        """
+        injected = self.now()
+        self.say(f"fault begins: bug, {target}")
+        try:
+            yield
+        finally:
+            self._note("bug", target, injected, {"signs of the bug": count_effect()})
+
+    async def restore_before(self, index: int) -> None:
+        """Stop everything, and start a new cluster from the state before the log entry *index*.
+
+        These are the steps of docs/operating/bugs.md. The cluster is then in maintenance mode, and
+        its workers are still stopped.
+        """
+        first, *others = self.target.nodes
+        self.say("the workers are stopped, and then the nodes")
+        # Asked to stop, a worker would try for half a minute to tell the halted nodes.
+        await asyncio.gather(*map(self.target.kill, self.target.workers))
+        await asyncio.gather(*map(self.target.end, self.target.nodes))
+        self.say(f"on {first}: quorate backup --until {index}, then quorate restore --maintenance")
+        await self.target.restore_before(first, index)
+        self.restores.append(self.now())
+        self.begun_anew.append((first, self.now()))
+        for node in others:
+            await self._put_disk_aside(node)
+        await asyncio.gather(*map(self.target.revive, self.target.nodes))
 
     async def restart(self, name: str, *, called: str = "restarted") -> None:
         """Stop a process with SIGTERM and start it again. Returns before the process is ready."""

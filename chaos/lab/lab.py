@@ -219,6 +219,7 @@ class Lab(FaultInjector):
             sights=self.observer.sights,
             faults=self.faults,
             begun_anew=self.begun_anew,
+            restores=self.restores,
             final=self.final,
             is_drained=self.is_drained,
             has_all_events=self.has_all_events,

@@ -24,7 +24,7 @@ Views = Mapping[str, Sight | None]  # The latest answer of each node, None if it
 
 
 def changes(before: Views, after: Views) -> Iterator[str]:
-    """Yield a sentence for each node whose role, term, leader or reachability has changed."""
+    """Yield a sentence for each node whose role, term, leader, reachability or trouble is new."""
     for name, now in after.items():
         was = before.get(name)
         if now is None:
@@ -37,6 +37,19 @@ def changes(before: Views, after: Views) -> Iterator[str]:
                 yield f"{name} no longer leads; it {standing(now)}"
             else:
                 yield f"{name} {standing(now)}"
+        if now is not None:
+            yield from _troubles(was, now)
+
+
+def _troubles(was: Sight | None, now: Sight) -> Iterator[str]:
+    if was is not None and now.heals > was.heals:
+        yield f"{now.node} is healed, and serves again"
+    if now.trouble is None or (was is not None and was.trouble == now.trouble):
+        return
+    if now.is_out:
+        yield f"{now.node} has {now.trouble}, and is out of service"
+    else:
+        yield f"{now.node} finds no majority of nodes that have the same state"
 
 
 def standing(sight: Sight) -> str:
@@ -181,6 +194,9 @@ class Observer:
             _heard(name, view["members"]),
             view["leader"],
             len(view["members"]) == 1,
+            # Older releases report neither.
+            (view.get("trouble") or {}).get("kind"),
+            view.get("heals", 0),
         )
 
 

@@ -19,11 +19,9 @@ from quorate.chaos.targets.local import LocalTarget
 from quorate.chaos.targets.target import Target
 from quorate.cluster.errors import QuorateError
 from quorate.cluster.settings import ELECTION_SECONDS
-from quorate.node.local.child_process import QUORATE
 from quorate.node.local.cluster import LocalSettings
 
 LOCAL, DOCKER = "local", "docker"
-_PLANTED_NODE = "quorate.chaos.lab.bug_injection"
 TARGETS = (LOCAL, DOCKER)
 
 
@@ -54,7 +52,7 @@ def hosted(setting: Setting, place: ClusterSite) -> Iterator[Target]:
         yield DockerTarget(setting, http_port=place.http_port)
         return
     with tempfile.TemporaryDirectory(prefix="quorate-lab-") as data:
-        yield LocalTarget(
+        target = LocalTarget(
             LocalSettings(
                 data=Path(data),
                 nodes=setting.nodes,
@@ -65,9 +63,10 @@ def hosted(setting: Setting, place: ClusterSite) -> Iterator[Target]:
                 slots=setting.slots,
                 lease_seconds=setting.lease_seconds,
                 election_seconds=ELECTION_SECONDS * setting.pace,
-                node_program=(_PLANTED_NODE, setting.bug) if setting.bug else QUORATE,
             )
         )
+        target.cluster.programs |= {node: setting.program_of(node) for node in target.nodes}
+        yield target
 
 
 HERE = ClusterSite()

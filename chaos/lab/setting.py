@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from quorate.node.local.child_process import QUORATE
+
 TEACHING_PACE = 10.0  # Slow enough to watch an election.
+POISON = "poison"  # The task type that sets off some of the bugs in `bug_injection.py`.
 
 
 class Setting(NamedTuple):
@@ -14,12 +17,20 @@ class Setting(NamedTuple):
     workers: int = 2
     slots: int = 4  # Concurrent tasks per worker.
     lease_seconds: float = 3.0
-    bug: str | None = None  # The bug to plant in every node; see `chaos/lab/bug_injection.py`.
+    bug: str | None = None  # The bug to plant in the nodes; see `chaos/lab/bug_injection.py`.
     pace: float = 1.0  # A factor that slows down elections, heartbeats and stepping down.
     are_requests_keyed: bool = True  # Clients retry with the same idempotency key.
     is_operator_patient: bool = True  # In a rolling restart, the operator waits for each node.
     are_disks_kept: bool = True  # A restarted node still has its data directory.
     has_sagas: bool = False  # Workers also serve `saga_tasks.py`, and the checkers examine steps.
+    buggy_node: str | None = None  # The only node that has the bug. If None, all have it.
+    is_cause_removed: bool = True  # The operator refuses the type that has made the nodes halt.
+
+    def program_of(self, node: str) -> tuple[str, ...]:
+        """The module that *node* runs, and its first arguments."""
+        if self.bug and self.buggy_node in (None, node):
+            return "quorate.chaos.lab.bug_injection", self.bug
+        return QUORATE
 
     @property
     def modules(self) -> tuple[str, ...]:

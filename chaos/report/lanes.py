@@ -8,7 +8,7 @@ not as empty space.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import pairwise
+from itertools import groupby, pairwise
 from typing import NamedTuple, TypeVar
 
 from quorate.chaos.checkers.evidence import EVERYONE, Evidence, Fault, Sight
@@ -46,11 +46,14 @@ def node_lane(node: str, evidence: Evidence, asked: Sequence[Row], scale: Scale)
     """
     reigns = [("leads", "leads", each) for each in _reigns(evidence.sights, node)]
     faults = _hurt(node, evidence.faults)
+    outs = [("away", "out of service", each) for each in _outs(evidence.sights, node)]
     absences = [("away", "no answer", each) for each in _absences(evidence, node)]
     lines = [[*reigns, *absences, *faults]]
     if any(_overlap(reign, fault) for _, _, reign in reigns for _, _, fault in faults):
         # The node still claimed to lead during the fault, so draw the two in separate rows.
         lines = [[*reigns, *absences], faults]
+    if outs:
+        lines.append(outs)
     parts = [_states(line, scale, at * _STATE) for at, line in enumerate(lines)]
     y = len(lines) * _STATE
     gap = longest_outage(asked)
@@ -178,6 +181,15 @@ def _absences(evidence: Evidence, node: str) -> Iterator[Span]:
         begin = max([before, *healed])
         if after - begin > SILENT_SECONDS:
             yield Span(begin, after)
+
+
+def _outs(sights: Sequence[Sight], node: str) -> Iterator[Span]:
+    """Yield the periods in which *node* reported that it had halted or diverged."""
+    own = (sight for sight in sights if sight.node == node)
+    for is_out, group in groupby(own, key=lambda sight: sight.is_out):
+        if is_out:
+            times = [sight.at for sight in group]
+            yield Span(times[0], times[-1])
 
 
 def _reigns(sights: Sequence[Sight], node: str) -> list[Span]:

@@ -101,14 +101,11 @@ def find_clone(sources: Path = SOURCES) -> Path:
 def overrides(plan: Plan) -> dict[str, Any]:
     """Return the contents of a compose file that overrides docker-compose.yml for this project."""
     members = ",".join(f"{node}={node}-raft:{RAFT_PORT}" for node in plan.nodes)
-    changed: dict[str, Any] = {"environment": {"QUORATE_CLUSTER": members}}
-    if plan.setting.bug:
-        changed["entrypoint"] = [
-            "python",
-            "-m",
-            "quorate.chaos.lab.bug_injection",
-            plan.setting.bug,
-        ]
+    changed: dict[str, dict[str, Any]] = {}
+    for node in plan.nodes:
+        changed[node] = {"environment": {"QUORATE_CLUSTER": members}}
+        if plan.setting.bug:
+            changed[node]["entrypoint"] = ["python", "-m", *plan.setting.program_of(node)]
     hosts = ipaddress.ip_network(plan.raft_subnet).hosts()
     addresses = dict(zip(plan.nodes, list(hosts)[_FIRST_HOST:], strict=False))
     urls = ",".join(f"http://{node}:{HTTP_PORT}" for node in plan.nodes)
@@ -116,7 +113,7 @@ def overrides(plan: Plan) -> dict[str, Any]:
     return {
         "services": {
             # Addresses are fixed, so that no other container gets the address of a stopped node.
-            node: changed
+            node: changed[node]
             | {
                 "networks": {
                     "raft": {"ipv4_address": str(addresses[node]), "aliases": [f"{node}-raft"]}

@@ -185,10 +185,13 @@ class DockerTarget(Impairing):
         return set(self._containers) - before
 
     async def flip_bit(self, node: str, kind: Kind) -> str:
-        return await self._at_disk(node, "flip", "/data", kind)
+        return await self._at_disk(node, "disk_corruption", "flip", "/data", kind)
 
     async def put_disk_aside(self, node: str) -> None:
-        await self._at_disk(node, "aside", "/data")
+        await self._at_disk(node, "disk_corruption", "aside", "/data")
+
+    async def restore_before(self, node: str, index: int) -> None:
+        await self._at_disk(node, "rescue", "/data", str(index), *self._setting.program_of(node))
 
     # Network links.
 
@@ -318,15 +321,15 @@ class DockerTarget(Impairing):
     async def _do(self, action: Callable[..., Any], name: str, *arguments: Any) -> None:
         await asyncio.to_thread(action, self._containers[name], *arguments)
 
-    async def _at_disk(self, node: str, *arguments: str) -> str:
-        """Run `disk_corruption` in a container that shares the disk of a stopped node."""
+    async def _at_disk(self, node: str, module: str, *arguments: str) -> str:
+        """Run a *module* of the lab in a container that shares the disk of a stopped node."""
         if not self.has_ended(node):
             raise Unsupported(f"{node} is running and uses its disk: kill it first")
         container = self._containers[node]
         status, said = await asyncio.to_thread(
             self._engine.run_beside,
             self._plan.image,
-            ["python", "-m", "quorate.chaos.lab.disk_corruption", *arguments],
+            ["python", "-m", f"quorate.chaos.lab.{module}", *arguments],
             container=container,
             volumes_from=[container],
             network_mode="none",

@@ -16,7 +16,7 @@ from dataclasses import replace
 from itertools import permutations
 from pathlib import Path
 
-from quorate.chaos.lab import disk_corruption, undo_journal
+from quorate.chaos.lab import disk_corruption, rescue, undo_journal
 from quorate.chaos.lab.tcp_proxy import BOTH, Direction, Fault, Relay
 from quorate.chaos.lab.undo_journal import Identity, Journal, Left
 from quorate.chaos.targets.target import WELL, Condition, Impairing, Kind, NetworkLink, Unsupported
@@ -148,6 +148,10 @@ class LocalTarget(Impairing):
 
     async def put_disk_aside(self, node: str) -> None:
         disk_corruption.put_aside(self._disk_of(node))
+
+    async def restore_before(self, node: str, index: int) -> None:
+        program = self.cluster.programs.get(node, self.cluster.settings.node_program)
+        await asyncio.to_thread(rescue.restore_before, self._disk_of(node), index, program)
 
     # Network links.
 

@@ -126,6 +126,15 @@ class Target(Protocol):
         data again from the other nodes.
         """
 
+    async def restore_before(self, node: str, index: int) -> None:
+        """Replace the data of a node that has ended by its state before the log entry *index*.
+
+        The node then starts a new cluster, in maintenance mode. The other nodes need empty disks.
+
+        Raises:
+            QuorateError: the node is running, or the backup or the restore has failed.
+        """
+
     # Faults on the network links between nodes. `mend` undoes them; `held_back` shows their effect.
 
     async def cut(self, links: Iterable[NetworkLink]) -> None:

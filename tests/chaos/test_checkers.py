@@ -298,6 +298,24 @@ def test_a_fault_that_did_not_bite_leaves_the_run_in_doubt(run: Any) -> None:
     assert "packets_dropped" in verdict.why
 
 
+@pytest.mark.parametrize(("restored_at", "status"), [(2.0, Status.HELD), (4.0, Status.BROKEN)])
+def test_only_a_restored_cluster_may_use_a_term_again(restored_at, status):
+    sights = [Sight(at, node, "leader", 2, 0, 0, "") for at, node in ((1, "node1"), (3, "node2"))]
+
+    assert KNOWN["raft"].check(Evidence(sights=sights, restores=[restored_at])).status is status
+
+
+@pytest.mark.parametrize(
+    ("trouble", "status"),
+    [("halted", Status.HELD), ("diverged", Status.BROKEN), ("disputed", Status.BROKEN)],
+)
+def test_only_the_hash_of_a_halted_node_is_not_compared(trouble, status):
+    sights = [Sight(1.0, node, "follower", 1, 7, 7, "aa") for node in ("node1", "node2")]
+    sights.append(Sight(1.0, "node3", "follower", 1, 7, 7, "bb", trouble=trouble))
+
+    assert KNOWN["replicas"].check(Evidence(sights=sights)).status is status
+
+
 def test_a_node_that_was_given_an_empty_disk_may_begin_with_an_older_term(run: Any) -> None:
     node, at = run.sights[-1].node, run.sights[-1].at
     sights = [*run.sights, run.sights[-1]._replace(at=at + 2, term=0)]

@@ -1,6 +1,6 @@
 """Every experiment passes on local processes, and fails with `--break`.
 
-These runs take a quarter of an hour, so all but one belong to `make search`.
+These runs take twenty minutes, so all but one belong to `make search`.
 """
 
 from __future__ import annotations
@@ -67,7 +67,8 @@ def test_every_sheet_asks_explains_and_can_be_broken() -> None:
 
 
 def test_every_bug_that_a_sheet_asks_for_can_be_planted() -> None:
-    wanted = {sheet.broken.bug for sheet in SHEETS.values()} - {None}
+    settings = [each for sheet in SHEETS.values() for each in (sheet.setting, sheet.broken)]
+    wanted = {bug for setting in settings if setting.bug for bug in setting.bug.split(",")}
 
     assert wanted
     assert wanted <= {*LESSONS, *bugs()}
@@ -82,7 +83,7 @@ def test_a_bug_of_the_exercises_finds_the_rule_that_it_takes_away(name: str) -> 
 
 def test_the_course_tells_of_every_experiment() -> None:
     course = Path(__file__).parents[2] / "docs" / "exercises"
-    chapters = [file.read_text() for file in course.glob("[1-6]-*.md")]
+    chapters = [file.read_text() for file in course.glob("[1-69]-*.md")]
     index = (course / "README.md").read_text()
 
     for sheet in SHEETS.values():

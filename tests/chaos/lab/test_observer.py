@@ -41,6 +41,20 @@ def test_a_leader_that_steps_down_is_told() -> None:
     assert told(before, sight("node1")) == ["node1 no longer leads; it follows node2 in term 3"]
 
 
+def test_a_node_that_goes_out_of_service_is_told_once_and_so_is_its_healing() -> None:
+    out = sight("node1", trouble="diverged")
+
+    assert told(sight("node1"), out) == ["node1 has diverged, and is out of service"]
+    assert told(out, out) == []
+    assert told(out, sight("node1", heals=1)) == ["node1 is healed, and serves again"]
+
+
+def test_a_node_in_a_dispute_is_not_called_out_of_service() -> None:
+    assert told(sight("node1"), sight("node1", trouble="disputed")) == [
+        "node1 finds no majority of nodes that have the same state"
+    ]
+
+
 def test_a_node_that_falls_silent_and_answers_again_is_told() -> None:
     assert told(sight("node1"), None) == ["node1 does not answer"]
     assert told(None, sight("node1")) == ["node1 answers; it follows node2 in term 3"]

@@ -311,6 +311,19 @@ def test_workers_have_lanes_with_their_tasks_and_faults() -> None:
     assert [each for each in parsed.all("path") if each["class"] == "run lost"]
 
 
+def test_the_chart_shows_when_a_node_was_out_of_service() -> None:
+    record = held_record()
+    sights = [
+        sight._replace(trouble="halted") if sight.node == "node2" else sight
+        for sight in record.evidence.sights
+    ]
+
+    assert "out of service" not in page(record)
+    assert "out of service" in page(
+        replace(record, evidence=replace(record.evidence, sights=sights))
+    )
+
+
 def test_the_legend_explains_only_the_runs_that_are_drawn() -> None:
     record = held_record()
     runs = [WorkerRun("worker1", "a", 4.0, 6.0, "cancelled")]

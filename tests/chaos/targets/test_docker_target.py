@@ -113,6 +113,15 @@ def test_a_bug_is_planted_in_every_node_and_in_no_worker() -> None:
     assert "entrypoint" not in services["worker"]
 
 
+def test_a_bug_can_be_planted_in_one_node_alone() -> None:
+    setting = Setting(bug="id-reversed", buggy_node="node2")
+
+    services = overrides(PLAN._replace(setting=setting))["services"]
+
+    assert services["node1"]["entrypoint"] == ["python", "-m", "quorate"]
+    assert services["node2"]["entrypoint"][-1] == "id-reversed"
+
+
 def test_nobodys_settings_but_the_plans_reach_compose(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("QUORATE_PORT1", "1")
     monkeypatch.setenv("COMPOSE_PROFILES", "metrics")

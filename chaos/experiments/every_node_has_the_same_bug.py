@@ -1,0 +1,109 @@
+"""One task makes every node halt: a restart does not help, but the state before it is whole."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+from quorate.chaos.checkers.evidence import EVERYONE
+from quorate.chaos.experiments.sheet import PROMISES, Sheet
+from quorate.chaos.lab.history import Row, Type
+from quorate.chaos.lab.lab import START_SECONDS, Lab, submission
+from quorate.chaos.lab.observer import told
+from quorate.chaos.lab.recording_client import Process
+from quorate.chaos.lab.setting import POISON, Setting
+from quorate.node.local.cluster import wait_until
+
+BUGGY = Setting(bug="submission-raises")
+# These checkers need every event. The last ones before the halt may not have reached the lab, and a
+# restored cluster does not have them.
+_NEED_ALL_EVENTS = ("fence", "lease", "transitions", "conservation", "order and priority")
+
+
+async def method(lab: Lab) -> None:
+    leader = await lab.observer.leader()
+    lab.say(f"steady state: {leader} leads; clients write through every node")
+    poison = submission(type=POISON)
+
+    def halted() -> int:
+        return len({sight.node for sight in lab.observer.sights if sight.is_out})
+
+    async with lab.traffic(clients=6):
+        await asyncio.sleep(2)
+        async with lab.bug_set_off(EVERYONE, halted):
+            lab.say(f"a client submits a task of the type {POISON}, for which every node has a bug")
+            row = await lab.client.ask(Process("culprit"), "submit", poison, node=leader)
+            lab.expect("the task is not acknowledged", told(row), is_met=row.type is not Type.OK)
+            index = await _expect_halt(lab, "all nodes halt at the same log entry")
+            await asyncio.gather(*map(lab.restart, lab.target.nodes))
+            await _expect_halt(lab, "after a restart, they halt there again", at=index)
+            await lab.restore_before(index)
+            await _resume(lab)
+        row = await _repeat(lab, poison)
+        lab.expect(
+            "the client repeats its task, and the cluster refuses it",
+            told(row),
+            is_met=row.value == "type_refused",
+        )
+        await asyncio.sleep(2)
+
+
+async def _expect_halt(lab: Lab, expected: str, *, at: int | None = None) -> int:
+    """Wait until every node has halted, and return the index of the entry that raised."""
+
+    async def troubles() -> list[Any]:
+        try:
+            found = [(await lab.page(node, "/cluster"))["trouble"] for node in lab.target.nodes]
+        except TimeoutError:
+            return []  # A node is still starting.
+        return found if all(found) else []
+
+    found = await wait_until(troubles, what="every node to halt", timeout_seconds=START_SECONDS)
+    index: int = at or found[0]["index"]
+    lab.expect(
+        expected,
+        "; ".join(sorted({each["message"].partition(". ")[0] for each in found})),
+        is_met=all((each["kind"], each["index"]) == ("halted", index) for each in found),
+    )
+    return index
+
+
+async def _resume(lab: Lab) -> None:
+    """Remove the cause, end the maintenance mode, and start the workers."""
+    if lab.setting.is_cause_removed:
+        await lab.operate("refuse_type", type=POISON)
+        lab.say(f"quorate maintenance refuse {POISON}")
+    await lab.operate("end_maintenance")
+    lab.say("quorate maintenance off; the workers are started")
+    await lab.target.revive_all()
+
+
+async def _repeat(lab: Lab, task: dict[str, Any]) -> Row:
+    """Submit *task* again, as a client does that has not had a final answer."""
+    return await lab.client.ask(
+        Process("repeater"), "submit", task, node=await lab.observer.leader()
+    )
+
+
+SHEET = Sheet(
+    name="every-node-has-the-same-bug",
+    question="One task raises an exception in every node. How does the cluster get back to work?",
+    prediction="Do three nodes help against this? Does a restart? Is an acknowledged task lost?",
+    explanation=(
+        "All nodes run the same program on the same log, so they all fail at the same entry, also"
+        " after a restart. They halt there, and skip nothing. No request in that entry or a later"
+        " one was acknowledged, so the state before the entry has every acknowledged task. The"
+        " operator starts a new cluster from that state, in maintenance mode, and refuses the"
+        " task's type before clients may submit again."
+    ),
+    method=method,
+    setting=BUGGY,
+    broken=BUGGY._replace(is_cause_removed=False),
+    why_broken=(
+        "The operator restores the cluster, but does not refuse the task's type. The client had no"
+        " answer, so it submits its task again, and all nodes halt again."
+    ),
+    promises=tuple(name for name in PROMISES if name not in _NEED_ALL_EVENTS),
+    reason="the nodes halted, and a new cluster went on from the state before that task",
+    reason_broken="the client repeated its task, and the restored cluster halted too",
+)

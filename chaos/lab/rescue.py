@@ -1,0 +1,58 @@
+"""Take a stopped node back to its state before a log entry, with the commands of the manual.
+
+The module can also be run as a program, inside a container that mounts the node's disk:
+`python -m quorate.chaos.lab.rescue DIRECTORY INDEX PROGRAM…`. If a command fails, it prints why to
+standard error and exits with status 2.
+"""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+
+from quorate.chaos.lab.disk_corruption import put_aside
+from quorate.cluster.errors import QuorateError, StorageError
+from quorate.node.local.child_process import PYTHON
+from quorate.node.terminal import echo
+
+
+def restore_before(directory: Path, index: int, program: Sequence[str]) -> None:
+    """Move the data aside, and restore its state before the entry *index* in maintenance mode.
+
+    *program* is what the node runs, so that the commands have the same bug as the node.
+
+    Raises:
+        StorageError: a command has failed. The message has its output.
+    """
+    halted = directory / put_aside(directory)
+    backup, restored = halted / "rescue.backup", halted / "restored"
+    _run(program, "backup", str(backup), "--data", str(halted), "--until", str(index))
+    # A restore needs an empty directory, and a container can write only inside the node's.
+    _run(program, "restore", str(backup), "--data", str(restored), "--maintenance")
+    for path in list(restored.iterdir()):
+        path.rename(directory / path.name)
+
+
+def _run(program: Sequence[str], command: str, *arguments: str) -> None:
+    done = subprocess.run(  # noqa: S603 - Our own commands.
+        [*PYTHON, *program, command, *arguments], capture_output=True, text=True, check=False
+    )
+    if done.returncode:
+        raise StorageError(f"`quorate {command}` failed: {done.stderr.strip()}")
+
+
+def main() -> int:
+    """Restore the directory that the arguments name."""
+    directory, index, *program = sys.argv[1:]
+    try:
+        restore_before(Path(directory), int(index), program)
+    except QuorateError as error:
+        echo(error, err=True)
+        return 2
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
