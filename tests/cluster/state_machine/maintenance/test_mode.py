@@ -6,6 +6,7 @@ from quorate.cluster.state_machine import new_cluster
 from quorate.cluster.state_machine.archiving.awaited import EndAwaited
 from quorate.cluster.state_machine.archiving.removals import PlanRemovals
 from quorate.cluster.state_machine.commands import Noted, RaiseVersion, Refusal, Signed
+from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import Deadline
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance, EndMaintenance
@@ -242,3 +243,11 @@ def test_restoring_a_held_state_also_holds_the_operations_that_began_in_the_mode
 
     view = large.machine.answer(GetOperation("own"))
     assert (view.is_held, view.done) == (True, 1_000)
+
+
+def test_a_hidden_operation_is_refused_like_an_unknown_one(driver):
+    command = CancelOperation("none")
+
+    (item,) = COMMANDS[CancelOperation].scope(command)
+
+    assert (item.query, item.unknown) == (GetOperation("none"), driver.do(command))
