@@ -22,6 +22,7 @@ from quorate.cluster.errors import QuorateError
 from quorate.cluster.replication.upgrade import Upgrade
 from quorate.cluster.state_machine.commands import Tick
 from quorate.cluster.state_machine.records.archive import ArchiveSettings
+from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.node.backups import BackupSettings
 from quorate.node.doctor.checks import examine
 from quorate.node.doctor.findings import Level
@@ -380,6 +381,8 @@ async def one_of_two_nodes_diverges(nodes):
 @case("NoWorkers", size=3)
 async def the_last_worker_leaves(nodes):
     await nodes.call("DELETE", nodes.worker)
+    for replica in nodes.replicas.values():
+        await replica.read(GetCounts())  # Every node must have applied it before the scrape.
 
 
 @case("TasksWaitLong", size=3)
