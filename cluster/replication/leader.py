@@ -65,6 +65,7 @@ class Duty(IntEnum):
     ARCHIVE_REMOVALS = 7
     ARCHIVE_DEPENDENCIES = 8
     ARCHIVE_CHILDREN = 9
+    ARCHIVE_REPAIRS = 10
 
 
 # These wait while the cluster is in maintenance mode. The state machine itself decides which timers

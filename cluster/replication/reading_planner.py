@@ -11,7 +11,7 @@ from quorate.cluster.errors import BodyUnavailable
 from quorate.cluster.replication.body_reads import BodyReads
 from quorate.cluster.replication.leader import Duty, Sequencer
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS
-from quorate.cluster.state_machine.archiving import removals
+from quorate.cluster.state_machine.archiving import lost_blocks, removals, repairs
 from quorate.cluster.state_machine.archiving.awaited import PlanAwaited
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.machine import StateMachine
@@ -48,7 +48,7 @@ def all_work(
             "searching the archive for a bulk action",
             Duty.ARCHIVE_ACTIONS,
             archived_tasks.waiting,
-            archived_tasks.PlanAction,
+            lambda: lost_blocks.PlanOperation(lost, is_paused),
         ),
         ReadingWork(
             "removing archived tasks",
@@ -67,6 +67,12 @@ def all_work(
             Duty.ARCHIVE_CHILDREN,
             kept_children.needs_rows,
             kept_children.PlanReleases,
+        ),
+        ReadingWork(
+            "repairing the archive",
+            Duty.ARCHIVE_REPAIRS,
+            lambda state: lost() and state.archive.blocks,
+            lambda: repairs.PlanRepairs(lost, is_paused),
         ),
     )
 

@@ -3,8 +3,10 @@
 
 import quorate.cluster.state_machine.archive.commands
 import quorate.cluster.state_machine.archiving.awaited
+import quorate.cluster.state_machine.archiving.lost_blocks
 import quorate.cluster.state_machine.archiving.part
 import quorate.cluster.state_machine.archiving.removals
+import quorate.cluster.state_machine.archiving.repairs
 import quorate.cluster.state_machine.calendar
 import quorate.cluster.state_machine.disk.part
 import quorate.cluster.state_machine.event_queries

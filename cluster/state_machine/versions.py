@@ -97,9 +97,12 @@ Version 5:
 - An operator can hold the cluster in maintenance mode, refuse a task type (`maintenance/`), and
   cancel an operation (`bulk_operations.cancel`).
 - A task is refused if its type's `notify` or `meta` is hidden from its submitter (`Submit`).
-- A block of the archive ends at an encoded size, and sealing waits while the disk quota is exceeded
+- A block of the archive ends at an encoded size, and sealing slows down or waits on a full disk
   (`archiving/sealing.py`). Larger blocks give up rows to be rewritten (`archiving/removals.py`).
+- A submission needs room for the `meta` that its tasks get from their type (`quota.claim`).
 - A snapshot has the options that tasks share only once (`tasks/part.py`).
+- A deletion can select the tasks whose bodies no member has, and counts those of the lost blocks
+  that it drops (`lost_blocks.py`). Lost pages of the index are rebuilt (`archiving/repairs.py`).
 """
 
 from __future__ import annotations

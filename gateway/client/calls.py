@@ -139,6 +139,12 @@ class ActionFilters(TaskFilters, total=False):
     all: bool
 
 
+class DeletionFilters(ActionFilters, total=False):
+    """Filters for a deletion of many tasks."""
+
+    damaged: Literal[True]  # Tasks that depend on data which is damaged on all members.
+
+
 _DATES = frozenset({"created_after", "created_before", "finished_after", "finished_before"})
 
 
@@ -290,12 +296,12 @@ class Pages(Calls):
         """Start cancelling all unfinished tasks that match. Returns the operation's id."""
         return await self._act_on_tasks("cancel_tasks", filters)
 
-    async def delete_tasks(self, **filters: Unpack[ActionFilters]) -> str:
+    async def delete_tasks(self, **filters: Unpack[DeletionFilters]) -> str:
         """Start deleting all tasks that match, except running ones. Returns the operation's id."""
         return await self._act_on_tasks("delete_tasks", filters)
 
     async def count_tasks(
-        self, action: Literal["retry", "cancel", "delete"], **filters: Unpack[ActionFilters]
+        self, action: Literal["retry", "cancel", "delete"], **filters: Unpack[DeletionFilters]
     ) -> int:
         """Return how many tasks `retry_tasks`, `cancel_tasks` or `delete_tasks` would change."""
         body = {**as_members(filters), "dry_run": True, "id": new_id()}

@@ -11,7 +11,7 @@ import asyncio
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import replace
-from typing import Annotated, NamedTuple, TypedDict, TypeVar
+from typing import Annotated, Any, NamedTuple, TypedDict, TypeVar
 
 from quorate.cluster.results import Answered, Consistency
 from quorate.cluster.state_machine.event_queries import GetEventSpan
@@ -21,7 +21,7 @@ from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.error_patterns import pattern_of
-from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
+from quorate.cluster.state_machine.records.task_filter import ANY_TASK, DAMAGED_FROM, TaskFilter
 from quorate.cluster.state_machine.searches.failures import (
     FAILURE_STEP_MS,
     FailureGroup,
@@ -116,6 +116,13 @@ def _check_members() -> Check[tuple[tuple[str, str], ...]]:
     return Check(read, {**_check_pairs.schema, "minProperties": 1})
 
 
+def _check_true(value: object) -> bool:
+    """`false` would read as "only the others", and must not select all tasks."""
+    if value is not True:
+        raise field_types.refused("must be true, or be left out")
+    return True
+
+
 STATUS = Field("status", field_types.one_of(STATUSES), "Filter by status.")
 QUEUE = Field("queue", check_name, "Filter by queue.")
 TYPE = Field("type", check_type, "Filter by task type.")
@@ -158,6 +165,11 @@ ORIGIN = Field("origin", field_types.uuid, "Only tasks that the handler of this 
 PARENT = Field("parent", field_types.uuid, "Only the children of this task.")
 SIGNAL = Field("signal", check_signal_name, "Only tasks that are blocked on a signal of this name.")
 NEEDS_LIMIT = Field("needs_limit", check_name, "Only unfinished tasks that list this limit.")
+DAMAGED = Field(
+    "damaged",
+    Check(_check_true, {"type": "boolean", "const": True}),
+    "`true`: only tasks with a value, or a place in the archive, that is damaged on all members.",
+)
 _RELATED = (
     QUEUE,
     TYPE,
@@ -211,6 +223,7 @@ def _filter_of(members: Members) -> TaskFilter:
         parent=members.get(PARENT, None),
         signal=members.get(SIGNAL, None),
         needs_limit=members.get(NEEDS_LIMIT, None),
+        is_damaged=members.get(DAMAGED, False),
     )
 
 
@@ -397,13 +410,13 @@ ActionResponse = Annotated[
 ]
 
 
-def _action_shape(name: str, *statuses: TaskStatus) -> Shape:
+def _action_shape(name: str, *statuses: TaskStatus, more: tuple[Field[Any], ...] = ()) -> Shape:
     """Build the request schema for a bulk action on tasks with these *statuses*.
 
     The body must contain either filters or `all`.
     """
     status = field_types.one_of({status.value: status for status in statuses})
-    fields = (Field(STATUS.name, status, STATUS.description), *_MEMBERS)
+    fields = (Field(STATUS.name, status, STATUS.description), *_MEMBERS, *more)
     some = {"anyOf": [{"required": [field.name]} for field in fields]}
     rule: Schema = {
         "oneOf": [
@@ -450,7 +463,9 @@ def _action_route(
 
 _RETRY = _action_shape("TaskRetry", TaskStatus.FAILED, TaskStatus.CANCELLED, TaskStatus.EXPIRED)
 _CANCELLATION = _action_shape("TaskCancellation", *(s for s in TaskStatus if not s.is_final))
-_DELETION = _action_shape("TaskDeletion", *(s for s in TaskStatus if s != TaskStatus.PROCESSING))
+_DELETION = _action_shape(
+    "TaskDeletion", *(s for s in TaskStatus if s != TaskStatus.PROCESSING), more=(DAMAGED,)
+)
 
 
 @_action_route("/retry", OperationKind.RETRY, _RETRY)
@@ -477,7 +492,8 @@ async def _act(call: Call, action: _Action) -> Reply[ActionResponse]:
     """Start the operation. A dry run only counts its tasks, which works under all rules."""
     command, is_dry_run = action
     if is_dry_run:
-        return await _count(call.service, CountTasks(command.action, command.filter))
+        query = CountTasks(command.action, command.filter, lost=call.service.replica.reads.lost)
+        return await _count(call.service, query)
     await call.service.check_rules(FILTERS_FROM, "this action")
     if command.filter.origin is not None:
         await call.service.check_rules(OPTIONS["origin"].since, "an action with the filter origin")
@@ -485,6 +501,8 @@ async def _act(call: Call, action: _Action) -> Reply[ActionResponse]:
         await call.service.check_rules(STEPS_FROM, "an action with the filter parent or signal")
     if command.filter.needs_limit is not None:
         await call.service.check_rules(STEPS_FROM, "an action with the filter needs_limit")
+    if command.filter.is_damaged:
+        await call.service.check_rules(DAMAGED_FROM, "an action with the filter damaged")
     return await started(call, command)
 
 

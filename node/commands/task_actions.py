@@ -130,13 +130,16 @@ async def _ask_about_signals(client: Client, task_id: str, step: str | None) -> 
 @click.command(short_help="Delete tasks permanently.")
 @_ids
 @filter_options()
+@click.option("--damaged", is_flag=True, help="Only tasks whose data is damaged on all members.")
 @_all
 @_dry_run
 @yes_option
 @wait_option
 @client_options
-def delete(**given: Any) -> int:
+def delete(*, damaged: bool, **given: Any) -> int:
     """Permanently delete tasks by their IDs or by filters, except running ones."""
+    if damaged:
+        given["filters"]["damaged"] = True
     return _run(_DELETE, **given)
 
 

@@ -9,12 +9,14 @@ from quorate.cluster.replication.log_reader import describe
 from quorate.cluster.state_machine.archive.blocks import Written
 from quorate.cluster.state_machine.archive.commands import WithRows
 from quorate.cluster.state_machine.archiving.awaited import EndAwaited
+from quorate.cluster.state_machine.archiving.lost_blocks import DropBlocks
 from quorate.cluster.state_machine.archiving.part import SetArchive
 from quorate.cluster.state_machine.archiving.removals import (
     BlockChange,
     RemoveArchived,
     RestoreRows,
 )
+from quorate.cluster.state_machine.archiving.repairs import RebuildPage
 from quorate.cluster.state_machine.commands import (
     NoteChange,
     RaiseVersion,
@@ -158,6 +160,8 @@ WRITTEN = {
     AcceptType("t"): "924ba174",
     CancelOperation("o"): "934ca16fa764656661756c74",
     RestoreRows(): "913e",
+    DropBlocks("o", (1,)): "933fa16f9101",
+    RebuildPage(1, 2, 3, 4, 5, 6, b"p"): "9840010203040506c40170",
     SetArchive(ArchiveSettings(1, 2, 3, 4, 5)): "9239950102030405",
     SetCalendar(-100): "9217d09c",
     Submit((TASK,)): "92019197a430313930c40200ffc43b97a6726573697a65b06170706c69636174696f6e"

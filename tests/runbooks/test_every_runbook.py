@@ -17,7 +17,7 @@ ELSEWHERE = {
     "kubernetes.md#change-the-number-of-nodes": "tests/docker/test_kubernetes_pods.py",
     "kubernetes.md#upgrade": "tests/docker/test_kubernetes_pods.py",
     "kubernetes.md#when-something-fails": "tests/docker/test_kubernetes_pods.py",
-    "alerts.md#quoratebodiesmissing": "tests/gateway/test_cold_bodies.py",
+    "alerts.md#quoratebodiesmissing": "tests/test_damaged_bodies.py",
 }
 # These only name a command, or are meant to delete everything.
 NO_RUNBOOKS = {"access.md#roles", "kubernetes.md#remove"}

@@ -6,6 +6,7 @@ import shutil
 import pytest
 
 from quorate.cluster import codec
+from quorate.cluster.results import Consistency
 from quorate.cluster.snapshots import file
 from quorate.cluster.snapshots.offline import read_directory
 from quorate.cluster.snapshots.restore import read_backup, restore
@@ -69,11 +70,11 @@ async def reach_the_quota(nodes, root):
     return ids
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_a_cluster_whose_leaders_die_of_a_rewrite_serves_with_the_same_rules(
     released_root, make_nodes
 ):
-    nodes = make_nodes(**OPTIONS)
+    nodes = make_nodes(size=2, **OPTIONS)
     ids = await reach_the_quota(nodes, released_root)
 
     async def has_died():
@@ -91,13 +92,13 @@ async def test_a_cluster_whose_leaders_die_of_a_rewrite_serves_with_the_same_rul
 
     await nodes.until(has_evicted, "the eviction", seconds=120)
     await propose(nodes, a_task("new"))
-    found = await nodes["node3"].ask("tasks", ids=[ids[-ROWS], ids[-1], "new"], **PATIENCE)
+    found = await nodes["node1"].ask("tasks", ids=[ids[-ROWS], ids[-1], "new"], **PATIENCE)
     assert [each and each[0] for each in found["tasks"]] == [None, "expired", "pending"]
     statuses = await nodes.whole()
     assert {(each["rules_version"], each["state_hash"]) for each in statuses} == {
         (4, statuses[0]["state_hash"])
     }
-    assert (len(statuses), nodes.count_lines("upkeep failed")) == (3, 0)
+    assert (len(statuses), nodes.count_lines("upkeep failed")) == (2, 0)
 
 
 @pytest.mark.integration
@@ -112,13 +113,16 @@ async def test_a_log_entry_that_exceeds_a_frame_reaches_a_new_member(released_ro
 
     await nodes.until(is_logged, "the entry")
     await nodes.close()
-    both = Cluster(2, nodes.data["node1"].parent, {"snapshot_bytes": 1 << 30})
+    # Both nodes share this event loop, which the entry blocks for seconds.
+    options = {"snapshot_bytes": 1 << 30, "election_seconds": 8}
+    both = Cluster(2, nodes.data["node1"].parent, options)
     joiner, both.addresses = both.addresses["node2"], dict(nodes.addresses)
     try:
         first = await both.start("node1")
         both.addresses = {**nodes.addresses, "node2": joiner}
         second = await both.start("node2")
 
+        await first.wait_readable(Consistency.LINEARIZABLE, 0, 60)
         await first.add_member("node2", joiner)
 
         assert (await second.read(GetTask(ids[-1]), **PATIENCE)).value.status == "expired"

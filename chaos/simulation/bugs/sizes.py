@@ -8,6 +8,7 @@ from typing import Any
 from quorate.chaos.simulation.bugs.patching import constant, planted, replace
 from quorate.cluster.replication import upkeep_failures
 from quorate.cluster.replication.upkeep_failures import UpkeepFailures
+from quorate.cluster.state_machine.archive import damage
 from quorate.cluster.state_machine.archiving import removals, sealing
 from quorate.cluster.state_machine.operations import archived_tasks
 from quorate.cluster.state_machine.records.archive import NEVER
@@ -36,6 +37,16 @@ def _specs_not_counted(stack: ExitStack) -> None:
 @planted("sealing-outruns-eviction", removes="sealing waits on a full disk", profile=_FULL)
 def _sealing_outruns_eviction(stack: ExitStack) -> None:
     replace(stack, sealing, "_waits_for_eviction", constant(value=False))
+
+
+@planted("sealing-never-rests", removes="rows outgrow their tasks slowly", profile=_FULL)
+def _sealing_never_rests(stack: ExitStack) -> None:
+    replace(stack, sealing, "_rest", constant(None))
+
+
+@planted("all-taken-for-damaged", removes="only damaged tasks match the filter", profile=_PROFILE)
+def _all_taken_for_damaged(stack: ExitStack) -> None:
+    replace(stack, damage, "is_damaged", constant(value=True))
 
 
 @planted("oversized-rewritten", removes="a rewrite must fit into an entry", profile=_UPGRADED)

@@ -17,7 +17,7 @@ from quorate.cluster.state_machine.new_task import NewTask, Policy, TaskSpec, Ty
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.archive import ARCHIVE_FROM
-from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.records.task_filter import DAMAGED_FROM, TaskFilter
 from quorate.cluster.state_machine.schedules.commands import PutSchedule
 from quorate.cluster.state_machine.schedules.records import Definition, Timing
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
@@ -88,6 +88,7 @@ class Maximizer(Submitter):
             self._put_schedule: 8.0,
             self._touch_some: 1.5,
             self._act_on_many: 6.0,
+            self._delete_damaged: 4.0,
         }
         await asyncio.gather(*(self._repeat(job, seconds) for job, seconds in pauses.items()))
 
@@ -134,6 +135,12 @@ class Maximizer(Submitter):
     async def _act_on_many(self) -> None:
         action = self.dice.choice((OperationKind.RETRY, OperationKind.DELETE))
         await self._propose(ActOnTasks(self._name(), action, TaskFilter(queue=UNSERVED)))
+
+    async def _delete_damaged(self) -> None:
+        """No fault damages a body on all nodes, so this must delete nothing."""
+        if self.knows(DAMAGED_FROM):
+            wanted = TaskFilter(is_damaged=True)
+            await self._propose(ActOnTasks(self._name(), OperationKind.DELETE, wanted))
 
     def _name(self) -> str:
         return f"{self.name}-{next(self._numbers)}"

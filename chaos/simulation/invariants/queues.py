@@ -104,6 +104,8 @@ class _Begun(NamedTuple):
             if command.action is OperationKind.CANCEL and task.is_cancelling:
                 return False
             wanted = command.filter
+            if wanted.is_damaged:
+                return False  # No run that uses this filter damages a body.
             is_wanted = wanted.queue in (None, queue) and wanted.status in (None, status)
             if not task.spec.type:  # It came and went in one entry, so nothing more is known.
                 return is_wanted and status in _CHANGED_BY[command.action]

@@ -6,6 +6,7 @@ It measures the bytes that nodes send and store, and takes no limit or parser fr
 from __future__ import annotations
 
 import struct
+from collections import Counter
 from collections.abc import Iterator
 from itertools import islice
 from typing import TYPE_CHECKING
@@ -53,7 +54,10 @@ class SizePromises:
         disk = node.host.disk
         used = sum(len(file.content) for file in disk.files.values())
         if self._plan.shrinks > 1 and used > max(self._plan.disk_quotas, default=used):
-            self._judge.broken(DISK, f"{node.name} has {used:,} bytes of files")
+            kinds: Counter[str] = Counter()
+            for name, file in disk.files.items():
+                kinds[name.rpartition(".")[2]] += len(file.content)
+            self._judge.broken(DISK, f"{node.name} has {used:,} bytes: {kinds.most_common(3)}")
         for name, file in disk.files.items():
             if name.endswith(".snapshot") and not disk.damage:
                 size = max(_frame_sizes(file.content), default=0)

@@ -21,6 +21,7 @@ from quorate.cluster.state_machine.new_task import (
     values_of_spec,
 )
 from quorate.cluster.state_machine.packing import Packer
+from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.records import disk_use, step_rows
 from quorate.cluster.state_machine.records.archive import TaskClass
 from quorate.cluster.state_machine.records.namespaces import Namespace
@@ -76,6 +77,16 @@ def pack(packer: Packer, task: Task, packed_spec: bytes) -> bytes:
             None if run.steps is None else _values_of_steps(run.steps),
         )
     )  # fmt: skip
+
+
+def bodies_of(task: Task) -> list[Stored]:
+    """The stored bodies to which a task refers, whether or not it has ended."""
+    packer = Packer()
+    if task.run is None:
+        packer.pack(task.payload)
+    else:
+        pack(packer, task, b"")
+    return packer.seen
 
 
 def unpack(row: bytes) -> Task:

@@ -8,15 +8,16 @@ again with the loaded blocks gets no further, and needs no more of them.
 from __future__ import annotations
 
 import heapq
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import islice
 from typing import Final
 
 import msgspec
 
 from quorate.cluster.state_machine import payloads
-from quorate.cluster.state_machine.archive import blocks, rows, terms
+from quorate.cluster.state_machine.archive import blocks, damage, rows, terms
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
+from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import Sees
 from quorate.cluster.state_machine.records.archive import NEVER, Block, Found, PageBlocks, TaskClass
 from quorate.cluster.state_machine.records.archive_index import blocks_in, hash_of
@@ -58,8 +59,15 @@ class Search:
         *,
         sees: Sees | None = None,
         among: Callable[[TaskClass], bool] | None = None,
+        lost: Collection[Stored] = (),
     ) -> None:
-        """*wanted* has wall times. *among* rules out further archived tasks."""
+        """*wanted* has wall times. *among* rules out further archived tasks.
+
+        *lost* are the bodies that no member has.
+        """
+        self._lost = lost
+        self._lost_ranges = damage.ranges_of(lost) if wanted.is_damaged else None
+        wanted = wanted._replace(is_damaged=False)
         self._state = state
         self._namespace = state.namespace(namespace)
         self._wanted = wanted
@@ -93,19 +101,41 @@ class Search:
     def count_covered(self) -> int:
         """The number of matches in the blocks whose summaries tell it."""
         covered = filter(self._is_covered, self._state.archive.blocks.values())
+        if self._lost_ranges is not None:
+            return sum([block.count for block in self.lost_blocks()])
         if not self._classes or not self._has_summed_filters():
             return 0
         return sum([n for each in covered for of, n in each.classes.items() if of in self._classes])
 
+    def lost_blocks(self) -> list[Block]:
+        """The blocks that no member has, and whose summaries show that all their tasks match."""
+        if not (self._lost and self._classes and self._has_summed_filters()):
+            return []
+        return [
+            block
+            for block in self._state.archive.blocks.values()
+            if block.body in self._lost and block.classes and self._is_covered(block)
+            if all(each in self._classes for each in block.classes)
+        ]
+
     def _merged(self, recent: Iterator[Look], old: Iterator[Look], sign: int) -> Iterator[Look]:
-        if not self._classes:
-            return recent
-        # A cursor must not pass a task of the other list that has the same position.
-        return iter(heapq.merge(recent, old, key=lambda at: (sign * at.cursor, at.task is None)))
+        looks = recent
+        if self._classes:
+            # A cursor must not pass a task of the other list that has the same position.
+            looks = iter(
+                heapq.merge(recent, old, key=lambda at: (sign * at.cursor, at.task is None))
+            )
+        return looks if self._lost_ranges is None else map(self._if_damaged, looks)
+
+    def _if_damaged(self, look: Look) -> Look:
+        if look.task is None:
+            return look
+        task = look.task if damage.is_damaged(look.task, self._lost) else None
+        return look._replace(task=task, examined=look.examined + ROW_WORK)
 
     def _by_number(self, bound: int, sign: int) -> Iterator[Look]:
         self._look_up()
-        if not self._has_summed_filters():
+        if self._lost_ranges is not None or not self._has_summed_filters():
             self.counted_until = 0
         for number, listed in self._pages(bound + sign >> PAGE_BITS, sign):
             low, high = number << PAGE_BITS, (number + 1 << PAGE_BITS) - 1
@@ -178,6 +208,7 @@ class Search:
         wanted = self._wanted
         return (
             (self._indexed is None or block.number in self._indexed)
+            and (self._lost_ranges is None or damage.may_refer_to(block, self._lost_ranges))
             and not block.classes.keys().isdisjoint(self._classes.keys())
             and _is_within(block.created[::-1], wanted.created_from_ms, wanted.created_before_ms)
             and _is_within(block.finished[::-1], wanted.finished_from_ms, wanted.finished_before_ms)

@@ -79,13 +79,16 @@ def _dump_head(state: State) -> Contents:
             (number, section.names.width, section.dated_ids.highest, section.names.swept)
             for number, section in archive.sections.items()
         ],
+        *([archive.rests_until_ms] if archive.rests_until_ms else []),
     )
 
 
 def _load_head(loading: Loading, settings: Row, *values: Any) -> None:
     archive = loading.state.archive
     archive.settings = ArchiveSettings(*settings)
-    archive.newest_block, archive.highest_dated_id, archive.cursors[:], staged, sections = values
+    archive.newest_block, archive.highest_dated_id, archive.cursors[:] = values[:3]
+    staged, sections, *later = values[3:]
+    archive.rests_until_ms = later[0] if later else 0
     for number, size, sort_keys in staged:
         each = archive.staged[number] = Staged()
         each.size, each.sort_keys = size, dict(sort_keys)

@@ -189,9 +189,9 @@ def plan_removals(state: State, query: PlanRemovals) -> Command[Noted] | None:
     """Expired and deleted rows go before any other is evicted. Raises `BlockFailed`."""
     archive, history = state.archive, disk_quota.evicted_archive(state)
     due: Iterable[Block] = takewhile(lambda block: _has_expired(state, block), archive.due)
-    command = _expire(state, query, due, rewrites=history is not None)
+    command = expire(state, query, due, rewrites=history is not None)
     if command is None and history is not None:
-        command = _expire(state, query, archive.to_rewrite.values(), rewrites=True)
+        command = expire(state, query, archive.to_rewrite.values(), rewrites=True)
     if command is None and history is not None:
         need = disk_quota.excess(state) + state.disk.room // SPARE_PARTS
         command = _removal(_evict(state, query, *history, need), disk_quota.EVICTED)
@@ -205,9 +205,10 @@ def _removal(changes: list[BlockChange], why: str | None) -> RemoveArchived | No
     return RemoveArchived(tuple(changes), why) if changes else None
 
 
-def _expire(
+def expire(
     state: State, query: PlanRemovals, due: Iterable[Block], *, rewrites: bool
 ) -> Command[Noted] | None:
+    """Remove the expired rows of the first blocks. With *rewrites*, also rewrite them early."""
     now_ms, changes = state.now.wall_ms, []
     # An oversized block that only needs a rewrite waits for newer rules, or for room in memory.
     may_restore = state.machine_version >= BOUNDED_FROM and not quota.is_memory_short(state)

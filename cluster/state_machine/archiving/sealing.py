@@ -45,6 +45,9 @@ BLOCK_PARTS: Final = 2  # A block ends with the row that takes it to this many t
 HISTORY_PARTS: Final = 4
 RECENT_PARTS: Final = 16  # But ended tasks may always take one in this many, and so may keys.
 SMALLEST_PARTS: Final = 8  # Even if memory is short, a block has one in this many of its rows.
+# On a full disk, rows may outgrow their tasks by the quota, or by this much, within this time.
+_REST_BYTES_MAX: Final = 512 << 20
+_REST_MS: Final = 16_000
 _UNITS_MIN: Final = 500  # A block is sealed only if the entry has this much work left.
 _STAGED_A_UNIT: Final = 16
 _WAKEUPS: Final = 10  # How often tasks are staged within `after_ms`.
@@ -52,6 +55,8 @@ _WAKEUPS: Final = 10  # How often tasks are staged within `after_ms`.
 
 def next_ms(state: State) -> int | None:
     """The wall time at which the next task is staged or the next keys are sealed."""
+    if state.now.wall_ms < state.archive.rests_until_ms:
+        return state.archive.rests_until_ms
     if not _is_enabled(state):
         return None
     times = [_due_ms(state, tasks[0]) for tasks in _unstaged(state, 1) if tasks]
@@ -121,7 +126,10 @@ def _waits_for_eviction(state: State) -> bool:
 
     But dead letters must not be evicted from a full memory while the archive has other tasks.
     """
-    if state.machine_version < BOUNDED_FROM or disk_quota.used(state) <= state.disk.room:
+    is_resting = state.now.wall_ms < state.archive.rests_until_ms
+    if state.machine_version < BOUNDED_FROM:
+        return False
+    if not is_resting and disk_quota.used(state) <= state.disk.room:
         return False
     has_only_dead = state.namespace(DEFAULT_NAMESPACE).ended.first is None
     has_other_history = not all(is_dead for is_dead, _ in state.archive.sizes)
@@ -250,6 +258,20 @@ def _seal(state: State, section: int) -> None:
         summaries.add(state, block)
         _index(state, block, [task.id for task in tasks], terms.of_tasks(tasks))
         _spend(state, state.archive.settings.block_rows * 3 // 4)
+        _rest(state, block, tasks)
+
+
+def _rest(state: State, block: Block, tasks: list[Task]) -> None:
+    """On a full disk, pause after a block that is larger than its tasks were.
+
+    An evicted block leaves the files only after a snapshot. No submission has brought these bytes,
+    so nothing else limits how fast they come.
+    """
+    if state.machine_version >= BOUNDED_FROM and disk_quota.excess(state) > 0:
+        growth = block.body.size - sum([sizes.task_bytes(task) for task in tasks])
+        bytes_a_ms = max(1, min(state.disk.room, _REST_BYTES_MAX) // _REST_MS)
+        if growth > 0:
+            state.archive.rests_until_ms = state.now.wall_ms + growth // bytes_a_ms
 
 
 def _note_last_run(state: State, task: Task) -> None:

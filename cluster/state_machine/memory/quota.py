@@ -19,6 +19,7 @@ from quorate.cluster.state_machine.memory import disk_quota
 from quorate.cluster.state_machine.model import by_sort_key
 from quorate.cluster.state_machine.new_task import NewTask, TaskSpec
 from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.archive import BOUNDED_FROM
 from quorate.cluster.state_machine.records.idempotency import KEY_RETENTION_FROM
 from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.store import Store
@@ -40,15 +41,21 @@ def claim(state: State, tasks: list[NewTask], *, keys: int, later: int = 0) -> R
     """Reserve memory for new tasks and their idempotency keys, or return a refusal.
 
     *keys* is the number of new keys. The records that tasks share (`TaskSpec` and `EntryStamp`) are
-    not included. The function `share` accounts for them later. *later* more bytes must be free,
-    but are not reserved.
+    not reserved. The function `share` accounts for them later. *later* more bytes must be free,
+    but are not reserved either, and so must the memory of new specs with `meta`.
     """
     need = sizes.KEY_BYTES * keys
     stored = 0
+    with_meta: dict[TaskSpec, None] = {}
     for new in tasks:
         need += sizes.new_task_bytes(new, state.machine_version)
         if len(new.payload) > payloads.INLINE_BYTES_MAX:
             stored += len(new.payload)
+        if new.spec.meta:
+            with_meta[new.spec] = None
+    if with_meta and state.machine_version >= BOUNDED_FROM:
+        # A small request can make many specs, each with all the metadata of its type.
+        later += sum([sizes.spec_bytes(each) for each in with_meta if not state.specs.find(each)])
     refused = claim_bytes(
         state,
         need + later,

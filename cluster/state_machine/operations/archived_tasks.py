@@ -2,11 +2,13 @@
 
 Once the archive may have a match, the leader does the operation's search, in memory too, and
 proposes the next tasks with their rows. The state machine checks each of them again.
+
+Only the leader knows which bodies no member has, so it also searches for the filter `is_damaged`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
 from typing import Any, ClassVar, Final
 
@@ -18,6 +20,7 @@ from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.operations.filtered_actions import ACTIONS, Action, is_meant
 from quorate.cluster.state_machine.operations.records import Operation, OperationKind, Operations
+from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.archive import ARCHIVE_FROM, Found
@@ -36,6 +39,8 @@ ROWS_BYTES_MAX: Final = 4 << 20  # Of their rows, which repeat what tasks share 
 
 def may_match(state: State, operation: Operation) -> bool:
     """Whether the archive may have a task that *operation* would change."""
+    if operation.filter is not None and operation.filter.is_damaged:
+        return True
     if not state.archive.tasks or operation.kind is OperationKind.PURGE:
         return False
     classes = classes_of(state, operation.namespace, _wanted(state, operation))
@@ -102,16 +107,17 @@ class PlanAction(Query[Command[Noted] | None]):
     """The command for which the current operation waits; None if it does not wait."""
 
     skips_lost_bodies: ClassVar[bool] = True
+    lost: Callable[[], Collection[Stored]] = tuple  # The bodies that no member has.
 
 
 @answers(PlanAction, scope=all_queues, hides=Hides.NOTHING)
-def plan_action(state: State, _query: PlanAction) -> Command[Noted] | None:
+def plan_action(state: State, query: PlanAction) -> Command[Noted] | None:
     """Find the next tasks that the operation changes."""
     operation = waiting(state)
     if operation is None:
         return None
     action, wanted = _action(operation), _wanted(state, operation)
-    search = Search(state, operation.namespace, wanted, among=action.applies_to_archived)
+    search = search_of(state, operation, query.lost())
     tasks: list[Task] = []
     end, examined, size, carried = None, 0, 0, 0
     for look in with_text(_looks(search, operation), wanted.text, state.read):
@@ -123,10 +129,18 @@ def plan_action(state: State, _query: PlanAction) -> Command[Noted] | None:
         if examined >= EXAMINED_MAX or size >= BYTES_MAX or carried >= ROWS_BYTES_MAX:
             end = look.cursor
             break
+    if end is None and tasks and wanted.is_damaged:
+        end = tasks[-1].number  # Their blocks must still be rewritten.
     named = tuple([(task.id, task.number) for task in tasks])
     newest = state.archive.newest_block
     found = [search.rows.get(task.number) or Found(task.id, newest, ()) for task in tasks]
     return WithRows(ActOnFound(operation.id, operation.cursor, end, named), tuple(found))
+
+
+def search_of(state: State, operation: Operation, lost: Collection[Stored]) -> Search:
+    """The search for the tasks of *operation*."""
+    among = _action(operation).applies_to_archived
+    return Search(state, operation.namespace, _wanted(state, operation), among=among, lost=lost)
 
 
 def _carried_bytes(found: Found | None) -> int:
@@ -146,6 +160,7 @@ def _looks(search: Search, operation: Operation) -> Iterator[Look]:
 
 
 def _matches(operation: Operation, wanted: TaskFilter, task: Task) -> bool:
+    wanted = wanted._replace(is_damaged=False)  # The leader has checked that.
     is_found = any(look.task for look in with_error(wanted.select((task,)), wanted))
     return is_found and is_meant(_action(operation), task, operation.end)
 

@@ -157,6 +157,7 @@ class Archive:
         self.settings = DEFAULT_SETTINGS
         self.newest_block = 0
         self.highest_dated_id = ""
+        self.rests_until_ms = 0  # Nothing is sealed before this wall time: see `sealing._rest`.
         self.sections: dict[int, ArchiveSection] = {}
         self.staged: dict[int, Staged] = {}
         # Up to which sort key the other ended tasks, and the dead letters, were staged.

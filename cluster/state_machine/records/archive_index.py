@@ -98,6 +98,32 @@ class Index:
             del bucket.postings[:end]
             self.count(bucket, 1)
 
+    def postings_in(self, bucket: int, terms: list[str], block: int) -> bytes:
+        """What `add` would append to the bucket with this number."""
+        number = block.to_bytes(POSTING_BYTES - _MARK_BYTES, "big")
+        hashes = [each for each in map(hash_of, terms) if self._bucket_of(each) == bucket]
+        return b"".join([each[:_MARK_BYTES] + number for each in hashes])
+
+    def rebuild(
+        self,
+        number: int,
+        at: int,
+        last_block: int,
+        postings: bytes,
+        store: Callable[[bytes], Stored],
+    ) -> None:
+        """In a bucket, give the blocks of one page up to *last_block* a new page."""
+        bucket = self.buckets[number]
+        old, pages = bucket.pages[at], []
+        if postings:
+            bloom = _filter_of(postings) if self.has_filters else b""
+            pages.append(old._replace(body=store(postings), last_block=last_block, bloom=bloom))
+        if last_block < old.last_block:
+            pages.append(old._replace(first_block=last_block + 1))
+        self.count(bucket, -1)
+        bucket.pages[at : at + 1] = pages
+        self.count(bucket, 1)
+
     def open(self, number: int) -> Bucket:
         """The bucket with this number, which is created if necessary."""
         bucket = self.buckets.get(number)

@@ -11,6 +11,7 @@ from quorate.cluster.state_machine.records.tasks import Task, steps_of
 
 Pair = tuple[str, str]
 
+DAMAGED_FROM = 5  # The first state machine version with the filter `is_damaged`.
 _FIRST_FIELDS = 10  # The fields of `TaskFilter` before `error`, which are always packed.
 _FIELDS_V3 = 15  # The number of fields that state machine version 3 has.
 
@@ -43,6 +44,9 @@ class TaskFilter(NamedTuple):
     parent: str | None = None
     signal: str | None = None  # The name of a signal on which the task is blocked.
     needs_limit: str | None = None  # A limit that the task lists, if it has not ended.
+    # Whether no member has one of the task's bodies. Only a `Search` with these bodies finds such
+    # tasks; for `select`, none matches.
+    is_damaged: bool = False
 
     @classmethod
     def of_plain(cls, values: Sequence[Any]) -> TaskFilter:
@@ -108,7 +112,7 @@ class TaskFilter(NamedTuple):
             tasks = [
                 task for task in tasks if task.run is not None and task.run.code_version == version
             ]
-        return self._in_time(self._in_workflow(tasks))
+        return () if self.is_damaged else self._in_time(self._in_workflow(tasks))
 
     def _in_workflow(self, tasks: Sequence[Task]) -> Sequence[Task]:
         parent, signal = self.parent, self.signal

@@ -6,6 +6,7 @@ rest, the caller continues from the cursor in the answer.
 
 from __future__ import annotations
 
+from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from typing import ClassVar, NamedTuple
 
@@ -22,6 +23,7 @@ from quorate.cluster.state_machine.new_task import (
 )
 from quorate.cluster.state_machine.operations import filtered_actions
 from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import EXAMINED_MAX, READ_BYTES_MAX, Query, Sees
 from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
 from quorate.cluster.state_machine.records.tasks import Run, Task
@@ -190,6 +192,7 @@ class CountTasks(Query[TaskCount]):
     filter: TaskFilter
     cursor: int | None = None  # The `next` cursor of the previous answer.
     namespace: str = DEFAULT_NAMESPACE
+    lost: Callable[[], Collection[Stored]] = tuple  # The bodies that no member has.
 
 
 @answers(CountTasks, scope=lambda query: (UsesQueue(query.filter.queue),), hides=Hides.NOTHING)
@@ -201,7 +204,8 @@ def count_tasks(state: State, query: CountTasks) -> TaskCount:
     """
     action = filtered_actions.ACTIONS[query.action]
     wanted = query.filter.in_wall_time(state.calendar_offset_ms)
-    search = Search(state, query.namespace, wanted, among=action.applies_to_archived)
+    among = action.applies_to_archived
+    search = Search(state, query.namespace, wanted, among=among, lost=query.lost())
     if query.cursor is None:
         counted, bound = state.archive.newest_block, state.newest_number + 1
     else:

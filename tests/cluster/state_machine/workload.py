@@ -6,16 +6,19 @@ import random
 from collections.abc import Iterator
 from typing import Any
 
+from quorate.chaos.simulation.clients import maximizer
 from quorate.cluster import codec
 from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.archive.commands import WithRows
 from quorate.cluster.state_machine.archiving.awaited import EndAwaited
+from quorate.cluster.state_machine.archiving.lost_blocks import DropBlocks
 from quorate.cluster.state_machine.archiving.part import SetArchive
 from quorate.cluster.state_machine.archiving.removals import (
     PlanRemovals,
     RemoveArchived,
     RestoreRows,
 )
+from quorate.cluster.state_machine.archiving.repairs import RebuildPage
 from quorate.cluster.state_machine.calendar import DATES_FROM
 from quorate.cluster.state_machine.commands import (
     Command,
@@ -173,6 +176,40 @@ def workflow_entries(rng: random.Random, count: int) -> Iterator[bytes]:
         yield _applied(machine, commands, index, cluster_ms)
 
 
+def largest_commands(
+    rng: random.Random, machine: StateMachine, *, rounds: int
+) -> Iterator[Command[Any]]:
+    """Commands with all sizes up to the API's limits. Apply each before you take the next."""
+
+    def body() -> bytes:
+        return rng.randbytes(maximizer.up_to(rng, maximizer.BODY_BYTES_MAX))
+
+    for turn in range(rounds):
+        shared = {"ttl_ms": 1, "requires": maximizer.tags(rng), "meta": maximizer.meta(rng)}
+        yield SetTypeOptions(("tiny",), (TypeOptions("tiny", "unserved", **shared),))
+        ids, tenants = [f"tiny{turn}-{at}" for at in range(600)], rng.choice((1, 2, 30))
+        left_out = sum(LEFT_OUT_BITS.values())
+        yield Submit(
+            tuple(
+                NewTask.of(id_, "tiny", b"1", "json", left_out=left_out, tenant=f"{at % tenants}")
+                for at, id_ in enumerate(ids)
+            )
+        )
+        spec = TaskSpec("tiny", "json", left_out=left_out, schedule="large")
+        yield PutSchedule("large", Definition(Timing(every_ms=1_000), body(), spec))
+        yield RunSchedule("large", f"run{turn}")
+        yield PutKey("cache", f"key{turn}", body(), "json")
+        yield Submit(tuple(maximizer.large_task(rng, f"large{turn}{n}", "default") for n in "ab"))
+        for worker in machine.answer(ListWorkers()).workers:
+            for at, lease in enumerate(machine.answer(WorkerLeases(worker.id))):
+                run = lease.task_id, lease.token
+                yield Report(*run, body())
+                yield Fail(*run, "e" * len(body())) if at % 2 else Complete(*run, body())
+        yield from (rng.choice((DeleteTask, Retry))(id_) for id_ in rng.sample(ids, 4))
+        wanted = TaskFilter(TaskStatus.EXPIRED, tenant="1")
+        yield ActOnTasks(f"act{turn}", rng.choice(ACTIONS), wanted)
+
+
 def _applied(
     machine: StateMachine, commands: list[Command[Any]], index: int, cluster_ms: int
 ) -> bytes:
@@ -322,7 +359,8 @@ def archive_commands(machine: StateMachine) -> Iterator[Command[Any]]:
     yield machine.answer(PlanRemovals()) or RemoveArchived((), None)
     yield from (WithRows(Tick(), ()), EndAwaited(), ActOnFound("act0", -1, None, ()))
     if machine.version >= 5:
-        yield from (ReleaseChildren(), RestoreRows())
+        yield from (ReleaseChildren(), RestoreRows(), DropBlocks("act0", ()))
+        yield RebuildPage(1, 0, 0, 0, 0, 0, b"")
 
 
 def maintenance_draws(index: int, machine: StateMachine) -> tuple[tuple[int, Command[Any]], ...]:

@@ -23,13 +23,15 @@ def planned(machine, lost=()):
     due = [
         work for work in all_work(lambda: lost, lambda _block: False) if work.is_due(machine.state)
     ]
-    return [machine.answer(work.query()) for work in due]
+    answers = [machine.answer(work.query()) for work in due]
+    return [command for command in answers if command is not None]
 
 
 class Archiving(Driver):
     def __init__(self, settings=TINY, *, rules=4):
         super().__init__()
         self.seen = []  # All events.
+        self.lost = set()  # The bodies that no member has.
         self.entry(RaiseVersion(rules), SetArchive(settings))
 
     @property
@@ -58,7 +60,7 @@ class Archiving(Driver):
             is_due = (cluster_ms is not None and cluster_ms <= self.cluster_ms) or (
                 wall_ms is not None and wall_ms <= self.wall_ms
             )
-            commands = list(filter(None, planned(self.machine)))
+            commands = planned(self.machine, self.lost)
             if not (commands or is_due):
                 return
             self.entry(*commands)

@@ -240,7 +240,7 @@ def test_an_unreadable_block_goes_only_once_no_member_has_it(driver, command):
     driver.entry(command)
     driver.machine.state.bodies.add(block.body, b"")
 
-    assert planned(driver.machine) == [None]
+    assert planned(driver.machine) == []
     driver.entry(*planned(driver.machine, lost={block.body}))
     assert driver.archive.tasks == 0
 

@@ -6,19 +6,21 @@ from quorate.cluster import codec
 from quorate.cluster.state_machine.archive import blocks
 from quorate.cluster.state_machine.archiving import removals, sealing
 from quorate.cluster.state_machine.archiving.removals import BlockFailed, PlanRemovals
-from quorate.cluster.state_machine.commands import RaiseVersion
+from quorate.cluster.state_machine.commands import RaiseVersion, Refused
 from quorate.cluster.state_machine.disk.part import SetDiskQuota
 from quorate.cluster.state_machine.memory import disk_quota
-from quorate.cluster.state_machine.new_task import LEFT_OUT_BITS, TypeOptions
+from quorate.cluster.state_machine.new_task import LEFT_OUT_BITS, NewTask, TypeOptions
 from quorate.cluster.state_machine.operations import archived_tasks
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
+from quorate.cluster.state_machine.snapshot.writer import dump
 from quorate.cluster.state_machine.tasks import part
-from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask
+from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, Submit
 from tests.cluster.state_machine.archive.archiving import TINY, Archiving, planned
 from tests.cluster.state_machine.conftest import Driver
+from tests.cluster.state_machine.copying import load, msgpacked
 
 ROWS = 16
 META_BYTES = 10_000
@@ -102,6 +104,21 @@ def test_sealing_does_not_outrun_eviction():
     assert 0 < disk_quota.used(state) - state.disk.room < max(block_sizes(driver))
 
 
+def test_on_a_full_disk_large_rows_are_sealed_at_a_bounded_rate():
+    driver = with_meta(5)
+    driver.do(SetDiskQuota("n1", 1_500_000))
+    end(driver, 100)
+    driver.after(2_000)
+    sealed, copy = driver.archive.newest_block, load(msgpacked(dump(driver.machine)))
+
+    driver.after(1_000)
+    assert driver.archive.newest_block == sealed
+    driver.after(1_000)
+
+    assert driver.archive.newest_block == sealed + 1
+    assert 1_003_000 < copy.next_deadline().wall_ms <= 1_004_000
+
+
 def test_a_command_rewrites_one_large_block_at_a_time(monkeypatch):
     monkeypatch.setattr(removals, "BYTES_MAX", 300_000)
     driver, ids = archived(4, 4 * ROWS)
@@ -183,6 +200,18 @@ def test_the_error_at_a_block_names_it(monkeypatch):
     with pytest.raises(BlockFailed, match="block 2") as raised:
         planned(driver.machine)
     assert isinstance(raised.value.__cause__, TypeError)
+
+
+@pytest.mark.parametrize(("rules", "is_refused"), [(4, False), (5, True)])
+def test_a_submission_needs_room_for_the_specs_that_it_makes(rules, is_refused):
+    driver = with_meta(rules)
+    driver.do(SetDiskQuota("n1", 1_500_000))
+    options = {"left_out": LEFT_OUT_BITS["meta"]}
+    tasks = [NewTask.of(f"t{n}", "t", b"1", "json", tenant=f"{n}", **options) for n in range(20)]
+
+    reply = driver.do(Submit(tuple(tasks)))
+
+    assert isinstance(reply, Refused) == is_refused
 
 
 def with_tenants(rules):

@@ -1,0 +1,134 @@
+"""The runbook of `QuorateBodiesMissing`, run as it is written, on a node with damaged packs."""
+
+import io
+import re
+import shlex
+import time
+from pathlib import Path
+
+import pytest
+
+from quorate.cluster import codec
+from quorate.cluster.raft.membership import unformed
+from quorate.cluster.snapshots import file
+from quorate.cluster.snapshots.restore import read_backup, restore
+from quorate.cluster.state_machine.new_task import Idempotency
+from quorate.cluster.state_machine.records.archive import DEAD, KEYS, ArchiveSettings
+from quorate.gateway.wire.ids import new_id
+from quorate.node.local.cluster import wait_until
+from tests.cluster.state_machine.archive.archiving import Archiving
+
+ALERTS = Path(__file__).parents[1] / "docs" / "operating" / "alerts.md"
+TASKS = 24
+
+
+def runbook():
+    """The arguments of each command."""
+    section = ALERTS.read_text().partition("### QuorateBodiesMissing")[2].partition("\n### ")[0]
+    lines = re.findall(r"^ *quorate (.*)$", section, re.MULTILINE)
+    return [shlex.split(line, comments=True) for line in lines]
+
+
+def history(rules):
+    """Three blocks of dead letters and one waiting task, each with stored data and a key."""
+    driver = Archiving(ArchiveSettings(8, 0, 600_000, 1, 8), rules=rules)
+    driver.wall_ms = round(time.time() * 1000)
+    driver.worker(slots=TASKS)
+    data = {new_id(): f"{number:600}" for number in range(TASKS + 1)}
+    for number, (id_, text) in enumerate(data.items()):
+        options = {"payload": f'"{text}"'.encode(), "content_type": "application/json"}
+        queue = "default" if number < TASKS else "waiting"
+        driver.submit(id_, queue=queue, idempotency=Idempotency(id_, b""), **options)
+    for id_ in list(data)[:TASKS]:
+        driver.fail(id_, retry=False)
+    assert driver.archive.tasks == TASKS
+    return driver.machine, data
+
+
+def install(machine, directory, damaged):
+    """Save a good backup, and make a data directory of it with a flipped bit in some bodies."""
+    place = file.SnapshotPoint(machine.applied_index, 1, unformed({}))
+    content = b"".join(file.frames(file.contents(place, codec.dump_state_machine(machine))))
+    (directory / "older.backup").write_bytes(content)
+    data = directory / "node1"
+    restore(read_backup(io.BytesIO(content)), data, cluster_id="c", wall_ms=machine.wall_time_ms)
+    (pack,) = data.glob("*.pack")
+    raw = bytearray(pack.read_bytes())
+    for stored in damaged:
+        body = machine.state.bodies.get(stored)
+        raw[raw.index(body) + len(body) // 2] ^= 1
+    pack.write_bytes(raw)
+
+
+async def alerting(start_cluster):
+    """Start the node, and wait until it knows what it has lost."""
+    cluster = await start_cluster(nodes=1, workers=0)
+
+    async def is_alerting():
+        return (await cluster.view("node1"))["missing_bodies"]
+
+    return cluster, is_alerting
+
+
+async def check_restored(cluster, data, is_alerting):
+    async def is_quiet():
+        return not await is_alerting()
+
+    await wait_until(is_quiet, what="the alert to end", timeout_seconds=30)
+    async with cluster.client("node1") as client:
+        assert {id_: (await client.task(id_))["data"] for id_ in data} == data
+        assert await client.count_tasks("delete", all=True) == len(data)
+
+
+def runner(command_line, cluster):
+    def run(*arguments):
+        done = command_line.run(*arguments, "--url", cluster.urls[0])
+        assert done.returncode == 0, (arguments, done.stderr)
+        return done.stdout + done.stderr
+
+    return run
+
+
+@pytest.mark.slow
+async def test_the_runbook_brings_back_every_task(start_cluster, command_line, tmp_path):
+    machine, data = history(5)
+    state, sections = machine.state, machine.state.archive.sections
+    first, second, third = sections[DEAD].blocks
+    in_third = machine.state.bodies.get(third.manifest.body)
+    damaged = [
+        first.body,
+        second.manifest.body,
+        sections[DEAD].names.buckets[0].pages[1].body,
+        sections[KEYS].blocks.first.body,
+        codec.packing.references_in(in_third)[0],
+        next(state.all_tasks()).payload,
+    ]
+    install(machine, tmp_path, damaged)
+    cluster, is_alerting = await alerting(start_cluster)
+    run = runner(command_line, cluster)
+    command_line.run("backup", "incomplete.backup", "--url", cluster.urls[0])
+    await wait_until(is_alerting, what="the alert", timeout_seconds=30)
+
+    said = "".join(run(*arguments) for arguments in runbook())
+
+    assert re.findall(r"(\d+) tasks (?:would be )?(?:deleted|submitted)", said) == ["10"] * 4
+    await check_restored(cluster, data, is_alerting)
+
+
+@pytest.mark.faults
+async def test_deleting_all_tasks_drops_a_damaged_block_under_released_rules(
+    start_cluster, command_line, tmp_path
+):
+    machine, data = history(4)
+    install(machine, tmp_path, [machine.state.archive.dead.first.body])
+    cluster, is_alerting = await alerting(start_cluster)
+    run = runner(command_line, cluster)
+    url = "--url", cluster.urls[0]
+
+    run("delete", "--all", "--yes")
+
+    assert run("delete", "--all", "--dry-run") == "0 tasks would be deleted\n"
+    assert "upgrade" in command_line.run("delete", "--damaged", "--yes", *url).stderr
+    run("backup", "new.backup")
+    assert "25 tasks submitted" in run("resubmit", "older.backup", "--finished")
+    await check_restored(cluster, data, is_alerting)
