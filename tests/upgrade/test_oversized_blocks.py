@@ -10,6 +10,7 @@ from quorate.cluster.results import Consistency
 from quorate.cluster.snapshots import file
 from quorate.cluster.snapshots.offline import read_directory
 from quorate.cluster.snapshots.restore import read_backup, restore
+from quorate.cluster.state_machine.commands import Tick
 from quorate.cluster.state_machine.memory import disk_quota
 from quorate.cluster.state_machine.new_task import LEFT_OUT_BITS, NewTask, TypeOptions
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
@@ -104,17 +105,19 @@ async def test_a_cluster_whose_leaders_die_of_a_rewrite_serves_with_the_same_rul
 @pytest.mark.integration
 async def test_a_log_entry_that_exceeds_a_frame_reaches_a_new_member(released_root, make_nodes):
     """Without followers, the release commits the entry that it could not send."""
-    nodes = make_nodes(size=1, snapshot_bytes=1 << 30, **OPTIONS)
+    nodes = make_nodes(size=1, snapshot_bytes=1 << 30, tail_bytes=1 << 30, **OPTIONS)
     ids = await reach_the_quota(nodes, released_root)
 
     async def is_logged():
         sizes = [path.stat().st_size for path in nodes.data["node1"].glob("*.log")]
-        return max(sizes) > FRAME_BYTES_MAX
+        if max(sizes) <= FRAME_BYTES_MAX:
+            return False
+        return (await nodes.propose("node1", Tick(), **PATIENCE))["fate"] == "done"  # It is whole.
 
     await nodes.until(is_logged, "the entry")
     await nodes.close()
     # Both nodes share this event loop, which the entry blocks for seconds.
-    options = {"snapshot_bytes": 1 << 30, "election_seconds": 8}
+    options = {"snapshot_bytes": 1 << 30, "tail_bytes": 1 << 30, "election_seconds": 8}
     both = Cluster(2, nodes.data["node1"].parent, options)
     joiner, both.addresses = both.addresses["node2"], dict(nodes.addresses)
     try:
