@@ -14,7 +14,7 @@ from aiohttp import web
 
 from quorate import Client
 from quorate.cluster.errors import QuorateError
-from quorate.node.local.child_process import Child
+from quorate.node.local.child_process import QUORATE, Child
 from quorate.node.local.cluster import wait_until
 from tests.crash.disks import SmallDisk
 from tests.ports import HOST, next_port
@@ -42,6 +42,7 @@ class Host:
         self.disk = SmallDisk(folder / self.id, kibibytes=DISK_KIBIBYTES)
         self.data = self.disk.path / "quorate"
         self.log = folder / f"{self.id}.log"
+        self.program = QUORATE
         self.node = None
 
     @property
@@ -58,7 +59,9 @@ class Host:
             "QUORATE_DATA": str(self.data),
         }
         ignore = {"on_line": lambda *_: None, "on_exit": lambda *_: None}
-        self.node = await Child.start(self.id, ["node"], log=self.log, variables=settings, **ignore)
+        self.node = await Child.start(
+            self.id, ["node"], log=self.log, program=self.program, variables=settings, **ignore
+        )
 
     async def stop(self):
         if self.is_running:

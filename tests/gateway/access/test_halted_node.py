@@ -38,9 +38,10 @@ async def test_a_node_that_halts_ends_all_waits_and_answers_nothing_from_its_sta
         task_id = (await client.submit("waits")).id
         waiting = asyncio.ensure_future(web.get(f"/tasks/{task_id}?wait=60", headers=owner))
         events = await web.get("/events", headers=owner)
-        with ExitStack() as stack, pytest.raises(QuorateError):
+        with ExitStack() as stack:
             replace_entry(stack, COMMANDS, PauseQueue, lambda old: old._replace(handler=raising))
-            await client.pause_queue("payroll")
+            with pytest.raises(QuorateError):
+                await client.pause_queue("payroll")
 
     async with asyncio.timeout(30):
         assert (await waiting).status == 503

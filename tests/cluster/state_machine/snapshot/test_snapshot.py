@@ -69,6 +69,7 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
         "parts", "records", "_on_opened", "_on_ended",
         "keys", "type_options", "specs", "flow", "unique_tasks", "workflows", "disk",
         "actor", "events", "units_left",  # These belong to the entry that is being applied.
+        "last_task", "last_schedule",
     }  # fmt: skip
     assert set(Ring.__slots__) == {"dropped", "_events", "bytes_used"}
     assert set(Namespace.__slots__) == {
