@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from quorate.cluster.state_machine.memory import disk_quota
+from quorate.cluster.state_machine.model import COMPLETED
 from quorate.cluster.state_machine.parts import Contents, Loading, Part, Section
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
@@ -21,6 +22,7 @@ SIXTEENTHS: Final = 13
 # The room for one notification: its record, and its data with a result and an error.
 MEMORY_BYTES: Final = 2 << 10
 DISK_BYTES: Final = 84 << 10
+SMALL_META_BYTES: Final = 512  # A `meta` up to this size is never left out.
 
 
 class Notifying:
@@ -38,16 +40,31 @@ def holds_back(state: State, task: Task) -> bool:
     if task.spec.notify is None or state.machine_version < ROOM_FROM:
         return False
     running = state.of(Notifying).running
-    memory = state.bytes_used - state.bytes_ended + (running + 1) * MEMORY_BYTES
-    disk = disk_quota.unended(state) + (running + 1) * DISK_BYTES
-    if (
-        memory <= state.memory_bytes_max // 16 * SIXTEENTHS
-        and disk <= state.disk.room // 16 * SIXTEENTHS
-    ):
+    if _has_room(state, running + 1):
         return False
     # Tasks with `notify` may have filled the cluster themselves, and only their ends free it. So
     # they still run one at a time, for as long as each notification is dealt with.
     return running > 0 or unfinished_newest(state) is not None
+
+
+def leaves_out_meta(state: State, task: Task, meta_bytes: int) -> bool:
+    """Whether the notification of a task that has just ended must go without its `meta`.
+
+    Tasks are cancelled and expire without a start that could be held back. Thousands of them may
+    share the large `meta` of their type, of which each notification would have a copy.
+    """
+    if meta_bytes <= SMALL_META_BYTES or task.status is COMPLETED:
+        return False
+    return state.machine_version >= ROOM_FROM and not _has_room(state, 1)
+
+
+def _has_room(state: State, count: int) -> bool:
+    memory = state.bytes_used - state.bytes_ended + count * MEMORY_BYTES
+    disk = disk_quota.unended(state) + count * DISK_BYTES
+    return (
+        memory <= state.memory_bytes_max // 16 * SIXTEENTHS
+        and disk <= state.disk.room // 16 * SIXTEENTHS
+    )
 
 
 def note_submitted(state: State, notification: Task) -> None:

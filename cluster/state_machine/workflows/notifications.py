@@ -36,15 +36,19 @@ def submit(state: State, task: Task, notify: Notify) -> None:
         state.happened("notification_refused", task, error=refused.detail)
         return
     run, extras = transitions.run_of(state, task), task.extras or NO_EXTRAS
-    members = {
+    meta = extras.meta or task.spec.meta
+    members: dict[str, Any] = {
         "id": task.id,
         "type": task.spec.type,
         "queue": task.spec.queue,
         "status": task.status.value,
         "error": run.error and run.error[:ERROR_CHARACTERS_MAX],
-        "meta": dict(extras.meta or task.spec.meta),
+        "meta": dict(meta),
         "finished_at": _timestamp(calendar.date_ms(state, state.now.wall_ms)),
     }
+    meta_bytes = sum([len(name.encode()) + len(value.encode()) for name, value in meta])
+    if notification_room.leaves_out_meta(state, task, meta_bytes):
+        members |= {"meta": {}, "meta_bytes": meta_bytes}
     payload, content_type = _payload(state, members, run)
     spec = TaskSpec(
         notify.type,

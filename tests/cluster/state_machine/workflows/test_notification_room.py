@@ -8,6 +8,7 @@ from quorate.cluster.state_machine.memory import disk_quota
 from quorate.cluster.state_machine.memory.notification_room import Notifying
 from quorate.cluster.state_machine.new_task import Notify
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm, Offer
+from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Cancel, Submit
 from tests.cluster.state_machine.workflows.conftest import WorkflowDriver, new
 
@@ -141,3 +142,17 @@ def test_a_wrong_count_of_running_tasks_is_noticed(full):
     full.machine.state.of(Notifying).running += 1
 
     assert "1 tasks with notify are counted as running, 0 found" in check(full.machine)
+
+
+def test_cancelled_tasks_do_not_fill_the_disk_with_copies_of_their_shared_meta():
+    driver = limited()
+    spec = new("t", notify=HOOK).spec._replace(type="job", meta=(("note", "x" * 30_000),))
+    driver.do(Submit(tuple(new(f"t{n}")._replace(spec=spec) for n in range(100))))
+
+    for n in range(100):
+        driver.do(Cancel(f"t{n}"))
+
+    hooks = [driver.machine.answer(GetTask(each.id)).payload for each in driver.listed(type="hook")]
+    assert len(hooks) == 100
+    assert 5 < sum(b"meta_bytes" not in each for each in hooks) < 30
+    assert disk_quota.unended(driver.machine.state) <= ROOM
