@@ -59,7 +59,7 @@ class Watchdog:
         self._reports_next = 0.0
         self._cause: Trouble | None = None  # Why this node is out.
         self._dispute: Trouble | None = None
-        self._agreed_at = self._loop.time()  # When there was last no dispute.
+        self._undecided = (-1, 0.0)  # The oldest entry at which members differ, and since when.
         self._recording: asyncio.Task[None] | None = None  # Saves the evidence.
         self._noting_heal: asyncio.Task[None] | None = None
         self._may_heal = False
@@ -166,8 +166,10 @@ class Watchdog:
         if found is None:
             if self._dispute is not None:
                 logger.warning("the nodes no longer differ, or those that differ are gone")
-            self._dispute, self._agreed_at = None, now
-        elif self._dispute is None and now - self._agreed_at >= DISPUTE_SECONDS:
+            self._dispute, self._undecided = None, (-1, now)
+        elif found.log_index != self._undecided[0]:
+            self._undecided = (found.log_index, now)
+        elif self._dispute is None and now - self._undecided[1] >= DISPUTE_SECONDS:
             self._dispute = trouble.disputed(found)
             logger.error("this node has %s. %s", self._dispute.message, MANUAL)
 
