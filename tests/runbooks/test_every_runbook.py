@@ -8,11 +8,6 @@ from tests.runbooks.pages import runbooks
 
 # The runbooks that need more than the hosts of `site.py`, each with the file that tests it.
 ELSEWHERE = {
-    "backup.md#encrypt-backups": "tests/node/backup_storage/test_age.py",
-    "backup.md#keep-backups-in-s3": "tests/node/backup_storage/test_s3.py",
-    "bugs.md#all-nodes-have-halted": "tests/test_own_bugs.py",
-    "bugs.md#no-majority-agrees": "tests/test_own_bugs.py",
-    "bugs.md#one-node-has-halted-or-diverged": "tests/test_own_bugs.py",
     "docker.md#docker": "tests/docker/test_compose_cluster.py",
     "kubernetes.md#change-the-number-of-nodes": "tests/docker/test_kubernetes_pods.py",
     "kubernetes.md#upgrade": "tests/docker/test_kubernetes_pods.py",
