@@ -38,7 +38,7 @@ class EndMaintenance(Command[Noted]):
 
 @handles(
     BeginMaintenance,
-    code=72,
+    code=65,
     since=MAINTENANCE_FROM,
     traffic=UPKEEP,
     scope=all_queues,
@@ -56,7 +56,7 @@ def begin(state: State, command: BeginMaintenance) -> Noted:
 
 @handles(
     EndMaintenance,
-    code=73,
+    code=66,
     since=MAINTENANCE_FROM,
     traffic=UPKEEP,
     scope=all_queues,

@@ -33,7 +33,7 @@ class AcceptType(Command[Noted]):
 
 @handles(
     RefuseType,
-    code=74,
+    code=67,
     since=MAINTENANCE_FROM,
     traffic=UPKEEP,
     scope=all_queues,
@@ -54,7 +54,7 @@ def refuse(state: State, command: RefuseType) -> Noted | Refused:
 
 @handles(
     AcceptType,
-    code=75,
+    code=68,
     since=MAINTENANCE_FROM,
     traffic=UPKEEP,
     scope=all_queues,

@@ -145,7 +145,7 @@ def _of_operation(command: CancelOperation) -> Scope:
 
 @handles(
     CancelOperation,
-    code=76,
+    code=69,
     since=MAINTENANCE_FROM,
     traffic=UPKEEP,
     scope=_of_operation,
