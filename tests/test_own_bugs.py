@@ -173,6 +173,7 @@ async def test_a_backup_from_before_a_purge_brings_its_tasks_back(start_cluster,
         (("--until", "5"), "--until requires --data"),
         (("--data", ".", "--until", "yesterday"), "'yesterday' is neither a log index"),
         (("--data", ".", "--until", "2030-01-31T09:30:00"), "a time with its zone"),
+        (("--data", ".", "--until", "2999-01-31T09:30:00Z"), "is in the future"),
         (("--data", ".", "--until", "0"), "from 2 on"),
     ],
 )

@@ -5,15 +5,17 @@ from __future__ import annotations
 import contextlib
 import json
 import traceback
+from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import StrEnum
 
 from quorate.cluster import codec
 from quorate.cluster.agreement.verdicts import Comparison
 from quorate.cluster.errors import QuorateError
-from quorate.cluster.state_machine.commands import Command
+from quorate.cluster.state_machine.commands import Command, Tick
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.tasks.commands import Submit, SubmitEach
 
 TEXT_CHARACTERS_MAX = 4_000
 MANUAL = "See docs/operating/bugs.md"
@@ -47,7 +49,7 @@ def halted(machine: StateMachine, raw: bytes, index: int, error: Exception) -> T
     except QuorateError:
         where, names, suspects = "while it was decoded", [], []
     else:
-        running = machine.running
+        running = None if isinstance(machine.running, Tick) else machine.running
         where = "in a timer" if running is None else f"in the command {running.op}"
         suspects = _suspects(machine, running)
     name = type(error).__name__
@@ -68,11 +70,17 @@ def _suspects(machine: StateMachine, running: Command[object] | None) -> list[st
     if state.last_schedule:
         suspects.append(f"schedule {state.last_schedule}")
     if running is not None:
-        fields = "cannot be described"
         with contextlib.suppress(Exception):  # The same bug may be in the way.
-            fields = json.dumps(COMMANDS[type(running)].describe(running), default=str)
-        suspects.append(f"command {running.op} {fields[:TEXT_CHARACTERS_MAX]}")
-    return suspects
+            suspects += _of_command(running)
+    return [each[:TEXT_CHARACTERS_MAX] for each in suspects]
+
+
+def _of_command(command: Command[object]) -> Iterator[str]:
+    fields = COMMANDS[type(command)].describe(command)
+    if isinstance(command, Submit | SubmitEach):
+        types = dict.fromkeys(task.spec.type for task in command.tasks)
+        yield f"new tasks of the type {', '.join(types)}"
+    yield f"command {command.op} {json.dumps(fields, default=str)}"
 
 
 def diverged(node_id: str, comparison: Comparison) -> Trouble:

@@ -41,8 +41,8 @@ def cluster(context: click.Context, *, url: str, patience: float, wants_json: bo
         _show(view, wants_json=wants_json)
         nodes = (await client.call("nodes"))["nodes"] if "lost_backups" in view else ()
         views = [node["cluster"] for node in nodes if node["cluster"]]
-        for each in views:
-            for line in _findings(each):
+        for lines in (*dict.fromkeys(map(_exception, views)), *map(_findings, views)):
+            for line in lines:
                 echo(line, err=wants_json)
         return 0 if view["quorum"] and not any(each.get("trouble") for each in views) else 1
 
@@ -204,6 +204,21 @@ def _progress(view: Object) -> str:
     return f"{joining['id']} has received {copied:,.1f} of about {stored:,.1f} MB"
 
 
+def _exception(view: Object) -> tuple[str, ...]:
+    """The lines about the exception at which a node has halted."""
+    trouble = view.get("trouble")
+    if not trouble or not trouble["traceback"]:
+        return ()
+    *frames, kind = trouble["traceback"].splitlines()
+    return (
+        f"\nLog entry {trouble['index']} has the commands: {', '.join(trouble['commands'])}",
+        *frames,
+        trouble["error"] or kind,
+        *(f"It was working on the {each}" for each in trouble["suspects"]),
+        "",
+    )
+
+
 def _findings(view: Object) -> Iterator[str]:
     """What the operator must know about the node whose own view is *view*."""
     node = view["node_id"]
@@ -213,12 +228,7 @@ def _findings(view: Object) -> Iterator[str]:
             "lost-….backup in its data directory to `quorate resubmit`, and then remove it"
         )
     if trouble := view.get("trouble"):
-        yield f"\n{node} has {trouble['message']}. {MANUAL}"
-        if trouble["traceback"]:
-            yield f"The entry's commands: {', '.join(trouble['commands'])}"
-            yield from (f"It was working on the {each}" for each in trouble["suspects"])
-            yield from trouble["traceback"].splitlines()[:-1]
-            yield trouble["error"] or trouble["traceback"].splitlines()[-1]
+        yield f"{node} has {trouble['message']}. {MANUAL}"
     elif view.get("evidence_files"):
         yield f"{node} was healed after a bug, and has kept the evidence. {MANUAL}"
 

@@ -115,6 +115,11 @@ def resubmit(
         done = "would be submitted" if is_dry_run else "submitted"
         said = f"{number_of_tasks(counts['new'])} {done}; the cluster already has {counts['had']:,}"
         echo(said, err=True)
+        if not any(counts.values()):
+            kind = "task" if has_finished else "unfinished task"
+            where = f" in the queue {' or '.join(queues)}" if queues else ""
+            since = f" from entry {from_index} on" if from_index else ""
+            echo(f"{source} has no {kind}{where}{since}", err=True)
         for reason in (_SCHEDULED, _HIDDEN, _CHILD, _BEGUN, _DAMAGED, _DEPENDANT):
             if counts[reason]:
                 echo(f"left out: {number_of_tasks(counts[reason])} {reason}", err=True)

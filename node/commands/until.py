@@ -8,6 +8,7 @@ import click
 
 from quorate.cluster.snapshots.offline import Until
 from quorate.gateway.schema import timestamps
+from quorate.gateway.wire.ids import wall_ms
 
 _INDEX_MIN = 2  # Every log begins with an entry that changes nothing.
 
@@ -21,6 +22,8 @@ def parse_until(
     if re.fullmatch("[0-9]{1,19}", text) and int(text) >= _INDEX_MIN:
         return Until(log_index=int(text))
     if (date_ms := timestamps.parse(text)) is not None:
+        if date_ms > wall_ms():
+            raise click.BadParameter(f"{text} is in the future; check the date and the time zone")
         return Until(date_ms=date_ms)
     raise click.BadParameter(
         f"{text[:64]!r} is neither a log index from {_INDEX_MIN} on, nor a time with its zone such "

@@ -72,6 +72,8 @@ def quorum(survey: Survey) -> Iterator[Finding]:
     without = tuple(node.id for node in survey.answering if not node.view["quorum"])
     if len(without) == len(survey.answering):
         advice = "Bring a majority of the nodes back into service. Do not delete their data."
+        if any(node.view.get("trouble") for node in survey.answering):
+            advice = "The cause is a bug: see `hashes` below."
         yield Finding(Level.ERROR, "there is no leader, so no tasks are accepted", advice)
     elif without:
         advice = "Check the network between the nodes."

@@ -43,7 +43,7 @@ async def test_all_nodes_halt_and_go_on_from_the_entry_before(site, tasks, runbo
 
     await site.stop_all()
     await site.run(book.script("--until").replace("4711", index), on=1)
-    others = next(each for each in book.unused if each.startswith("systemctl stop"))
+    others = next(each for each in book.unused if each.startswith("mv "))
     book.unused.remove(others)
     for number in (2, 3):
         await site.run(others, on=number)

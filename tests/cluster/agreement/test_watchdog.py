@@ -107,7 +107,7 @@ async def test_all_nodes_halt_at_an_entry_that_raises_and_say_where(cluster, pla
     assert f"entry {found.index}, which raised KeyError in the command submit" in found.message
     assert found.error == "KeyError(4711)"
     assert "raise KeyError(4711)" in found.traceback
-    assert '"type": "odd"' in found.suspects[-1]
+    assert found.suspects[0] == "new tasks of the type odd"
     assert "KeyError: 4711" in caplog.text
     for replica in nodes.replicas.values():
         assert replica.status().applied_index == found.index - 1
