@@ -9,9 +9,6 @@ from tests.runbooks.pages import runbooks
 # The runbooks that need more than the hosts of `site.py`, each with the file that tests it.
 ELSEWHERE = {
     "docker.md#docker": "tests/docker/test_compose_cluster.py",
-    "kubernetes.md#change-the-number-of-nodes": "tests/docker/test_kubernetes_pods.py",
-    "kubernetes.md#upgrade": "tests/docker/test_kubernetes_pods.py",
-    "kubernetes.md#when-something-fails": "tests/docker/test_kubernetes_pods.py",
     "alerts.md#quoratebodiesmissing": "tests/test_damaged_bodies.py",
 }
 # These only name a command, or are meant to delete everything.
