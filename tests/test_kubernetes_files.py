@@ -71,7 +71,8 @@ def test_the_nodes_can_get_credentials_for_backups() -> None:
 
     rendered = helm("template", str(CHART), "--show-only=templates/nodes.yaml", values)
 
-    pod = next(yaml.safe_load_all(rendered))["spec"]["template"]["spec"]
+    (nodes,) = (each for each in yaml.safe_load_all(rendered) if each["kind"] == "StatefulSet")
+    pod = nodes["spec"]["template"]["spec"]
     assert pod["serviceAccountName"] == "backups"
     assert pod["containers"][0]["envFrom"] == [{"secretRef": {"name": "s3"}}]
 

@@ -93,6 +93,16 @@ UNSEEN = {
         for name, bug in bugs().items()
         if (bug.profile or "").endswith("archive")
     },
+    **{
+        name: "the history does not record sizes, or the leader's upkeep"
+        for name, bug in bugs().items()
+        if (bug.profile or "").startswith("largest")
+    },
+    **{
+        name: "the simulation leaves a corrupted node out of the history; the experiments do not"
+        for name, bug in bugs().items()
+        if bug.profile == "corrupted"
+    },
     **{name: "real runs are never held" for name, bug in bugs().items() if bug.profile == "held"},
     **{name: "real runs use no topics" for name, bug in bugs().items() if bug.profile == "flooded"},
     **{

@@ -105,7 +105,8 @@ def find_route(method, path):
 def variables():
     """The environment variables that the commands, the clients and the build read."""
     context = click.Context(quorate)
-    running = (quorate.get_command(context, name) for name in ("node", "worker", "gateway", "up"))
+    names = "node", "worker", "gateway", "up", "backup", "restore"
+    running = (quorate.get_command(context, name) for name in names)
     files = ("docker-compose.yml", "hatch_build.py", "gateway/client/credentials.py")
     named = re.findall(r"QUORATE_\w+", "".join((ROOT / file).read_text() for file in files))
     return {*named, *(option.envvar for command in running for option in command.params)}

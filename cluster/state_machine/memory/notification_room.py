@@ -82,10 +82,11 @@ def unfinished_newest(state: State) -> Task | None:
 
 def _running(state: State) -> int:
     return sum(
-        namespace.tasks[task_id].spec.notify is not None
+        task.spec.notify is not None
         for namespace in state.namespaces.values()
         for worker in namespace.workers.values()
         for task_id in worker.leases.values()
+        if (task := namespace.tasks.get(task_id)) is not None
     )
 
 

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from hashlib import blake2b
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pysyncobj.syncobj
@@ -217,6 +218,7 @@ class StockNode:
     refuses_to_start = None
 
     def __init__(self, name: str, defence: StockCluster) -> None:
+        self.upkeep_failures = SimpleNamespace(newest=None)  # It has no upkeep.
         self.name = name
         self.judge = defence.judge
         self.host = SimulatedHost(defence.world, name, defence.dice, Disk(defence.dice))

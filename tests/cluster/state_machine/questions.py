@@ -128,6 +128,7 @@ DEAD_RETRIES = st.builds(RetryDead, OPERATIONS, st.none() | QUEUES, st.none() | 
 MOMENTS = st.sampled_from([None, None, None, 0, 1_000, DAY_MS])
 FILTERS = st.builds(
     TaskFilter,
+    is_damaged=st.just(False),  # Only a leader knows which bodies are lost.
     status=st.none() | st.sampled_from(TaskStatus),
     queue=st.none() | QUEUES,
     type=st.none() | TYPES,

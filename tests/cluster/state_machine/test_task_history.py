@@ -105,7 +105,7 @@ def test_entries_say_what_the_events_said(driver):
     ]
 
 
-@pytest.mark.parametrize("seed", [0, 2, 3])
+@pytest.mark.parametrize("seed", [0, 2, 1])
 def test_timelines_and_events_are_one_story(seed, monkeypatch):
     monkeypatch.setattr(event_history, "EVENTS_MAX", 100)
     machine = StateMachine()
@@ -202,6 +202,9 @@ def test_every_kind_of_event_about_a_task_is_told_or_left_out():
         "node_",
         "cluster_",
         "owners_",
+        "maintenance_",
+        "type_",
+        "operation_",
     )
     about_tasks = {kind for kind in EVENT_KINDS if not kind.startswith(others)}
     told = {

@@ -17,6 +17,7 @@ DAY_MS = 86_400_000
 class Leader(WorkflowDriver):
     """Also does what nodes and leaders do for the archive."""
 
+    lost = frozenset()
     settle, is_archived = Archiving.settle, Archiving.is_archived
 
     def do(self, command):
