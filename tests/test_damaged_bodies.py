@@ -32,7 +32,7 @@ def runbook():
 def history(rules):
     """Three blocks of dead letters and one waiting task, each with stored data and a key."""
     driver = Archiving(ArchiveSettings(8, 0, 600_000, 1, 8), rules=rules)
-    driver.wall_ms = round(time.time() * 1000)
+    driver.wall_ms = round(time.time() * 1000) - 1_000  # Later ids all go into the index `names`.
     driver.worker(slots=TASKS)
     data = {new_id(): f"{number:600}" for number in range(TASKS + 1)}
     for number, (id_, text) in enumerate(data.items()):
