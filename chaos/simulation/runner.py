@@ -280,7 +280,9 @@ class Simulation:
     def _converge(self) -> None:
         for client in self.clients:
             client.end()
-        deadline = self.world.now + CONVERGENCE_SECONDS
+        # A call that was submitted while the disk was slow keeps its delay after the mending.
+        backlogs = [node.process.busy_until() for node in self.cluster.living if node.process]
+        deadline = max(backlogs, default=self.world.now) + CONVERGENCE_SECONDS
         while self.world.now < deadline and not self.world.is_halted:
             self._run_until(self.world.now + COMPARISON_SECONDS)
             engines = [engine_of(node) for node in self.cluster.living]

@@ -197,6 +197,10 @@ class SimulatedLoop:
         self.world.push(done_at, event)
         return future
 
+    def busy_until(self) -> float:
+        """When the executors will have run all calls that they have now."""
+        return max([self.world.now, *self._busy_until.values()])
+
     def _work(
         self, event: Event, future: asyncio.Future[T], func: Callable[..., T], args: Any
     ) -> None:
