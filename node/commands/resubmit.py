@@ -48,6 +48,7 @@ _DAMAGED = "whose data is damaged in this source"
 _CHILD = "with a parent; only the parent can create its children"
 _BEGUN = "with saved steps; with --repeat-steps, they start again from the first step"
 _DEPENDANT = "with a dependency that the cluster lacks; --finished also submits those that ended"
+_REASONS = (_SCHEDULED, _HIDDEN, _CHILD, _BEGUN, _DAMAGED, _DEPENDANT)
 # `unique` is not copied, because only a digest of its key is stored.
 _COPIED = ("id", "type", "run_at", *(each.name for each in STORED if each.name != "unique"))
 
@@ -116,16 +117,19 @@ def resubmit(
         said = f"{number_of_tasks(counts['new'])} {done}; the cluster already has {counts['had']:,}"
         echo(said, err=True)
         if not any(counts.values()):
-            kind = "task" if has_finished else "unfinished task"
-            where = f" in the queue {' or '.join(queues)}" if queues else ""
-            since = f" from entry {from_index} on" if from_index else ""
-            echo(f"{source} has no {kind}{where}{since}", err=True)
-        for reason in (_SCHEDULED, _HIDDEN, _CHILD, _BEGUN, _DAMAGED, _DEPENDANT):
-            if counts[reason]:
-                echo(f"left out: {number_of_tasks(counts[reason])} {reason}", err=True)
+            wanted = _in_words(queues, from_index, has_finished=has_finished)
+            echo(f"{source} has no {wanted}", err=True)
+        for reason in filter(counts.get, _REASONS):
+            echo(f"left out: {number_of_tasks(counts[reason])} {reason}", err=True)
         return 1 if counts[_DAMAGED] else 0
 
     return with_client(url, patience, work)
+
+
+def _in_words(queues: tuple[str, ...], from_index: int, *, has_finished: bool) -> str:
+    kind = "task" if has_finished else "unfinished task"
+    where = f" in the queue {' or '.join(queues)}" if queues else ""
+    return kind + where + (f" from entry {from_index} on" if from_index else "")
 
 
 def _read(source: places.Place | None, identities: list[age.Identity]) -> StateMachine:

@@ -48,8 +48,9 @@ wanted = st.builds(
     type=st.none() | st.sampled_from("tu"),
     worker_id=st.none() | st.sampled_from("vw"),
     # Without this, Hypothesis would also fill the optional fields.
-    **dict.fromkeys((*TaskFilter._fields[4:8], *TaskFilter._fields[9:]), st.none()),
+    **dict.fromkeys((*TaskFilter._fields[4:8], *TaskFilter._fields[9:-1]), st.none()),
     meta=st.just(()),
+    is_damaged=st.just(False),
 )
 
 

@@ -6,6 +6,7 @@ from quorate.cluster.state_machine.disk.part import SetDiskQuota
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.memory import disk_quota
 from quorate.cluster.state_machine.memory.notification_room import Notifying
+from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import Notify
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm, Offer
 from quorate.cluster.state_machine.searches.queries import GetTask
@@ -105,7 +106,7 @@ def test_all_tasks_run_once_the_notifications_have_a_worker(full):
     while finish_all(full, "hooks", b"1") + finish_all(full):
         pass
 
-    assert not full.listed(status="pending", type="job")
+    assert not full.listed(status=TaskStatus.PENDING, type="job")
 
 
 def test_tasks_start_again_when_notifications_are_cancelled(full):
