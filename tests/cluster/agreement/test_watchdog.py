@@ -109,9 +109,10 @@ async def test_all_nodes_halt_at_an_entry_that_raises_and_say_where(cluster, pla
     assert "raise KeyError(4711)" in found.traceback
     assert found.suspects[0] == "new tasks of the type odd"
     assert "KeyError: 4711" in caplog.text
+    # A node learns from its leader's next report that the leader has halted too.
+    await until(lambda: not any(each.status().has_quorum for each in nodes.replicas.values()))
     for replica in nodes.replicas.values():
         assert replica.status().applied_index == found.index - 1
-        assert not replica.status().has_quorum
         assert not replica.usage().evidence_files
 
 
