@@ -39,7 +39,7 @@ async def test_all_nodes_halt_and_go_on_from_the_entry_before(site, tasks, runbo
         await client.submit("poison", delay=0.5)
     await seen(site.running, lambda view: view["trouble"])
     said = await site.run("quorate cluster || true")
-    index, culprit = re.search(r"log entry (\d+).*?on the task (\S+)", said, re.DOTALL).groups()
+    index, culprit = re.search(r"Log entry (\d+).*?on the task (\S+)", said, re.DOTALL).groups()
 
     await site.stop_all()
     await site.run(book.script("--until").replace("4711", index), on=1)
