@@ -62,7 +62,7 @@ CLUSTER = (
 # Do not compare plain tuples with `is` in compiled modules: mypyc copies tuples of a fixed length.
 # Do not add `bytes` with `+` there, but use `join`: this mypyc never frees the left operand.
 # `.ci/run` must run the tests of every compiled module with QUORATE_TEST_COMPILED=1.
-WORKER = ("ahead", "held_leases", "lease_board")
+WORKER = ("session.ahead", "session.held_leases", "session.lease_board")
 MODULES = (
     *(f"quorate.cluster.state_machine.{name}" for name in STATE_MACHINE),
     *(f"quorate.cluster.{name}" for name in CLUSTER),

@@ -17,7 +17,13 @@ from quorate.gateway.client.declarations import Declaration
 from quorate.gateway.client.errors import InvalidRequest, RequestRefused
 from quorate.gateway.client.failover import Object
 from quorate.gateway.client.schedules import schedule_body
-from quorate.node.worker.declared import Declared, Key, Modules, declared_in, type_options_in
+from quorate.node.worker.loading.declared import (
+    Declared,
+    Key,
+    Modules,
+    declared_in,
+    type_options_in,
+)
 from quorate.node.worker.schedules import Stated
 
 log = logging.getLogger(__name__)

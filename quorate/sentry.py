@@ -1,6 +1,6 @@
 """Reports the failures of tasks to Sentry: `sentry_sdk.init(integrations=[QuorateIntegration()])`.
 
-The worker gives each run its own scopes (`node/worker/sentry_scopes.py`), and then calls `around`.
+The worker gives each run its own scopes (`runs/sentry_scopes.py`), and then calls `around`.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from sentry_sdk.utils import capture_internal_exceptions, event_from_exception
 from quorate.node.worker.context import Context, NotStarted
 from quorate.node.worker.exceptions import RaisedInProcess, frames_of_handler
 from quorate.node.worker.retry import Retry
-from quorate.node.worker.sentry_scopes import IDENTIFIER
+from quorate.node.worker.runs.sentry_scopes import IDENTIFIER
 
 if TYPE_CHECKING:
     from sentry_sdk.types import Event, Hint

@@ -86,8 +86,8 @@ SEAMS_OF_TIME = {
     "node/logs.py": "log lines say when",
     "gateway/tracing/deferred.py": "the times of spans",
     "gateway/tracing/spans.py": "spans of the past need the time when they ended",
-    "node/worker/session_driver.py": "measures runs that are shorter than a tick of the loop",
-    "node/worker/heartbeat_process.py": "sends heartbeats on time, without an event loop",
+    "node/worker/session/session_driver.py": "measures runs shorter than a tick of the loop",
+    "node/worker/session/heartbeat_process.py": "sends heartbeats on time, without an event loop",
     "node/queuesync/frames.py": "limits how long a frame and a worker's wait may take",
     "node/local/up.py": "prints how long the cluster took to start",
 }

@@ -12,7 +12,7 @@ from quorate.node.commands.calls import with_client
 from quorate.node.commands.options import client_options, option
 from quorate.node.commands.output import print_table
 from quorate.node.terminal import echo
-from quorate.node.worker.declared import Modules, load_objects
+from quorate.node.worker.loading.declared import Modules, load_objects
 
 
 @click.command()

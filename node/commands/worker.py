@@ -26,15 +26,15 @@ from quorate.node.commands.options import (
 )
 from quorate.node.logs import configure_logging
 from quorate.node.runtime import collect_less_often, run
-from quorate.node.worker.declared import limits_in
-from quorate.node.worker.handlers import Surroundings, load_handlers, surroundings_in
-from quorate.node.worker.process_exit import (
+from quorate.node.worker.loading.declared import limits_in
+from quorate.node.worker.loading.handlers import Surroundings, load_handlers, surroundings_in
+from quorate.node.worker.processes.process_exit import (
     ProcessExit,
     cancel_limit,
     exit_now,
     limit_wait_for_threads,
 )
-from quorate.node.worker.run_logs import log_thread, mark_records
+from quorate.node.worker.runs.run_logs import log_thread, mark_records
 from quorate.node.worker.tasks import Handler
 from quorate.node.worker.worker import TaskWorker, WorkerSettings, default_name
 
@@ -164,7 +164,7 @@ def worker(
 
 def reloading_status(modules: Iterable[str] = ()) -> int | None:
     """Carry out `--reload`: see `run_reloading`. If it returns None, run the worker."""
-    from quorate.node.worker.reloading import run_reloading  # noqa: PLC0415 - A slow import.
+    from quorate.node.worker.processes.reloading import run_reloading  # noqa: PLC0415 - A slow import.
 
     return run_reloading(modules)
 

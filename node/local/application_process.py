@@ -19,8 +19,8 @@ from quorate.node.applying import ApplyOptions, applied
 from quorate.node.cli import prepare_process
 from quorate.node.local.examples import example_task
 from quorate.node.tracebacks import traceback_text
-from quorate.node.worker.declared import declared_in, load_objects
-from quorate.node.worker.handlers import load_handlers
+from quorate.node.worker.loading.declared import declared_in, load_objects
+from quorate.node.worker.loading.handlers import load_handlers
 from quorate.node.worker.schedules import Stated
 
 

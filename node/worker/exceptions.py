@@ -31,8 +31,8 @@ _LEVELS = 8  # In the message to the cluster, an attribute is nested at most thi
 _CALLERS = frozenset(
     f"quorate.node.worker.{name}"
     for name in (
-        "calling", "executor", "handler_process", "middleware", "open_resources", "process_pool",
-        "steps.functions", "steps.leased", "tasks",
+        "executor", "middleware", "processes.handler_process", "processes.process_pool",
+        "runs.calling", "runs.open_resources", "steps.functions", "steps.leased", "tasks",
     )
 ) | {
     "contextlib", "quorate.django.handlers", "quorate.django.runs",

@@ -21,7 +21,6 @@ from quorate.cluster.state_machine.step_values import FIRST_REPLAY
 from quorate.gateway.client.current_run import current_run
 from quorate.gateway.client.middleware import Middleware, entered
 from quorate.gateway.schema import timestamps
-from quorate.node.worker.calling import Unfinished, on_loop, on_thread, with_steps
 from quorate.node.worker.context import (
     NO_PROGRESS,
     Cancellation,
@@ -32,8 +31,6 @@ from quorate.node.worker.context import (
     ignore,
 )
 from quorate.node.worker.exceptions import RaisedInProcess, frames_of_handler
-from quorate.node.worker.kept_logs import keep_logs
-from quorate.node.worker.large_values import LargeValues
 from quorate.node.worker.outcomes import (
     CANCELLED,
     STOPPED,
@@ -45,12 +42,15 @@ from quorate.node.worker.outcomes import (
     UnreportableError,
     failure,
 )
-from quorate.node.worker.output import RunOutput
-from quorate.node.worker.process_pool import Processes
+from quorate.node.worker.processes.process_pool import Processes
 from quorate.node.worker.resources import Resource
 from quorate.node.worker.retry import Retry
-from quorate.node.worker.run_logs import log_with_traceback
-from quorate.node.worker.run_variables import restored
+from quorate.node.worker.runs.calling import Unfinished, on_loop, on_thread, with_steps
+from quorate.node.worker.runs.kept_logs import keep_logs
+from quorate.node.worker.runs.large_values import LargeValues
+from quorate.node.worker.runs.run_logs import log_with_traceback
+from quorate.node.worker.runs.run_variables import restored
+from quorate.node.worker.session.output import RunOutput
 from quorate.node.worker.steps.activity import Activity
 from quorate.node.worker.steps.journal import is_resumed
 from quorate.node.worker.steps.leased import LeasedWorkflow

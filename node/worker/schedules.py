@@ -14,7 +14,7 @@ from quorate.cluster.schedule_times import check_cron, zone_of
 from quorate.gateway.client.schedules import ScheduleOptions
 from quorate.gateway.client.submissions import Submission
 from quorate.node.worker.context import NotStarted
-from quorate.node.worker.handlers import load_handlers
+from quorate.node.worker.loading.handlers import load_handlers
 from quorate.node.worker.tasks import Handler
 
 H = TypeVar("H", bound=Handler[..., Any])

@@ -26,28 +26,28 @@ from quorate.gateway.client.urls import parse_urls
 from quorate.node.logs import is_on_terminal
 from quorate.node.runtime import unless_set
 from quorate.node.signals import stop_signal
-from quorate.node.worker.blocked_runs import BlockedRuns
 from quorate.node.worker.context import Context
-from quorate.node.worker.declared import limits_in
-from quorate.node.worker.description import Description
 from quorate.node.worker.executor import HandlerRun
-from quorate.node.worker.handlers import by_type, on_thread
-from quorate.node.worker.large_values import LargeValues, has_large_results, without_steps
+from quorate.node.worker.loading.declared import limits_in
+from quorate.node.worker.loading.handlers import by_type, on_thread
+from quorate.node.worker.loading.missing_limits import create_missing
 from quorate.node.worker.middleware import RunMiddleware, checked
-from quorate.node.worker.missing_limits import create_missing
-from quorate.node.worker.open_resources import Resources, WorkerResources
 from quorate.node.worker.outcomes import Failed, Outcome
-from quorate.node.worker.output import OutputSender, RunOutput
-from quorate.node.worker.process_pool import Processes, ProcessSetup
-from quorate.node.worker.run_logs import log_end, mark_records
-from quorate.node.worker.sentry_scopes import in_own_scopes, modules_that_set_up
-from quorate.node.worker.session_driver import SessionDriver
+from quorate.node.worker.processes.process_pool import Processes, ProcessSetup
+from quorate.node.worker.runs.blocked_runs import BlockedRuns
+from quorate.node.worker.runs.large_values import LargeValues, has_large_results, without_steps
+from quorate.node.worker.runs.open_resources import Resources, WorkerResources
+from quorate.node.worker.runs.run_logs import log_end, mark_records
+from quorate.node.worker.runs.sentry_scopes import in_own_scopes, modules_that_set_up
+from quorate.node.worker.runs.traces import traced
+from quorate.node.worker.runs.waits import Waiting
+from quorate.node.worker.session.description import Description
+from quorate.node.worker.session.output import OutputSender, RunOutput
+from quorate.node.worker.session.session_driver import SessionDriver
 from quorate.node.worker.steps import compensation
 from quorate.node.worker.steps.link import WorkerSteps
 from quorate.node.worker.steps.saving import Shared
 from quorate.node.worker.tasks import Handler, options_of, queues_of
-from quorate.node.worker.traces import traced
-from quorate.node.worker.waits import Waiting
 
 # If a signal ends a handler's process, the worker waits this long before it reports the task as
 # failed. If the worker itself gets a stop signal in that time, it returns the task to its queue

@@ -21,8 +21,8 @@ from quorate.celery.listeners import Listener
 from quorate.celery.messages import Envelope
 from quorate.celery.session import ConsumerSession
 from quorate.cluster.state_machine.model import SLOTS_MAX
-from quorate.node.worker.description import Description
 from quorate.node.worker.outcomes import Completed, Failed
+from quorate.node.worker.session.description import Description
 
 REJECTED = Failed("rejected by the worker, which may not know this task; see its log", retry=False)
 

@@ -16,7 +16,7 @@ from quorate.cluster.errors import QuorateError
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import Forbidden
 from quorate.gateway.resources.task_options import SECONDS_MAX
-from quorate.node.worker.handlers import Surroundings
+from quorate.node.worker.loading.handlers import Surroundings
 from quorate.node.worker.resources import Resource
 from quorate.node.worker.tasks import Handler
 from quorate.node.worker.worker import TaskWorker, WorkerSettings

@@ -22,7 +22,7 @@ from quorate.django.results import as_call
 from quorate.django.runs import Run
 from quorate.django.task import options_of
 from quorate.node.worker.context import Context
-from quorate.node.worker.handlers import handlers_in
+from quorate.node.worker.loading.handlers import handlers_in
 from quorate.node.worker.middleware import middleware
 from quorate.node.worker.steps.functions import around_thread
 from quorate.node.worker.tasks import Handler

@@ -15,11 +15,11 @@ from collections.abc import Callable
 from typing import Any, cast
 
 from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
-from quorate.node.worker.actions import Object
 from quorate.node.worker.context import Context, GiveUp
 from quorate.node.worker.exceptions import frames_of_handler
 from quorate.node.worker.outcomes import Completed, HandlerCancelledError
 from quorate.node.worker.retry import Retry
+from quorate.node.worker.session.actions import Object
 from quorate.node.worker.steps import compensation
 from quorate.node.worker.steps.functions import Ended, FunctionRun, call_on, failure_fields
 from quorate.node.worker.steps.kinds import Single

@@ -22,7 +22,7 @@ class Scope(NamedTuple):
 
 
 _CATCHES = opcode.opmap["PUSH_EXC_INFO"]  # Each `try` and each `with` compiles to this.
-_CALLER = "quorate.node.worker.calling"  # The module that calls handlers.
+_CALLER = "quorate.node.worker.runs.calling"  # The module that calls handlers.
 _OWN = "quorate.node.worker."
 _OUTSIDE = Scope(False, None, None)
 _scope: ContextVar[Scope] = ContextVar("quorate.compensation", default=_OUTSIDE)

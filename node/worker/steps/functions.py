@@ -13,9 +13,9 @@ from typing import Any
 
 from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
 from quorate.cluster.state_machine.payloads import LARGE_BYTES_MAX
-from quorate.node.worker.actions import Object
 from quorate.node.worker.context import Cancellation, StopReason
 from quorate.node.worker.outcomes import Completed, UnreportableError, exited, failure
+from quorate.node.worker.session.actions import Object
 from quorate.node.worker.steps.kinds import Single
 from quorate.node.worker.tasks import kept_with_size
 

@@ -12,7 +12,7 @@ from typing import Any
 import msgpack
 
 from quorate.cluster.state_machine.step_values import BEGUN_PREFIX, CANCEL, SIGNAL_PREFIX
-from quorate.node.worker.actions import Object
+from quorate.node.worker.session.actions import Object
 from quorate.node.worker.steps.errors import INVALID_PREFIX, StepFailed
 
 CACHE_BYTES_MAX = 64 << 20

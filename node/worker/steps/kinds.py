@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any
 from quorate.cluster.state_machine.step_values import SIGNAL_PREFIX, signal_step
 from quorate.gateway.wire.annotations import Misfit
 from quorate.gateway.wire.sorted_sets import with_sorted_sets
-from quorate.node.worker.actions import Object
 from quorate.node.worker.context import NotStarted
+from quorate.node.worker.session.actions import Object
 from quorate.node.worker.steps.errors import (
     INVALID_PREFIX,
     REJECTED,

@@ -16,10 +16,10 @@ from functools import partial
 from typing import Any, Literal, NoReturn, cast
 
 from quorate.cluster.state_machine.step_values import CANCEL, FIRST_REPLAY, NEWEST_REPLAY
-from quorate.node.worker.actions import Object
 from quorate.node.worker.context import Context, GiveUp
 from quorate.node.worker.outcomes import Suspended
-from quorate.node.worker.output import OfStep
+from quorate.node.worker.session.actions import Object
+from quorate.node.worker.session.output import OfStep
 from quorate.node.worker.steps import hash_order
 from quorate.node.worker.steps.attempts import Attempts
 from quorate.node.worker.steps.branches import Owner

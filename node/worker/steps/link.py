@@ -10,9 +10,9 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from quorate.cluster.state_machine.step_values import CANCEL
-from quorate.node.worker.actions import Object, OnAnswer
 from quorate.node.worker.context import StopReason
-from quorate.node.worker.output import RunOutput
+from quorate.node.worker.session.actions import Object, OnAnswer
+from quorate.node.worker.session.output import RunOutput
 from quorate.node.worker.steps.leased import Notice
 from quorate.node.worker.steps.saving import News, Pending, Shared, StartCall, answer_to
 

@@ -12,8 +12,8 @@ from collections.abc import Generator
 from functools import cached_property
 from typing import Any, NoReturn, cast
 
-from quorate.node.worker.actions import Object
 from quorate.node.worker.context import Context
+from quorate.node.worker.session.actions import Object
 from quorate.node.worker.steps import compensation
 from quorate.node.worker.steps.activity import Activity, Task, Timer
 from quorate.node.worker.steps.kinds import Part, Single, Until, Wait

@@ -19,8 +19,8 @@ import msgpack
 
 from quorate.cluster.state_machine.payloads import LARGE_BYTES_MAX
 from quorate.cluster.state_machine.step_values import FIRST_REPLAY
-from quorate.node.worker.actions import Object, OnAnswer
 from quorate.node.worker.context import Context
+from quorate.node.worker.session.actions import Object, OnAnswer
 from quorate.node.worker.steps.journal import is_resumed
 from quorate.node.worker.steps.leased import LeasedWorkflow
 from quorate.node.worker.steps.link import RunLink

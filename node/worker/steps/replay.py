@@ -12,8 +12,8 @@ from collections.abc import Iterable
 from typing import Any
 
 from quorate.cluster.state_machine.step_values import CANCEL, FIRST_REPLAY, NEWEST_REPLAY
-from quorate.node.worker.actions import Object
 from quorate.node.worker.context import GiveUp
+from quorate.node.worker.session.actions import Object
 from quorate.node.worker.steps.errors import SavedError
 from quorate.node.worker.steps.journal import Journal
 from quorate.node.worker.steps.kinds import Part, Signal, Single, StepsChanged, Until, Wait

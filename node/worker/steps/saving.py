@@ -16,9 +16,9 @@ from typing import Any, Literal, Protocol
 
 from quorate.cluster.state_machine.step_values import NEWEST_REPLAY
 from quorate.gateway.tracing.active import carried
-from quorate.node.worker.actions import Object, OnAnswer
 from quorate.node.worker.context import Context, GiveUp
 from quorate.node.worker.retry import Retry
+from quorate.node.worker.session.actions import Object, OnAnswer
 from quorate.node.worker.steps.errors import REJECTED
 from quorate.node.worker.steps.journal import JournalCache
 from quorate.node.worker.steps.replay import Replay

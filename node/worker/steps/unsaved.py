@@ -9,7 +9,7 @@ from quorate.cluster.state_machine.step_values import (
     WARNING_CHARACTERS_MAX,
     WARNINGS_MAX,
 )
-from quorate.node.worker.actions import Object
+from quorate.node.worker.session.actions import Object
 from quorate.node.worker.steps.errors import INVALID_PREFIX
 from quorate.node.worker.steps.journal import Journal
 from quorate.node.worker.steps.kinds import Single, Wait

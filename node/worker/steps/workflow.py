@@ -25,9 +25,9 @@ from quorate.gateway.resources.task_options import OPTIONS
 from quorate.gateway.schema import timestamps
 from quorate.gateway.schema.field_types import Invalid
 from quorate.gateway.wire.annotations import shown
-from quorate.node.worker.actions import Object
 from quorate.node.worker.context import Context, GiveUp
 from quorate.node.worker.retry import SECONDS_MAX
+from quorate.node.worker.session.actions import Object
 from quorate.node.worker.steps import compensation, results
 from quorate.node.worker.steps.branches import Branches, Owner
 from quorate.node.worker.steps.errors import is_saved

@@ -26,7 +26,7 @@ from quorate.gateway.proxy.proxy import create_proxy
 from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.server import listener
 from quorate.gateway.server.listener import serve
-from quorate.node.worker import heartbeat_process
+from quorate.node.worker.session import heartbeat_process
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -20,8 +20,8 @@ from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.server.admission import ConnectionLimit
 from quorate.gateway.server.listener import serve
 from quorate.node.local.cluster import wait_until
-from quorate.node.worker import connection as worker_connection
-from tests.node.worker.test_connection import linked
+from quorate.node.worker.session import connection as worker_connection
+from tests.node.worker.session.test_connection import linked
 from tests.ports import next_port
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.slow]

@@ -28,7 +28,7 @@ from quorate.node.worker.outcomes import (
     Outcome,
     UnreportableError,
 )
-from quorate.node.worker.process_pool import Processes
+from quorate.node.worker.processes.process_pool import Processes
 from quorate.node.worker.tasks import Handler, task
 from tests.node.worker import process_handlers
 

@@ -11,9 +11,9 @@ import pytest
 
 from quorate import Client, Context, TaskFailed, Worker, WorkerSettings, middleware, resource, task
 from quorate.cluster.errors import ConfigurationError, ResourceFailed
-from quorate.node.worker import open_resources
-from quorate.node.worker.handlers import load_handlers, surroundings_in
+from quorate.node.worker.loading.handlers import load_handlers, surroundings_in
 from quorate.node.worker.outcomes import Completed
+from quorate.node.worker.runs import open_resources
 from tests.node.worker import surrounded_handlers
 from tests.node.worker.surrounded_handlers import (
     database,

@@ -10,7 +10,7 @@ import pytest
 
 from quorate.cluster.errors import ConfigurationError
 from quorate.node.worker.context import Context, GiveUp
-from quorate.node.worker.handlers import handlers_in, load_handlers
+from quorate.node.worker.loading.handlers import handlers_in, load_handlers
 from quorate.node.worker.tasks import queues_of, task
 
 

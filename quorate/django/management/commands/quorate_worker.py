@@ -17,8 +17,8 @@ from quorate.django.handlers import own_connections, project_handlers, project_m
 from quorate.django.management.backends import add_backend_option, backend_of
 from quorate.node.commands.worker import reloading_status, serve, settings_of, worker
 from quorate.node.logs import configure_logging
-from quorate.node.worker.handlers import by_type, surroundings_in
-from quorate.node.worker.process_exit import end_process
+from quorate.node.worker.loading.handlers import by_type, surroundings_in
+from quorate.node.worker.processes.process_exit import end_process
 from quorate.node.worker.tasks import queues_of
 from quorate.node.worker.worker import WorkerSettings
 

@@ -30,12 +30,9 @@ from quorate.gateway.wire.values import simplified
 from quorate.node.local.child_process import hold_on_to_parent
 from quorate.node.logs import configure_logging
 from quorate.node.signals import ignore_sigterm
-from quorate.node.worker.calling import Returned, with_steps
 from quorate.node.worker.context import Context, NotStarted
 from quorate.node.worker.exceptions import message_of
-from quorate.node.worker.handlers import import_module
-from quorate.node.worker.kept_logs import keep_logs
-from quorate.node.worker.open_resources import ProcessResources
+from quorate.node.worker.loading.handlers import import_module
 from quorate.node.worker.outcomes import (
     CANCELLED,
     Completed,
@@ -45,15 +42,18 @@ from quorate.node.worker.outcomes import (
     exited,
     failure,
 )
-from quorate.node.worker.output import emitted, step_and_value
-from quorate.node.worker.process_pool import Place, ProcessSetup
+from quorate.node.worker.processes.process_pool import Place, ProcessSetup
 from quorate.node.worker.resources import Resource
-from quorate.node.worker.run_logs import mark_records
-from quorate.node.worker.run_variables import portable
-from quorate.node.worker.sentry_scopes import in_own_scopes
+from quorate.node.worker.runs.calling import Returned, with_steps
+from quorate.node.worker.runs.kept_logs import keep_logs
+from quorate.node.worker.runs.open_resources import ProcessResources
+from quorate.node.worker.runs.run_logs import mark_records
+from quorate.node.worker.runs.run_variables import portable
+from quorate.node.worker.runs.sentry_scopes import in_own_scopes
+from quorate.node.worker.runs.traces import continued
+from quorate.node.worker.session.output import emitted, step_and_value
 from quorate.node.worker.steps.process_link import Answers, ProcessLink
 from quorate.node.worker.tasks import Handler
-from quorate.node.worker.traces import continued
 
 MESSAGE_BYTES_MAX = 256 << 20  # The largest JSON grows to 144 MiB as msgpack.
 _CHUNK_BYTES = 256 * 1024

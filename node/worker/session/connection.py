@@ -28,8 +28,8 @@ from quorate.gateway.client.rotation import Rotation
 from quorate.gateway.client.urls import without_password
 from quorate.gateway.wire.frames import Pushed
 from quorate.node.logs import Rarely
-from quorate.node.worker.actions import Ask, Object, OnAnswer
-from quorate.node.worker.held_leases import FAILURES_MAX
+from quorate.node.worker.session.actions import Ask, Object, OnAnswer
+from quorate.node.worker.session.held_leases import FAILURES_MAX
 
 PAUSE_SECONDS = 0.5  # Each node is tried at most once in this time, to avoid a busy loop.
 MOVE_SECONDS = 0.5  # Workers move to a new leader after one to three times this, not all at once.

@@ -9,8 +9,8 @@ from typing import Any
 
 from quorate.gateway.wire.frames import Pushed
 from quorate.node.testing.cluster import MemoryCluster
-from quorate.node.worker.actions import Ask
-from quorate.node.worker.connection import PAUSE_SECONDS, WorkerConnection
+from quorate.node.worker.session.actions import Ask
+from quorate.node.worker.session.connection import PAUSE_SECONDS, WorkerConnection
 from quorate.node.worker.steps.saving import answer_to
 
 NOBODY = "http://127.0.0.1:1"

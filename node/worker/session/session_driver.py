@@ -17,12 +17,12 @@ from quorate.gateway.client.errors import refusal
 from quorate.gateway.wire.frames import Pushed
 from quorate.gateway.wire.ids import new_id
 from quorate.node.local.child_process import announce
-from quorate.node.worker.actions import Action, Ask, Joined, MoveOn, Start, Stop
-from quorate.node.worker.connection import WorkerConnection
-from quorate.node.worker.description import Description
-from quorate.node.worker.heartbeat import Beat, HeartbeatSender
 from quorate.node.worker.outcomes import Outcome
-from quorate.node.worker.session import Session
+from quorate.node.worker.session.actions import Action, Ask, Joined, MoveOn, Start, Stop
+from quorate.node.worker.session.connection import WorkerConnection
+from quorate.node.worker.session.description import Description
+from quorate.node.worker.session.heartbeat import Beat, HeartbeatSender
+from quorate.node.worker.session.session import Session
 
 LEAVE_TIMEOUT_SECONDS = 5.0
 

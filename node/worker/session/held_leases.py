@@ -13,8 +13,6 @@ from collections.abc import Callable, Iterable, Iterator
 from enum import Enum, auto
 from typing import Any, Final, Protocol
 
-from quorate.node.worker.actions import Ask, Calls, Object, Start, Stop
-from quorate.node.worker.ahead import WAIT_SECONDS_MAX, Ahead
 from quorate.node.worker.context import StopReason
 from quorate.node.worker.outcomes import (
     Completed,
@@ -25,6 +23,8 @@ from quorate.node.worker.outcomes import (
     fallback,
     unsuspended,
 )
+from quorate.node.worker.session.actions import Ask, Calls, Object, Start, Stop
+from quorate.node.worker.session.ahead import WAIT_SECONDS_MAX, Ahead
 
 log = logging.getLogger(__name__)
 

@@ -24,7 +24,7 @@ from quorate.gateway import BlockingClient
 from quorate.gateway.client.client import Client
 from quorate.node.local.cluster import wait_until
 from quorate.node.testing.cluster import MemoryCluster
-from quorate.node.worker.heartbeat import Beat, HeartbeatSender
+from quorate.node.worker.session.heartbeat import Beat, HeartbeatSender
 from tests.cluster.state_machine.forms import sources_only
 from tests.node.working import heartbeat_processes
 

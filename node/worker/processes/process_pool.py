@@ -27,9 +27,9 @@ from quorate.node.local.child_process import PARENT_VARIABLE
 from quorate.node.worker.context import Context, GiveUp, NotStarted
 from quorate.node.worker.exceptions import RaisedInProcess
 from quorate.node.worker.outcomes import ProcessFailedError, ProcessNotReady, Suspended, is_stopped
-from quorate.node.worker.output import OfStep, RunOutput
 from quorate.node.worker.retry import Retry
-from quorate.node.worker.run_variables import adopt
+from quorate.node.worker.runs.run_variables import adopt
+from quorate.node.worker.session.output import OfStep, RunOutput
 from quorate.node.worker.steps.link import RunLink
 from quorate.node.worker.steps.process_link import Relay
 from quorate.node.worker.tasks import Handler
@@ -46,7 +46,7 @@ _FOR_STEPS = ("steps", "depends_on", "replay", "match_steps", "in_process")  # F
 # `python -m` would put the working directory first in `sys.path`.
 _BOOT = (
     "import json, sys; sys.path[:] = json.loads(sys.argv[1]);"
-    " from quorate.node.worker.handler_process import main;"
+    " from quorate.node.worker.processes.handler_process import main;"
     " main(int(sys.argv[2]), *sys.argv[3:])"
 )
 

@@ -22,8 +22,8 @@ from quorate import (
 from quorate.cluster.state_machine.output.commands import OUTPUT_BYTES_MAX
 from quorate.gateway.client.credentials import Credentials
 from quorate.node.testing.cluster import MemoryCluster
-from quorate.node.worker import kept_logs
-from quorate.node.worker.output import UNSENT_BYTES_MAX, OutputSender, RunOutput
+from quorate.node.worker.runs import kept_logs
+from quorate.node.worker.session.output import UNSENT_BYTES_MAX, OutputSender, RunOutput
 from tests.node.worker.emitting_handlers import stall, tell_async, tell_plain, tell_process
 from tests.node.working import working
 from tests.ports import next_port

@@ -27,8 +27,8 @@ from quorate.gateway.client.rotation import Rotation
 from quorate.gateway.client.threads import real_popen
 from quorate.gateway.client.urls import without_password
 from quorate.node.logs import Rarely
-from quorate.node.worker import heartbeat_process
-from quorate.node.worker.lease_board import LeaseBoard
+from quorate.node.worker.session import heartbeat_process
+from quorate.node.worker.session.lease_board import LeaseBoard
 
 RESTART_SECONDS = 0.5  # The pause before a process that has ended is replaced.
 _CHUNK_BYTES = 64 * 1024

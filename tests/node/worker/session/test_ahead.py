@@ -4,10 +4,16 @@ from __future__ import annotations
 
 import pytest
 
-from quorate.node.worker.ahead import RUNS_MIN, TASKS_MAX, WAIT_SECONDS_MAX, WORK_SECONDS, Ahead
-from quorate.node.worker.held_leases import BATCHED_BYTES_MAX
 from quorate.node.worker.outcomes import STOPPED, Completed
-from tests.node.worker.test_session import Wire
+from quorate.node.worker.session.ahead import (
+    RUNS_MIN,
+    TASKS_MAX,
+    WAIT_SECONDS_MAX,
+    WORK_SECONDS,
+    Ahead,
+)
+from quorate.node.worker.session.held_leases import BATCHED_BYTES_MAX
+from tests.node.worker.session.test_session import Wire
 
 
 def measured(ahead: Ahead, seconds: float, runs: int = 2_000) -> int:

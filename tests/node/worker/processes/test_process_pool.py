@@ -18,7 +18,7 @@ from quorate.cluster.errors import ConfigurationError
 from quorate.node.local.cluster import wait_until
 from quorate.node.worker.context import Context, GiveUp, NotStarted
 from quorate.node.worker.outcomes import ProcessFailedError
-from quorate.node.worker.process_pool import Processes
+from quorate.node.worker.processes.process_pool import Processes
 from quorate.node.worker.tasks import task
 from tests.node.worker.process_handlers import (
     broken,

@@ -8,7 +8,7 @@ import sys
 import tempfile
 
 from quorate.cluster.state_machine.model import SLOTS_MAX
-from quorate.node.worker.heartbeat_process import TOKEN_FORMAT
+from quorate.node.worker.session.heartbeat_process import TOKEN_FORMAT
 
 # There can be more leases than slots, because the next task may arrive before the cluster has
 # confirmed the outcome of the previous task.

@@ -9,7 +9,7 @@ from typing import Any, Literal, NamedTuple
 
 from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.client.declarations import Declaration, Limit
-from quorate.node.worker.handlers import by_type, load_modules
+from quorate.node.worker.loading.handlers import by_type, load_modules
 from quorate.node.worker.schedules import Stated, schedules_of
 from quorate.node.worker.tasks import Handler, options_of
 

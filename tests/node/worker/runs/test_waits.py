@@ -9,8 +9,8 @@ from collections.abc import Callable
 import pytest
 
 from quorate.gateway import BlockingClient, Client
-from quorate.node.worker import waits
 from quorate.node.worker.context import Context
+from quorate.node.worker.runs import waits
 from quorate.node.worker.tasks import task
 from tests.node.working import working
 

@@ -1,0 +1,1 @@
+"""Finds what a program declares: handlers, resources, middleware, limits and schedules."""

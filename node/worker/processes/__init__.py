@@ -1,0 +1,1 @@
+"""The processes that run handlers, and how the worker's own process reloads and ends."""
