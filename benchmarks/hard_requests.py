@@ -31,8 +31,8 @@ from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
 from quorate.gateway import Client
 from quorate.gateway.app import create_app, open_app
-from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.server.listener import serve
+from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.wire.frames import PROTOCOLS
 from quorate.node.runtime import run, tidied
 

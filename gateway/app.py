@@ -19,25 +19,25 @@ from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.access.permits import acting_with
 from quorate.gateway.access.roles import ALL, Roles
 from quorate.gateway.access.tls import ServerTls
-from quorate.gateway.http_submissions import ROUTE as GROUPED_ROUTE
-from quorate.gateway.http_submissions import HttpSubmissions
 from quorate.gateway.pages import docs
 from quorate.gateway.pages.catalogue import STREAMS
 from quorate.gateway.pages.dashboard import add_dashboard
 from quorate.gateway.pages.reports import add_reports
 from quorate.gateway.resources.catalogue import ROUTES
-from quorate.gateway.resources.submit_defaults import SubmitDefaults
+from quorate.gateway.routing.calls import exchange, header_of, weight
+from quorate.gateway.routing.resource import Route, StreamHandler
 from quorate.gateway.schema.problems import Problem
-from quorate.gateway.schema.resource import Route, StreamHandler
 from quorate.gateway.server.bodies import BODY_BYTES_MAX
-from quorate.gateway.server.calls import exchange, header_of, weight
 from quorate.gateway.server.listener import EDGE, Edge, HttpHandler, answer_problems
 from quorate.gateway.server.measurements import NO_ROUTE, Measures
 from quorate.gateway.server.member_views import url_of
 from quorate.gateway.server.outages import send_away_when_out
 from quorate.gateway.server.service import BackupAge, Peer, Service
 from quorate.gateway.server.streams import EVENT_STREAM
+from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.server.unknown_limits import UnknownLimits
+from quorate.gateway.submitting.http_submissions import ROUTE as GROUPED_ROUTE
+from quorate.gateway.submitting.http_submissions import HttpSubmissions
 from quorate.gateway.websocket import connect
 from quorate.gateway.websocket_calls import STOPPING
 from quorate.gateway.wire.encoding import Format

@@ -22,13 +22,8 @@ from quorate.gateway.server.listener import EDGE, arriving, can_upgrade, has_roo
 from quorate.gateway.server.service import Service
 from quorate.gateway.websocket_calls import CallsInFlight
 from quorate.gateway.wire import frames
-from quorate.gateway.wire.frames import (
-    MESSAGE_BYTES_MAX,
-    PROTOCOL,
-    PROTOCOLS,
-    Misframed,
-)
-from quorate.gateway.wire.send_buffer import Outbox
+from quorate.gateway.wire.frames import MESSAGE_BYTES_MAX, PROTOCOL, PROTOCOLS, Misframed
+from quorate.gateway.wire.send_buffer import SendBuffer
 
 ALIVE_SECONDS = 20.0  # Time between two pings; a peer must answer within half of that time.
 STALL_SECONDS = 30.0  # A peer that reads nothing for this long is disconnected.
@@ -82,7 +77,7 @@ class ServedConnection:
         self._service = service
         self._request = request
         self._socket = socket
-        self._outbox = Outbox()
+        self._outbox = SendBuffer()
         self._calls = CallsInFlight(service, self._outbox, socket.ws_protocol)
         self._ended = asyncio.Event()
 

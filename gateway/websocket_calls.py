@@ -12,20 +12,21 @@ from itertools import groupby
 
 from quorate.cluster.state_machine.tasks.submissions import SUBMIT_EACH_FROM
 from quorate.gateway.access.permits import current_caller
-from quorate.gateway.resources import step_groups, submit_groups
+from quorate.gateway.resources import step_groups
 from quorate.gateway.resources.catalogue import CALLS
+from quorate.gateway.routing.calls import CONTENT_BYTES_MAX, FrameCall, Handler, answer
 from quorate.gateway.schema import bulk, problems
 from quorate.gateway.schema.outcomes import INDEX
 from quorate.gateway.schema.problems import Problem
-from quorate.gateway.server.calls import CONTENT_BYTES_MAX, FrameCall, Handler, answer
 from quorate.gateway.server.measurements import OTHER
 from quorate.gateway.server.service import Service
+from quorate.gateway.submitting import submit_groups
 from quorate.gateway.tracing.active import attached
 from quorate.gateway.wire import frames
 from quorate.gateway.wire.encoding import Format, written
 from quorate.gateway.wire.frames import FRAME_BYTES_MAX, Called, Cancelled, ClientFrame
 from quorate.gateway.wire.offload import INLINE_BYTES_MAX, free_gradually, run_on_thread
-from quorate.gateway.wire.send_buffer import Outbox
+from quorate.gateway.wire.send_buffer import SendBuffer
 
 CALLS_MAX = 1_000  # Maximum number of unanswered calls on one connection.
 SPLIT_BYTES_MAX = 256 << 10  # Longer messages are split into their frames on a thread.
@@ -49,7 +50,7 @@ _log = logging.getLogger(__name__)
 class CallsInFlight:
     """The unanswered calls of one connection. Their replies are put into *outbox*."""
 
-    def __init__(self, service: Service, outbox: Outbox, protocol: str | None) -> None:
+    def __init__(self, service: Service, outbox: SendBuffer, protocol: str | None) -> None:
         self._protocol = protocol
         self._service = service
         self._outbox = outbox

@@ -19,7 +19,7 @@ from quorate.cluster.errors import BackupDiscarded, BackupIncomplete, QuorateErr
 from quorate.cluster.replica import Replica
 from quorate.cluster.snapshots import copies
 from quorate.cluster.snapshots.targets import Target
-from quorate.gateway.schema import timestamps
+from quorate.gateway.wire import timestamps
 from quorate.gateway.wire.ids import wall_ms
 from quorate.node.backup_storage import age, places
 

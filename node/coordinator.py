@@ -31,8 +31,8 @@ from quorate.gateway.app import create_app, open_app
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.urls import without_password
 from quorate.gateway.proxy.proxy import create_proxy
-from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.server.listener import serve
+from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.tracing.active import NODE
 from quorate.gateway.tracing.active import start as start_tracing
 from quorate.node import disk

@@ -16,8 +16,8 @@ from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.transport.auth import TlsFiles
 from quorate.gateway.app import create_app, open_app
-from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.server.listener import serve
+from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.node.backups import RegularBackups
 from quorate.node.local.cluster import wait_until
 from tests.gateway.calls import call

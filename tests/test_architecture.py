@@ -50,7 +50,7 @@ SEAMS = {
     "boto3": {"node/backup_storage/s3.py"},
     "botocore": {"node/backup_storage/s3.py"},
     "pyrage": {"node/backup_storage/age.py"},
-    "pydantic": {"gateway/wire/pydantic_types.py"},
+    "pydantic": {"gateway/conversion/pydantic_types.py"},
     "opentelemetry": {
         f"gateway/tracing/{name}.py"
         for name in ("deferred", "export", "provider", "sampling", "spans")
@@ -73,12 +73,12 @@ SEAMS_OF_TIME = {
     "cluster/schedule_times.py": "computes dates from cron expressions; reads no clock",
     "node/worker/context.py": "names the type of a schedule's moment",
     "node/worker/steps/inputs.py": "names the types that a digest leaves out",
-    "gateway/wire/sorted_sets.py": "sorts dates",
+    "gateway/conversion/sorted_sets.py": "sorts dates",
     "gateway/wire/ids.py": "a UUIDv7 begins with the time when it was made",
     "gateway/client/sendable.py": "names the types for type checkers",
     "gateway/client/store.py": "an entry has the date of its expiry; reads no clock",
-    "gateway/client/threads.py": "timers must run in tests that freeze the time",
-    "gateway/schema/timestamps.py": "formats and parses timestamps; reads no clock",
+    "gateway/threads.py": "timers must run in tests that freeze the time",
+    "gateway/wire/timestamps.py": "formats and parses timestamps; reads no clock",
     "node/local/demo.py": "prints how many seconds each step took",
     "node/worker/steps/workflow.py": "a sleep may end at a date; reads no clock",
     "node/worker/retry.py": "turns the time that a handler has chosen into a delay",

@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-from quorate.gateway.schema import timestamps
+from quorate.gateway.wire import timestamps
 
 _PEM = re.compile(rb"-----BEGIN (?:TRUSTED )?CERTIFICATE-----([^-]+)-----END")
 _VERSION, _UTC_TIME, _LONG_FORM = 0xA0, 0x17, 0x80  # Tags and lengths in DER (X.690).

@@ -17,8 +17,8 @@ from typing import Any, NamedTuple, TypeVar
 
 from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.access.roles import Role
-from quorate.gateway.schema import field_types
-from quorate.gateway.schema.field_types import Invalid
+from quorate.gateway.validation import field_types
+from quorate.gateway.validation.field_types import Invalid
 from quorate.gateway.wire.ids import random_bits
 
 T = TypeVar("T")

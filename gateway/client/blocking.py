@@ -15,16 +15,7 @@ import weakref
 from collections.abc import Callable, Coroutine, Iterable, Iterator
 from pathlib import Path
 from types import TracebackType
-from typing import (
-    TYPE_CHECKING,
-    Any,
-    Generic,
-    ParamSpec,
-    Self,
-    TypeVar,
-    Unpack,
-    overload,
-)
+from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Self, TypeVar, Unpack, overload
 
 from quorate.gateway.client.blocking_methods import blocking, iterating
 from quorate.gateway.client.client import Client, many_tasks, one_task
@@ -35,7 +26,7 @@ from quorate.gateway.client.schedules import BlockingSchedules
 from quorate.gateway.client.store import BlockingBucket
 from quorate.gateway.client.submissions import Submission, SubmitOptions, Submittable, submission_of
 from quorate.gateway.client.topics import Message
-from quorate.gateway.schema.timestamps import Duration
+from quorate.gateway.wire.timestamps import Duration
 
 if TYPE_CHECKING:
     from quorate.gateway.client.sendable import Sendable

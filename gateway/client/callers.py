@@ -20,7 +20,7 @@ from quorate.gateway.client.failover import PATIENCE_SECONDS, Caller
 from quorate.gateway.client.middleware import Middleware, Outgoing
 from quorate.gateway.client.rotation import Rotation
 from quorate.gateway.client.traces import traced, with_traceparent
-from quorate.gateway.schema.timestamps import seconds_to_wait
+from quorate.gateway.wire.timestamps import seconds_to_wait
 
 _ByLoop = dict[asyncio.AbstractEventLoop, Caller]
 

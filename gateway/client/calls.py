@@ -16,8 +16,8 @@ from quorate.gateway.client.callers import Callers, DefaultCallers
 from quorate.gateway.client.events import EventSource
 from quorate.gateway.client.failover import ANSWER_SECONDS, Caller, Object
 from quorate.gateway.client.large_values import download
-from quorate.gateway.schema.timestamps import Duration, PointInTime, of_caller, seconds_to_wait
 from quorate.gateway.wire.ids import new_id
+from quorate.gateway.wire.timestamps import Duration, PointInTime, of_caller, seconds_to_wait
 
 if TYPE_CHECKING:
     from quorate.cluster.snapshots.targets import Target

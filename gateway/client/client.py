@@ -29,8 +29,8 @@ from quorate.gateway.client.submissions import (
 from quorate.gateway.client.topics import Topics
 from quorate.gateway.client.urls import parse_urls
 from quorate.gateway.client.work import Work
-from quorate.gateway.schema.preferences import MINIMAL
-from quorate.gateway.schema.timestamps import Duration
+from quorate.gateway.wire.preferences import MINIMAL
+from quorate.gateway.wire.timestamps import Duration
 
 if TYPE_CHECKING:
     from quorate.gateway.client.sendable import Sendable

@@ -22,6 +22,7 @@ from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.older_nodes import UPGRADE_PENDING, for_older_node
 from quorate.gateway.client.send_once import AnswerNotReceived, is_unauthorized, send_once, why_not
 from quorate.gateway.client.urls import without_password
+from quorate.gateway.conversion.values import simplified
 from quorate.gateway.wire import frames
 from quorate.gateway.wire.frames import (
     ARRIVING,
@@ -35,8 +36,7 @@ from quorate.gateway.wire.frames import (
     Pushed,
     Replied,
 )
-from quorate.gateway.wire.send_buffer import Outbox
-from quorate.gateway.wire.values import simplified
+from quorate.gateway.wire.send_buffer import SendBuffer
 
 OPEN_SECONDS = 3.0
 ALIVE_SECONDS = 10.0  # Time between two pings; a node must answer within half of that time.
@@ -156,7 +156,7 @@ class Connection:
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = math.inf
         self._packer = msgpack.Packer(default=simplified)
-        self._outbox = Outbox()
+        self._outbox = SendBuffer()
         self.transfers = Transfers()
         if hasattr(transport := socket._writer.transport, "max_size"):
             transport.max_size = READ_BYTES_MAX

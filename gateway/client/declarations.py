@@ -16,8 +16,8 @@ from quorate.cluster.state_machine.records.settings import (
     TENANTS_WEIGHTED_MAX,
     WEIGHT_MAX,
 )
-from quorate.gateway.schema import field_types
-from quorate.gateway.schema.timestamps import Duration, in_seconds
+from quorate.gateway.validation import field_types
+from quorate.gateway.wire.timestamps import Duration, in_seconds
 
 
 class Rate(TypedDict, total=False):

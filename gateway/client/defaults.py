@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, TypedDict, Unpack, cast
 from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.urls import parse_urls
-from quorate.gateway.schema.timestamps import Duration
+from quorate.gateway.wire.timestamps import Duration
 
 if TYPE_CHECKING:
     from quorate.gateway.client.submissions import Submission

@@ -28,8 +28,8 @@ from quorate.gateway.client.pool import Connections
 from quorate.gateway.client.repeatable_calls import READS, retry_safety_of
 from quorate.gateway.client.rotation import Rotation
 from quorate.gateway.client.urls import without_password
-from quorate.gateway.schema.preferences import preferring_wait
 from quorate.gateway.wire.frames import FRAME_BYTES_MAX
+from quorate.gateway.wire.preferences import preferring_wait
 
 UNREACHED = 0
 UNAUTHORIZED = 401

@@ -22,8 +22,8 @@ from quorate.gateway.client.following import (
     changes,
     output_pages,
 )
-from quorate.gateway.schema.timestamps import Duration, seconds_to_wait
-from quorate.gateway.wire.annotations import Annotation, Misfit
+from quorate.gateway.conversion.annotations import Annotation, Misfit
+from quorate.gateway.wire.timestamps import Duration, seconds_to_wait
 
 if TYPE_CHECKING:
     from quorate.gateway.client.client import Client

@@ -13,9 +13,9 @@ from quorate.cluster.errors import QuorateError
 from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
 from quorate.cluster.state_machine.payloads import CHUNK_BYTES, LARGE_BYTES_MAX
 from quorate.gateway.client.errors import RequestRefused, refusal
+from quorate.gateway.conversion.values import simplified
 from quorate.gateway.wire.encoding import Format, decode, decode_stored
 from quorate.gateway.wire.ids import new_id
-from quorate.gateway.wire.values import simplified
 
 if TYPE_CHECKING:
     from quorate.gateway.client.failover import Caller

@@ -16,7 +16,7 @@ from concurrent.futures import CancelledError
 from functools import partial
 from typing import Any, TypeVar
 
-from quorate.gateway.client.threads import new_event_loop, result_of, start_thread
+from quorate.gateway.threads import new_event_loop, result_of, start_thread
 
 T = TypeVar("T")
 

@@ -9,8 +9,8 @@ from quorate.gateway.client.blocking_methods import blocking
 from quorate.gateway.client.calls import Calls
 from quorate.gateway.client.failover import Object
 from quorate.gateway.client.submissions import Submission, requested
-from quorate.gateway.schema.timestamps import Duration, PointInTime, of_caller
 from quorate.gateway.wire.ids import new_id
+from quorate.gateway.wire.timestamps import Duration, PointInTime, of_caller
 
 
 class ScheduleOptions(TypedDict, total=False):

@@ -12,8 +12,8 @@ from quorate.gateway.client.blocking_methods import blocking, iterating
 from quorate.gateway.client.calls import PAGE_LIMIT, Calls
 from quorate.gateway.client.failover import Object
 from quorate.gateway.client.following import WAIT_SECONDS
-from quorate.gateway.schema.timestamps import Duration, in_seconds, seconds_to_wait
 from quorate.gateway.wire.ids import new_id
+from quorate.gateway.wire.timestamps import Duration, in_seconds, seconds_to_wait
 
 if TYPE_CHECKING:
     from quorate.gateway.client.portal import Portal

@@ -19,10 +19,10 @@ from typing import (
 import msgpack
 
 from quorate.gateway.client.declarations import LimitUnits, Queue, name_of, units_by_name
-from quorate.gateway.schema.timestamps import Duration, PointInTime, in_seconds, of_caller
-from quorate.gateway.wire.annotations import Annotation, shown
+from quorate.gateway.conversion.annotations import Annotation, shown
+from quorate.gateway.conversion.values import from_text, simplified, to_text
 from quorate.gateway.wire.ids import new_id
-from quorate.gateway.wire.values import from_text, simplified, to_text
+from quorate.gateway.wire.timestamps import Duration, PointInTime, in_seconds, of_caller
 
 if TYPE_CHECKING:
     from quorate.gateway.client.sendable import Sendable

@@ -9,8 +9,8 @@ from quorate.gateway.client.calls import Calls
 from quorate.gateway.client.errors import WorkerUnknown
 from quorate.gateway.client.failover import Object
 from quorate.gateway.client.large_values import download
-from quorate.gateway.schema.timestamps import Duration, in_seconds
 from quorate.gateway.wire.ids import new_id
+from quorate.gateway.wire.timestamps import Duration, in_seconds
 
 
 class WorkerSession(TypedDict, total=False):

@@ -6,9 +6,7 @@ from collections.abc import Sequence
 from typing import Annotated, NotRequired, TypedDict, cast
 
 from quorate.cluster.state_machine.model import Lease
-from quorate.gateway.resources.step_pages import StepPageResponse, page_bytes_max, shown_page
-from quorate.gateway.schema import timestamps, trace_context
-from quorate.gateway.schema.field_types import number
+from quorate.gateway.responses.steps import StepPageResponse, page_bytes_max, shown_page
 from quorate.gateway.schema.response_sizes import (
     AROUND_BYTES_MAX,
     HEADER_BYTES_MAX,
@@ -16,6 +14,8 @@ from quorate.gateway.schema.response_sizes import (
     text_bytes_max,
 )
 from quorate.gateway.schema.responses import Count, Id, LargeSize, LeaseToken, Seconds, Time, stored
+from quorate.gateway.validation.field_types import number
+from quorate.gateway.wire import timestamps, trace_context
 from quorate.gateway.wire.encoding import Stored, pack
 
 

@@ -20,7 +20,7 @@ from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.events import EVENT_KINDS, KEY_EVENT_KINDS, Event
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
-from quorate.gateway.server.evictions import Evictions
+from quorate.gateway.delivery.evictions import Evictions
 
 _log = logging.getLogger(__name__)
 

@@ -31,6 +31,7 @@ from quorate.cluster.state_machine.model import Lease, WorkerStatus
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Offer
 from quorate.cluster.state_machine.scheduling.queries import GetWorker, HeldLeases, WorkerLeases
 from quorate.cluster.state_machine.scheduling.workers import AHEAD_FROM
+from quorate.gateway import time_slices
 from quorate.gateway.delivery.cleanups import Cleanups, until_committed
 from quorate.gateway.delivery.lease_reads import read_leases
 from quorate.gateway.delivery.leases import leases_fitting, shown_lease
@@ -38,10 +39,9 @@ from quorate.gateway.delivery.notifier import Notifier
 from quorate.gateway.delivery.registrations import NO_ABILITIES, Abilities
 from quorate.gateway.schema.outcomes import accepted
 from quorate.gateway.schema.problems import Problem
-from quorate.gateway.server import time_slices
 from quorate.gateway.wire import frames
 from quorate.gateway.wire.encoding import Format, written
-from quorate.gateway.wire.send_buffer import Outbox
+from quorate.gateway.wire.send_buffer import SendBuffer
 
 LEASED_BYTES_AIMED = 1 << 20  # Target size of a frame with leases; a larger lease is sent alone.
 
@@ -64,7 +64,7 @@ class Offering(NamedTuple):
 class Pusher:
     """Tracks which leases one worker knows about, and pushes changes to that worker."""
 
-    def __init__(self, replica: Replica, worker_id: str, outbox: Outbox) -> None:
+    def __init__(self, replica: Replica, worker_id: str, outbox: SendBuffer) -> None:
         self._replica = replica
         self._machine = replica.machine
         self._worker_id = worker_id
@@ -218,7 +218,7 @@ _log = logging.getLogger(__name__)
 class Session:
     """The state of one worker's request for tasks (its offer) on one connection."""
 
-    def __init__(self, worker_id: str, outbox: Outbox, epoch: int) -> None:
+    def __init__(self, worker_id: str, outbox: SendBuffer, epoch: int) -> None:
         self.worker_id = worker_id
         self.outbox = outbox
         self.epoch = epoch
@@ -240,7 +240,7 @@ class Sessions:
         self,
         worker_id: str,
         offering: Offering,
-        outbox: Outbox,
+        outbox: SendBuffer,
         timeout_seconds: float = PROPOSE_TIMEOUT_SECONDS,
     ) -> int:
         """Accept a worker's offer, and from now on push its tasks into *outbox*.
@@ -279,7 +279,7 @@ class Sessions:
         self._push(session, tokens)
         return index
 
-    def end(self, outbox: Outbox) -> None:
+    def end(self, outbox: SendBuffer) -> None:
         """Withdraw the offers of a connection that has ended."""
         for session in [each for each in self._by_worker.values() if each.outbox is outbox]:
             self._end(session)
@@ -288,7 +288,7 @@ class Sessions:
         """Wait until every withdrawal has succeeded, or its time is up."""
         await self._cleanups.close(timeout_seconds=WITHDRAWAL_SECONDS)
 
-    def _session(self, worker_id: str, epoch: int, outbox: Outbox) -> Session:
+    def _session(self, worker_id: str, epoch: int, outbox: SendBuffer) -> Session:
         """Return the worker's session on this connection, and end any on another connection."""
         known = self._by_worker.get(worker_id)
         if known is not None and known.epoch > epoch:

@@ -14,8 +14,8 @@ from aiohttp import web
 from quorate.cluster.errors import StorageError
 from quorate.gateway.access.permits import while_allowed
 from quorate.gateway.access.roles import ADMIN
+from quorate.gateway.routing.resource import ALL_QUEUES, stream
 from quorate.gateway.schema.problems import Problem
-from quorate.gateway.schema.resource import ALL_QUEUES, stream
 from quorate.gateway.server import streams
 from quorate.gateway.server.service import Service
 

@@ -17,7 +17,7 @@ from aiohttp import web
 
 from quorate.gateway.pages.catalogue import STREAMS
 from quorate.gateway.resources.catalogue import ROUTES
-from quorate.gateway.schema.openapi import document_of
+from quorate.gateway.routing.openapi import document_of
 from quorate.gateway.schema.problems import PROBLEM_TYPES
 
 _STYLE = """

@@ -24,17 +24,18 @@ from quorate.gateway.access.callers import Caller
 from quorate.gateway.access.permits import current_caller, unchanged, while_allowed
 from quorate.gateway.access.roles import READ
 from quorate.gateway.resources.searches import QUEUE
-from quorate.gateway.resources.task_options import check_name
-from quorate.gateway.schema import field_types, positions
-from quorate.gateway.schema.fields import Field
+from quorate.gateway.routing.calls import HttpCall, header_of, weight
+from quorate.gateway.routing.resource import OWN_QUEUES, stream
+from quorate.gateway.schema import positions
 from quorate.gateway.schema.positions import ClusterPosition
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.queries import STALE, query_shape
-from quorate.gateway.schema.resource import OWN_QUEUES, stream
 from quorate.gateway.server import streams
-from quorate.gateway.server.calls import HttpCall, header_of, weight
 from quorate.gateway.server.service import Service
 from quorate.gateway.server.streams import EVENT_HEADERS, EVENT_STREAM, LAST_SEEN, RETRY_MS
+from quorate.gateway.validation import field_types
+from quorate.gateway.validation.fields import Field
+from quorate.gateway.validation.task_options import check_name
 
 # How many encoded events are cached, so that readers can share the encoding work.
 FRAMES_REMEMBERED_MAX = 4_096

@@ -19,12 +19,12 @@ from quorate.cluster.agreement.trouble import Kind
 from quorate.cluster.histogram import Distribution
 from quorate.cluster.replication.status import ClusterStatus, Role, Usage
 from quorate.cluster.settings import ReplicaSettings
+from quorate.gateway import time_slices
 from quorate.gateway.access.roles import READ
 from quorate.gateway.resources.catalogue import RESOURCES
+from quorate.gateway.routing.calls import header_of
+from quorate.gateway.routing.resource import ALL_QUEUES, stream
 from quorate.gateway.schema.metrics import counter, counters, gauge, gauges
-from quorate.gateway.schema.resource import ALL_QUEUES, stream
-from quorate.gateway.server import time_slices
-from quorate.gateway.server.calls import header_of
 from quorate.gateway.server.installation import Installation
 from quorate.gateway.server.measurements import Measures
 from quorate.gateway.server.service import BackupAge, Service

@@ -18,7 +18,7 @@ from aiohttp import web
 
 from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.access.roles import READ
-from quorate.gateway.schema import timestamps
+from quorate.gateway.wire import timestamps
 from quorate.gateway.wire.offload import run_on_thread
 
 PATH = "/dashboard/reports"

@@ -13,14 +13,14 @@ from quorate.cluster.errors import QuorateError
 from quorate.cluster.state_machine.uploads.queries import Chunk, GetChunk
 from quorate.gateway.resources.tasks import TASK_ID
 from quorate.gateway.resources.uploads import READERS, STEP, read_large, read_unless_large
+from quorate.gateway.routing.calls import HttpCall, header_of, weight
+from quorate.gateway.routing.resource import OWN_QUEUES, stream
 from quorate.gateway.schema import queries
-from quorate.gateway.schema.fields import Shape
 from quorate.gateway.schema.outcomes import read_headers
 from quorate.gateway.schema.problems import Problem
-from quorate.gateway.schema.resource import OWN_QUEUES, stream
 from quorate.gateway.server import streams
-from quorate.gateway.server.calls import HttpCall, header_of, weight
 from quorate.gateway.server.service import Service
+from quorate.gateway.validation.fields import Shape
 from quorate.gateway.wire.copiers import MsgpackToJson
 from quorate.gateway.wire.encoding import Format, Undecodable
 

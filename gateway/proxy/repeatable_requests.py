@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from multidict import CIMultiDictProxy
 
-from quorate.gateway.resources.submissions import HEADER
+from quorate.gateway.routing.resource import Route
 from quorate.gateway.schema.bulk import decode_bulk
-from quorate.gateway.schema.resource import Route
-from quorate.gateway.schema.retry_safety import RetrySafety
+from quorate.gateway.submitting.submissions import HEADER
 from quorate.gateway.wire.encoding import Format, Undecodable, decode
+from quorate.gateway.wire.retry_safety import RetrySafety
 
 
 def is_request_repeatable(

@@ -31,21 +31,21 @@ from quorate.cluster.state_machine.tasks.outcomes import (
 from quorate.cluster.state_machine.tasks.queries import ListDurations
 from quorate.gateway.access.roles import WORK
 from quorate.gateway.resources import polls
-from quorate.gateway.resources.step_pages import CURSOR, check_step_name, cursor_of
-from quorate.gateway.resources.submissions import bounded
-from quorate.gateway.resources.task_options import check_name, check_seconds
 from quorate.gateway.resources.tasks import TASK_ID, task_after
-from quorate.gateway.schema import field_types
-from quorate.gateway.schema.fields import Field, Members, Shape
+from quorate.gateway.responses.steps import CURSOR, check_step_name, cursor_of
+from quorate.gateway.routing.calls import Body, BodyParser, Call
+from quorate.gateway.routing.resource import CALL, OWN_QUEUES, Feature, Resource, members_of
 from quorate.gateway.schema.outcomes import write_headers
-from quorate.gateway.schema.resource import CALL, OWN_QUEUES, Feature, Resource, members_of
 from quorate.gateway.schema.responses import Id, LargeSize, Reply, Status, stored
-from quorate.gateway.schema.retry_safety import RetrySafety
-from quorate.gateway.schema.tickets import UPLOAD, check_null, replacing
-from quorate.gateway.server.calls import Body, BodyParser, Call
 from quorate.gateway.server.service import Service
 from quorate.gateway.server.uploads import owner
+from quorate.gateway.submitting.submissions import bounded
+from quorate.gateway.validation import field_types
+from quorate.gateway.validation.fields import Field, Members, Shape
+from quorate.gateway.validation.task_options import check_name, check_seconds
+from quorate.gateway.validation.tickets import UPLOAD, check_null, replacing
 from quorate.gateway.wire.encoding import Format, encode, pack
+from quorate.gateway.wire.retry_safety import RetrySafety
 
 resource = Resource("/tasks", key=TASK_ID)
 

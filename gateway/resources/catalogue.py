@@ -25,7 +25,7 @@ from quorate.gateway.resources import (
     uploads,
     workers,
 )
-from quorate.gateway.schema.resource import CALL, Route
+from quorate.gateway.routing.resource import CALL, Route
 
 RESOURCES = (
     tasks.resource,

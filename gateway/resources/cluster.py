@@ -17,16 +17,12 @@ from quorate.cluster.replication.status import MemberStatus, Role
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Committed
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.tasks.queries import GetCounts
+from quorate.gateway import time_slices
 from quorate.gateway.access.permits import current_caller
 from quorate.gateway.access.roles import ADMIN, ALL, OPEN, READ
-from quorate.gateway.resources.trouble_responses import ShownTrouble, as_allowed, shown_trouble
-from quorate.gateway.schema import field_types, queries, timestamps
-from quorate.gateway.schema.field_types import number
-from quorate.gateway.schema.fields import Field, Members, Shape
-from quorate.gateway.schema.outcomes import succeeded
-from quorate.gateway.schema.problems import RETRY_LATER, Problem
-from quorate.gateway.schema.queries import IGNORED_QUERY, STALE, WAIT_SECONDS_MAX
-from quorate.gateway.schema.resource import (
+from quorate.gateway.responses.trouble import ShownTrouble, as_allowed, shown_trouble
+from quorate.gateway.routing.calls import Call
+from quorate.gateway.routing.resource import (
     ALL_QUEUES,
     EMPTY_BODY,
     OWN_QUEUES,
@@ -34,6 +30,10 @@ from quorate.gateway.schema.resource import (
     Resource,
     members_of,
 )
+from quorate.gateway.schema import queries
+from quorate.gateway.schema.outcomes import succeeded
+from quorate.gateway.schema.problems import RETRY_LATER, Problem
+from quorate.gateway.schema.queries import IGNORED_QUERY, STALE, WAIT_SECONDS_MAX
 from quorate.gateway.schema.responses import (
     ClusterTime,
     Count,
@@ -43,15 +43,17 @@ from quorate.gateway.schema.responses import (
     Time,
     one_of,
 )
-from quorate.gateway.schema.retry_safety import RetrySafety
-from quorate.gateway.server import time_slices
-from quorate.gateway.server.calls import Call
 from quorate.gateway.server.history import HistoryResponse
 from quorate.gateway.server.installation import Protection
 from quorate.gateway.server.member_views import url_of
 from quorate.gateway.server.service import Service
+from quorate.gateway.validation import field_types
+from quorate.gateway.validation.field_types import number
+from quorate.gateway.validation.fields import Field, Members, Shape
+from quorate.gateway.wire import timestamps
 from quorate.gateway.wire.ids import wall_ms
 from quorate.gateway.wire.offload import run_on_thread
+from quorate.gateway.wire.retry_safety import RetrySafety
 
 _ADDRESS = r"(\[[0-9A-Fa-f:.]{2,45}\]|[^\s:/\[\]]{1,253}):[0-9]{1,5}"
 _PORT_MAX = 65_535

@@ -9,23 +9,23 @@ from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations.commands import RetryDead
 from quorate.cluster.state_machine.searches.queries import GetStatus, ListDead
 from quorate.cluster.state_machine.tasks.commands import RemoveDead, Retry
+from quorate.gateway import time_slices
 from quorate.gateway.access.roles import OPERATE, READ
 from quorate.gateway.resources import searches
 from quorate.gateway.resources.operations import StartedResponse, started
-from quorate.gateway.resources.task_options import check_name, check_type
-from quorate.gateway.resources.task_responses import MovedTaskResponse, TaskResponse, shown_task
 from quorate.gateway.resources.tasks import TASK_ID, moved
+from quorate.gateway.responses.tasks import MovedTaskResponse, TaskResponse, shown_task
+from quorate.gateway.routing.calls import Call
+from quorate.gateway.routing.resource import EMPTY_BODY, LOCATION, OWN_QUEUES, Resource, members_of
 from quorate.gateway.schema import queries
-from quorate.gateway.schema.fields import Field, Members, Shape
 from quorate.gateway.schema.outcomes import read_headers, succeeded
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.queries import FRESH, Reading
-from quorate.gateway.schema.resource import EMPTY_BODY, LOCATION, OWN_QUEUES, Resource, members_of
 from quorate.gateway.schema.responses import Count, Cursor, Reply, SuccessResponse
-from quorate.gateway.schema.retry_safety import RetrySafety
-from quorate.gateway.server import time_slices
-from quorate.gateway.server.calls import Call
+from quorate.gateway.validation.fields import Field, Members, Shape
+from quorate.gateway.validation.task_options import check_name, check_type
 from quorate.gateway.wire.ids import new_id
+from quorate.gateway.wire.retry_safety import RetrySafety
 
 resource = Resource("/dlq", key=TASK_ID)
 

@@ -8,11 +8,11 @@ from __future__ import annotations
 from typing import TypedDict
 
 from quorate.cluster.state_machine.records.settings import COUNT_MAX, Rate
-from quorate.gateway.resources.task_options import SECONDS_MAX
-from quorate.gateway.schema import field_types
-from quorate.gateway.schema.field_types import Check, number
-from quorate.gateway.schema.fields import Field, Shape
 from quorate.gateway.schema.responses import Count, Seconds
+from quorate.gateway.validation import field_types
+from quorate.gateway.validation.field_types import Check, number
+from quorate.gateway.validation.fields import Field, Shape
+from quorate.gateway.validation.task_options import SECONDS_MAX
 
 _check_count = field_types.integer(1, COUNT_MAX)
 check_maximum = field_types.or_null(_check_count)

@@ -22,13 +22,8 @@ from quorate.gateway.access.roles import OPERATE, READ
 from quorate.gateway.resources import owners
 from quorate.gateway.resources.flow_control import ShownRate, check_maximum, check_rate, shown_rate
 from quorate.gateway.resources.owners import ShownOwners
-from quorate.gateway.resources.task_options import check_tenant
-from quorate.gateway.schema import field_types, metrics, queries, timestamps
-from quorate.gateway.schema.field_types import Schema
-from quorate.gateway.schema.fields import Field, Members, Shape
-from quorate.gateway.schema.outcomes import known, read_headers, succeeded, write_headers
-from quorate.gateway.schema.queries import READING, PageRequest, Reading
-from quorate.gateway.schema.resource import (
+from quorate.gateway.routing.calls import Body, BodyParser, Call
+from quorate.gateway.routing.resource import (
     ALL_QUEUES,
     OWN_QUEUES,
     PATH_NAME,
@@ -36,11 +31,18 @@ from quorate.gateway.schema.resource import (
     Resource,
     members_of,
 )
+from quorate.gateway.schema import metrics, queries
+from quorate.gateway.schema.outcomes import known, read_headers, succeeded, write_headers
+from quorate.gateway.schema.queries import READING, PageRequest, Reading
 from quorate.gateway.schema.response_sizes import AROUND_BYTES_MAX, fitting_count, text_bytes_max
 from quorate.gateway.schema.responses import Count, Cursor, Id, Reply, SuccessResponse, Time
-from quorate.gateway.schema.retry_safety import RetrySafety
-from quorate.gateway.server.calls import Body, BodyParser, Call
 from quorate.gateway.server.service import Service
+from quorate.gateway.validation import field_types
+from quorate.gateway.validation.field_types import Schema
+from quorate.gateway.validation.fields import Field, Members, Shape
+from quorate.gateway.validation.task_options import check_tenant
+from quorate.gateway.wire import timestamps
+from quorate.gateway.wire.retry_safety import RetrySafety
 
 resource = Resource("/limits", key=PATH_NAME, since=Feature("limits", FLOW_CONTROL_FROM))
 

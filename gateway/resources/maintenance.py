@@ -15,16 +15,18 @@ from quorate.cluster.state_machine.maintenance.part import GetMaintenance, Maint
 from quorate.cluster.state_machine.maintenance.refused_types import AcceptType, RefuseType
 from quorate.cluster.state_machine.records.maintenance import MAINTENANCE_FROM, Stop
 from quorate.gateway.access.roles import ADMIN, READ
-from quorate.gateway.resources.task_options import check_type
-from quorate.gateway.schema import field_types, metrics, timestamps
-from quorate.gateway.schema.fields import Field, Members, Shape
+from quorate.gateway.routing.calls import Call
+from quorate.gateway.routing.resource import ALL_QUEUES, EMPTY_BODY, Feature, Resource, members_of
+from quorate.gateway.schema import metrics
 from quorate.gateway.schema.outcomes import after_step, read_headers, write_headers
 from quorate.gateway.schema.queries import READING, Reading
-from quorate.gateway.schema.resource import ALL_QUEUES, EMPTY_BODY, Feature, Resource, members_of
 from quorate.gateway.schema.responses import Reply, Time
-from quorate.gateway.schema.retry_safety import RetrySafety
-from quorate.gateway.server.calls import Call
 from quorate.gateway.server.service import Service
+from quorate.gateway.validation import field_types
+from quorate.gateway.validation.fields import Field, Members, Shape
+from quorate.gateway.validation.task_options import check_type
+from quorate.gateway.wire import timestamps
+from quorate.gateway.wire.retry_safety import RetrySafety
 
 resource = Resource("/maintenance", since=Feature("maintenance", MAINTENANCE_FROM))
 

@@ -27,7 +27,7 @@ from quorate.cluster.state_machine.workflows.commands import (
     NewAttempt,
     NewStep,
 )
-from quorate.gateway.resources import polls, submissions
+from quorate.gateway.resources import polls
 from quorate.gateway.resources.attempts import (
     COUNTS,
     EXCEPTION,
@@ -35,19 +35,20 @@ from quorate.gateway.resources.attempts import (
     RETRY_AFTER,
     packed_exception,
 )
-from quorate.gateway.resources.step_pages import CURSOR, check_step_name, cursor_of
-from quorate.gateway.resources.submissions import bounded
-from quorate.gateway.resources.task_options import (
+from quorate.gateway.responses.steps import CURSOR, check_step_name, cursor_of
+from quorate.gateway.routing.calls import Body, BodyParser
+from quorate.gateway.submitting import submissions
+from quorate.gateway.submitting.submissions import bounded
+from quorate.gateway.validation import field_types
+from quorate.gateway.validation.field_types import Check, Invalid
+from quorate.gateway.validation.fields import Field, Members, Shape
+from quorate.gateway.validation.task_options import (
     ATTEMPTS_MAX,
     CHILD_TASK,
     NOT_OF_CHILD,
     check_backoff,
     check_seconds,
 )
-from quorate.gateway.schema import field_types
-from quorate.gateway.schema.field_types import Check, Invalid
-from quorate.gateway.schema.fields import Field, Members, Shape
-from quorate.gateway.server.calls import Body, BodyParser
 from quorate.gateway.wire.encoding import encode
 
 Adding = Callable[[str], AddSteps]  # Makes the command for a task's id.

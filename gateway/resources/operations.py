@@ -18,13 +18,13 @@ from quorate.cluster.state_machine.operations.queries import (
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.maintenance import MAINTENANCE_FROM
 from quorate.gateway.access.roles import OPERATE, READ
+from quorate.gateway.routing.calls import Call
+from quorate.gateway.routing.resource import EMPTY_BODY, OWN_QUEUES, Feature, Resource, path_id
 from quorate.gateway.schema.outcomes import after_step, read_headers, write_headers
 from quorate.gateway.schema.problems import of_refusal
 from quorate.gateway.schema.queries import READING, Reading
-from quorate.gateway.schema.resource import EMPTY_BODY, OWN_QUEUES, Feature, Resource, path_id
 from quorate.gateway.schema.responses import Count, Id, Reply, one_of
-from quorate.gateway.schema.retry_safety import RetrySafety
-from quorate.gateway.server.calls import Call
+from quorate.gateway.wire.retry_safety import RetrySafety
 
 resource = Resource("/operations", key=path_id("operation_unknown"))
 

@@ -36,21 +36,23 @@ from quorate.cluster.state_machine.searches.queries import GetTask, TaskView
 from quorate.gateway.access.roles import READ, SUBMIT, WORK
 from quorate.gateway.resources.attempts import LEASE_TOKEN
 from quorate.gateway.resources.polls import WAIT, Poll, cursor_field, poll_of, polling, read_news
-from quorate.gateway.resources.task_responses import TaskResponse, shown_task
 from quorate.gateway.resources.tasks import TASK_ID
-from quorate.gateway.schema import field_types, metrics, queries, timestamps
-from quorate.gateway.schema.field_types import Invalid
-from quorate.gateway.schema.fields import Field, Members, Shape
+from quorate.gateway.responses.tasks import TaskResponse, shown_task
+from quorate.gateway.routing.calls import Body, BodyParser, Call, HttpCall
+from quorate.gateway.routing.resource import OWN_QUEUES, Feature, Resource
+from quorate.gateway.schema import metrics, queries
 from quorate.gateway.schema.outcomes import known, read_headers, write_headers
 from quorate.gateway.schema.problems import FieldError, Problem, invalid
 from quorate.gateway.schema.queries import FRESH, READING, Reading
-from quorate.gateway.schema.resource import OWN_QUEUES, Feature, Resource
 from quorate.gateway.schema.responses import Count, Reply, Status, Time
-from quorate.gateway.schema.retry_safety import RetrySafety
 from quorate.gateway.server import streams
-from quorate.gateway.server.calls import Body, BodyParser, Call, HttpCall
 from quorate.gateway.server.service import Service
+from quorate.gateway.validation import field_types
+from quorate.gateway.validation.field_types import Invalid
+from quorate.gateway.validation.fields import Field, Members, Shape
+from quorate.gateway.wire import timestamps
 from quorate.gateway.wire.encoding import Format, Stored, decode_stored, pack, written
+from quorate.gateway.wire.retry_safety import RetrySafety
 
 FEATURE = Feature("output and logs", OUTPUT_FROM)
 resource = Resource("/tasks", key=TASK_ID, since=FEATURE)

@@ -6,13 +6,13 @@ from typing import Annotated, TypedDict
 
 from quorate.cluster.state_machine.owners.disowning import Disown, Kind
 from quorate.cluster.state_machine.records.owners import OWNERS_FROM, OWNERS_MAX, Owners
-from quorate.gateway.schema import field_types
-from quorate.gateway.schema.fields import Field, Members, Shape
+from quorate.gateway.routing.calls import Call
+from quorate.gateway.routing.resource import Feature, members_of
 from quorate.gateway.schema.outcomes import write_headers
-from quorate.gateway.schema.resource import Feature, members_of
 from quorate.gateway.schema.response_sizes import HEADER_BYTES_MAX, text_bytes_max
 from quorate.gateway.schema.responses import Reply
-from quorate.gateway.server.calls import Call
+from quorate.gateway.validation import field_types
+from quorate.gateway.validation.fields import Field, Members, Shape
 
 FEATURE = Feature("owners", OWNERS_FROM)
 PROBLEMS = ("owned_by_others", "too_large")  # Of a request that names owners.

@@ -10,11 +10,12 @@ from quorate.cluster.results import Answered, Consistency
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.searches.queries import GetStatus
 from quorate.gateway.access.scopes import unknown_task
-from quorate.gateway.schema import field_types, queries
-from quorate.gateway.schema.field_types import Check
-from quorate.gateway.schema.fields import Field, Members
+from quorate.gateway.schema import queries
 from quorate.gateway.schema.queries import WAIT_SECONDS_MAX, Reading
 from quorate.gateway.server.service import Service
+from quorate.gateway.validation import field_types
+from quorate.gateway.validation.field_types import Check
+from quorate.gateway.validation.fields import Field, Members
 
 A = TypeVar("A")
 

@@ -24,23 +24,14 @@ from quorate.cluster.state_machine.records.settings import (
 from quorate.cluster.state_machine.scheduling.commands import PauseQueue, ResumeQueue
 from quorate.cluster.state_machine.scheduling.queries import GetQueue, ListQueues, QueueView
 from quorate.cluster.state_machine.tasks.queries import GetCounts
+from quorate.gateway import time_slices
 from quorate.gateway.access.roles import OPERATE, READ
 from quorate.gateway.resources import owners
-from quorate.gateway.resources.flow_control import (
-    ShownRate,
-    check_maximum,
-    check_rate,
-    shown_rate,
-)
+from quorate.gateway.resources.flow_control import ShownRate, check_maximum, check_rate, shown_rate
 from quorate.gateway.resources.operations import StartedResponse, started
 from quorate.gateway.resources.owners import ShownOwners
-from quorate.gateway.resources.task_options import check_tenant
-from quorate.gateway.schema import field_types, metrics, queries
-from quorate.gateway.schema.field_types import Check, number
-from quorate.gateway.schema.fields import Field, Members, Shape
-from quorate.gateway.schema.outcomes import read_headers, succeeded, write_headers
-from quorate.gateway.schema.queries import READING, PageRequest, Reading
-from quorate.gateway.schema.resource import (
+from quorate.gateway.routing.calls import Body, BodyParser, Call
+from quorate.gateway.routing.resource import (
     EMPTY_BODY,
     LOCATION,
     OWN_QUEUES,
@@ -48,6 +39,9 @@ from quorate.gateway.schema.resource import (
     Feature,
     Resource,
 )
+from quorate.gateway.schema import metrics, queries
+from quorate.gateway.schema.outcomes import read_headers, succeeded, write_headers
+from quorate.gateway.schema.queries import READING, PageRequest, Reading
 from quorate.gateway.schema.response_sizes import (
     AROUND_BYTES_MAX,
     HEADER_BYTES_MAX,
@@ -63,12 +57,14 @@ from quorate.gateway.schema.responses import (
     SuccessResponse,
     schema_of,
 )
-from quorate.gateway.schema.retry_safety import RetrySafety
-from quorate.gateway.server import time_slices
-from quorate.gateway.server.calls import Body, BodyParser, Call
 from quorate.gateway.server.measurements import OTHER
 from quorate.gateway.server.service import Service
+from quorate.gateway.validation import field_types
+from quorate.gateway.validation.field_types import Check, number
+from quorate.gateway.validation.fields import Field, Members, Shape
+from quorate.gateway.validation.task_options import check_tenant
 from quorate.gateway.wire.ids import new_id
+from quorate.gateway.wire.retry_safety import RetrySafety
 
 resource = Resource("/queues", key=PATH_NAME)
 

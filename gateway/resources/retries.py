@@ -9,17 +9,18 @@ from quorate.cluster.state_machine.tasks.commands import Retry
 from quorate.cluster.state_machine.tasks.later_signals import DISCARDING_FROM
 from quorate.cluster.state_machine.workflows.queries import GetLaterSignals
 from quorate.gateway.access.roles import OPERATE, READ
-from quorate.gateway.resources.step_pages import check_step_name
-from quorate.gateway.resources.task_responses import BriefTask, TaskResponse
 from quorate.gateway.resources.tasks import TASK_ID, moved
-from quorate.gateway.schema import field_types, queries
-from quorate.gateway.schema.fields import Field, Members, Shape
+from quorate.gateway.responses.steps import check_step_name
+from quorate.gateway.responses.tasks import BriefTask, TaskResponse
+from quorate.gateway.routing.calls import Call
+from quorate.gateway.routing.resource import OWN_QUEUES, Resource, members_of
+from quorate.gateway.schema import queries
 from quorate.gateway.schema.outcomes import known, read_headers
 from quorate.gateway.schema.problems import of_refusal
-from quorate.gateway.schema.resource import OWN_QUEUES, Resource, members_of
 from quorate.gateway.schema.responses import Named, Reply
-from quorate.gateway.schema.retry_safety import RetrySafety
-from quorate.gateway.server.calls import Call
+from quorate.gateway.validation import field_types
+from quorate.gateway.validation.fields import Field, Members, Shape
+from quorate.gateway.wire.retry_safety import RetrySafety
 
 resource = Resource("/tasks", key=TASK_ID)
 

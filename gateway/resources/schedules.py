@@ -30,18 +30,14 @@ from quorate.cluster.state_machine.schedules.queries import (
 )
 from quorate.cluster.state_machine.schedules.records import CatchUp, Definition, Overlap, Timing
 from quorate.cluster.state_machine.schedules.sizes import definition_bytes
+from quorate.gateway import time_slices
 from quorate.gateway.access.roles import OPERATE, READ
-from quorate.gateway.resources import owners, submissions, task_options
+from quorate.gateway.resources import owners
 from quorate.gateway.resources.owners import ShownOwners
-from quorate.gateway.resources.task_options import SCHEDULED_TASK, SECONDS_MAX
-from quorate.gateway.resources.task_responses import GONE, StatusOrGone
 from quorate.gateway.resources.tasks import SubmittedTaskResponse, submitted_reply
-from quorate.gateway.schema import field_types, metrics, queries, timestamps
-from quorate.gateway.schema.field_types import Check, number
-from quorate.gateway.schema.fields import Field, Members, Shape
-from quorate.gateway.schema.outcomes import known, read_headers, succeeded, write_headers
-from quorate.gateway.schema.queries import FRESH, READING, STALE, PageRequest, Reading
-from quorate.gateway.schema.resource import (
+from quorate.gateway.responses.tasks import GONE, StatusOrGone
+from quorate.gateway.routing.calls import Body, BodyParser, Call
+from quorate.gateway.routing.resource import (
     ANY_VERSION,
     EMPTY_BODY,
     LOCATION,
@@ -51,6 +47,9 @@ from quorate.gateway.schema.resource import (
     Resource,
     members_of,
 )
+from quorate.gateway.schema import metrics, queries
+from quorate.gateway.schema.outcomes import known, read_headers, succeeded, write_headers
+from quorate.gateway.schema.queries import FRESH, READING, STALE, PageRequest, Reading
 from quorate.gateway.schema.response_sizes import fitting_count
 from quorate.gateway.schema.responses import (
     Count,
@@ -64,13 +63,17 @@ from quorate.gateway.schema.responses import (
     Time,
     one_of,
 )
-from quorate.gateway.schema.retry_safety import RetrySafety
-from quorate.gateway.server import time_slices
-from quorate.gateway.server.calls import Body, BodyParser, Call
 from quorate.gateway.server.service import Service
+from quorate.gateway.submitting import submissions
+from quorate.gateway.validation import field_types, task_options
+from quorate.gateway.validation.field_types import Check, number
+from quorate.gateway.validation.fields import Field, Members, Shape
+from quorate.gateway.validation.task_options import SCHEDULED_TASK, SECONDS_MAX
+from quorate.gateway.wire import timestamps
 from quorate.gateway.wire.encoding import Stored, decode_stored, is_same
 from quorate.gateway.wire.ids import new_id
 from quorate.gateway.wire.offload import run_on_thread
+from quorate.gateway.wire.retry_safety import RetrySafety
 
 SCHEDULES = Feature("schedules", SCHEDULES_FROM)
 

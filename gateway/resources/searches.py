@@ -30,26 +30,28 @@ from quorate.cluster.state_machine.searches.failures import (
 )
 from quorate.cluster.state_machine.searches.queries import CountTasks, DeadPage, ListTasks, TaskPage
 from quorate.cluster.state_machine.step_values import STEPS_FROM
+from quorate.gateway import time_slices
 from quorate.gateway.access.roles import OPERATE, READ
 from quorate.gateway.resources import workers
 from quorate.gateway.resources.operations import StartedResponse, started
-from quorate.gateway.resources.step_pages import check_signal_name
-from quorate.gateway.resources.task_options import OPTIONS, check_name, check_tenant, check_type
-from quorate.gateway.resources.task_responses import TaskResponse, shown_task, tasks_fitting
-from quorate.gateway.schema import field_types, queries, timestamps
-from quorate.gateway.schema.field_types import Check, Schema
-from quorate.gateway.schema.fields import Field, Members, Shape
+from quorate.gateway.responses.steps import check_signal_name
+from quorate.gateway.responses.tasks import TaskResponse, shown_task, tasks_fitting
+from quorate.gateway.routing.calls import BodyParser, Call
+from quorate.gateway.routing.resource import LOCATION, OWN_QUEUES, Resource, Route, RouteHandler
+from quorate.gateway.schema import queries
 from quorate.gateway.schema.outcomes import read_headers
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.queries import FRESH, QueryParser, Reading
-from quorate.gateway.schema.resource import LOCATION, OWN_QUEUES, Resource, Route, RouteHandler
 from quorate.gateway.schema.response_sizes import ANSWER_BYTES_MAX
 from quorate.gateway.schema.responses import Count, Cursor, Id, Keywords, Named, Reply, Time
-from quorate.gateway.schema.retry_safety import RetrySafety
-from quorate.gateway.server import time_slices
-from quorate.gateway.server.calls import BodyParser, Call
 from quorate.gateway.server.service import Service
+from quorate.gateway.validation import field_types
+from quorate.gateway.validation.field_types import Check, Schema
+from quorate.gateway.validation.fields import Field, Members, Shape
+from quorate.gateway.validation.task_options import OPTIONS, check_name, check_tenant, check_type
+from quorate.gateway.wire import timestamps
 from quorate.gateway.wire.ids import new_id, wall_ms
+from quorate.gateway.wire.retry_safety import RetrySafety
 
 A = TypeVar("A")
 P = TypeVar("P", TaskPage, DeadPage)

@@ -11,13 +11,12 @@ from quorate.cluster.state_machine.statistics.queries import GetStatistics, Tabl
 from quorate.gateway.access.permits import renewed_caller
 from quorate.gateway.access.roles import READ
 from quorate.gateway.resources.searches import QUEUE, TENANT, TYPE
-from quorate.gateway.schema import field_types, queries
-from quorate.gateway.schema.fields import Field, Members
+from quorate.gateway.routing.calls import Call
+from quorate.gateway.routing.resource import OWN_QUEUES, Resource
+from quorate.gateway.schema import queries
 from quorate.gateway.schema.outcomes import read_headers
 from quorate.gateway.schema.queries import STALE, QueryParser, Reading
-from quorate.gateway.schema.resource import OWN_QUEUES, Resource
 from quorate.gateway.schema.responses import Reply
-from quorate.gateway.server.calls import Call
 from quorate.gateway.statistics import breakdowns, throughput
 from quorate.gateway.statistics.breakdowns import (
     QueueStatisticsResponse,
@@ -26,6 +25,8 @@ from quorate.gateway.statistics.breakdowns import (
 )
 from quorate.gateway.statistics.throughput import StatisticsResponse
 from quorate.gateway.statistics.window import RANGES, Window
+from quorate.gateway.validation import field_types
+from quorate.gateway.validation.fields import Field, Members
 
 T = TypeVar("T")
 

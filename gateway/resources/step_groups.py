@@ -30,15 +30,15 @@ from quorate.gateway.access.permits import renewed_caller
 from quorate.gateway.access.roles import Roles
 from quorate.gateway.resources.attempts import LEASE_TOKEN
 from quorate.gateway.resources.new_steps import INPUTS, KNOWN, NAME, REPLAY, has_newer_fields
-from quorate.gateway.resources.step_pages import cursor_of, shown_page
 from quorate.gateway.resources.steps import page_after_adding
-from quorate.gateway.resources.submit_groups import Outcome
 from quorate.gateway.resources.tasks import TASK_ID
+from quorate.gateway.responses.steps import cursor_of, shown_page
 from quorate.gateway.schema import problems
-from quorate.gateway.schema.field_types import Invalid
 from quorate.gateway.schema.outcomes import write_headers
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server.service import Service
+from quorate.gateway.submitting.submit_groups import Outcome
+from quorate.gateway.validation.field_types import Invalid
 from quorate.gateway.wire.encoding import Format, pack
 from quorate.gateway.wire.frames import Called, packed_reply
 

@@ -23,7 +23,8 @@ from quorate.gateway.resources import polls
 from quorate.gateway.resources.attempts import LEASE_PROBLEMS, LEASE_TOKEN, SettledResponse, settled
 from quorate.gateway.resources.new_steps import ADDING, KNOWN, REPLAY, Adding, has_newer_fields
 from quorate.gateway.resources.polls import Poll
-from quorate.gateway.resources.step_pages import (
+from quorate.gateway.resources.tasks import TASK_ID
+from quorate.gateway.responses.steps import (
     CURSOR,
     SIGNAL_NAME,
     StepPageResponse,
@@ -32,17 +33,16 @@ from quorate.gateway.resources.step_pages import (
     cursor_of,
     shown_page,
 )
-from quorate.gateway.resources.submissions import bounded
-from quorate.gateway.resources.tasks import TASK_ID
-from quorate.gateway.schema import field_types
-from quorate.gateway.schema.field_types import Check
-from quorate.gateway.schema.fields import Field, Members, Shape
+from quorate.gateway.routing.calls import Body, BodyParser, Call
+from quorate.gateway.routing.resource import OWN_QUEUES, Feature, Resource, members_of, path_name
 from quorate.gateway.schema.outcomes import after_step, known, read_headers, write_headers
-from quorate.gateway.schema.resource import OWN_QUEUES, Feature, Resource, members_of, path_name
 from quorate.gateway.schema.responses import Reply
-from quorate.gateway.schema.retry_safety import RetrySafety
-from quorate.gateway.server.calls import Body, BodyParser, Call
+from quorate.gateway.submitting.submissions import bounded
+from quorate.gateway.validation import field_types
+from quorate.gateway.validation.field_types import Check
+from quorate.gateway.validation.fields import Field, Members, Shape
 from quorate.gateway.wire.encoding import encode
+from quorate.gateway.wire.retry_safety import RetrySafety
 
 FEATURE = Feature("steps and signals", STEPS_FROM)
 _NEWER_FIELDS = "the fields of version 2 of replays"

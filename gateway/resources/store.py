@@ -33,13 +33,8 @@ from quorate.cluster.state_machine.store.queries import (
 from quorate.gateway.access.permits import while_allowed
 from quorate.gateway.access.roles import READ, STORE
 from quorate.gateway.resources.polls import WAIT
-from quorate.gateway.schema import field_types, metrics, queries, timestamps
-from quorate.gateway.schema.field_types import Check
-from quorate.gateway.schema.fields import Field, Members, Shape
-from quorate.gateway.schema.outcomes import known, read_headers, write_headers
-from quorate.gateway.schema.problems import Problem
-from quorate.gateway.schema.queries import FRESH, WAIT_SECONDS_MAX, PageRequest, Reading
-from quorate.gateway.schema.resource import (
+from quorate.gateway.routing.calls import Body, BodyParser, Call
+from quorate.gateway.routing.resource import (
     ANY_VERSION,
     OWN_QUEUES,
     Feature,
@@ -47,11 +42,18 @@ from quorate.gateway.schema.resource import (
     members_of,
     path_name,
 )
+from quorate.gateway.schema import metrics, queries
+from quorate.gateway.schema.outcomes import known, read_headers, write_headers
+from quorate.gateway.schema.problems import Problem
+from quorate.gateway.schema.queries import FRESH, WAIT_SECONDS_MAX, PageRequest, Reading
 from quorate.gateway.schema.responses import Count, Cursor, Reply, Time, stored
-from quorate.gateway.schema.retry_safety import RetrySafety
-from quorate.gateway.server.calls import Body, BodyParser, Call
 from quorate.gateway.server.service import Service
+from quorate.gateway.validation import field_types
+from quorate.gateway.validation.field_types import Check
+from quorate.gateway.validation.fields import Field, Members, Shape
+from quorate.gateway.wire import timestamps
 from quorate.gateway.wire.encoding import encode
+from quorate.gateway.wire.retry_safety import RetrySafety
 
 KEY_CHARACTERS_MAX = EVENT_ERROR_MAX  # An event has the whole key, by which it wakes the readers.
 KEYS_MAX = 1_000  # In one read.

@@ -12,15 +12,15 @@ from quorate.cluster.state_machine.scheduling.workers import OPTIONS_KEPT_FROM
 from quorate.cluster.state_machine.step_values import STEPS_FROM
 from quorate.gateway.access.permits import current_caller, may_name
 from quorate.gateway.access.roles import OPERATE, Role
-from quorate.gateway.resources.submissions import type_options_of
-from quorate.gateway.resources.task_options import OPTIONS_OF_TYPE, check_type
-from quorate.gateway.schema import field_types
-from quorate.gateway.schema.fields import Field, Members, Shape
+from quorate.gateway.routing.calls import Call
+from quorate.gateway.routing.resource import ALL_QUEUES, Feature, Resource, members_of
 from quorate.gateway.schema.outcomes import write_headers
-from quorate.gateway.schema.resource import ALL_QUEUES, Feature, Resource, members_of
 from quorate.gateway.schema.responses import Reply
-from quorate.gateway.schema.retry_safety import RetrySafety
-from quorate.gateway.server.calls import Call
+from quorate.gateway.submitting.submissions import type_options_of
+from quorate.gateway.validation import field_types
+from quorate.gateway.validation.fields import Field, Members, Shape
+from quorate.gateway.validation.task_options import OPTIONS_OF_TYPE, check_type
+from quorate.gateway.wire.retry_safety import RetrySafety
 
 resource = Resource("/types", since=Feature("options of task types", OPTIONS_KEPT_FROM))
 

@@ -35,9 +35,7 @@ from quorate.cluster.state_machine.tasks.commands import (
 from quorate.cluster.state_machine.tasks.queries import GetCounts, GetTimeline, TaskTimeline
 from quorate.gateway.access.roles import OPERATE, READ, SUBMIT
 from quorate.gateway.access.scopes import unknown_task
-from quorate.gateway.resources import submissions
-from quorate.gateway.resources.task_options import SUBMISSION, rules_needed
-from quorate.gateway.resources.task_responses import (
+from quorate.gateway.responses.tasks import (
     GONE,
     BriefTask,
     MovedTaskResponse,
@@ -45,20 +43,13 @@ from quorate.gateway.resources.task_responses import (
     TaskResponse,
     shown_task,
 )
-from quorate.gateway.schema import field_types, metrics, openapi, positions, queries, trace_context
-from quorate.gateway.schema.field_types import Schema
-from quorate.gateway.schema.fields import Field, Members
-from quorate.gateway.schema.headers import listed
+from quorate.gateway.routing import openapi
+from quorate.gateway.routing.calls import Body, BodyParser, Call, Handler
+from quorate.gateway.routing.resource import LOCATION, OWN_QUEUES, Resource, path_id
+from quorate.gateway.schema import metrics, positions, queries
 from quorate.gateway.schema.outcomes import INDEX, known, read_headers, succeeded, write_headers
-from quorate.gateway.schema.preferences import MINIMAL
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.queries import READING, STALE, WAIT_SECONDS_MAX, Reading
-from quorate.gateway.schema.resource import (
-    LOCATION,
-    OWN_QUEUES,
-    Resource,
-    path_id,
-)
 from quorate.gateway.schema.responses import (
     ClusterTime,
     Count,
@@ -71,12 +62,19 @@ from quorate.gateway.schema.responses import (
     SuccessResponse,
     one_of,
 )
-from quorate.gateway.schema.retry_safety import RetrySafety
-from quorate.gateway.server.calls import Body, BodyParser, Call, Handler
 from quorate.gateway.server.service import Service
+from quorate.gateway.submitting import submissions
 from quorate.gateway.tracing.active import active
+from quorate.gateway.validation import field_types
+from quorate.gateway.validation.field_types import Schema
+from quorate.gateway.validation.fields import Field, Members
+from quorate.gateway.validation.task_options import SUBMISSION, rules_needed
+from quorate.gateway.wire import trace_context
 from quorate.gateway.wire.encoding import decode_stored, is_same
+from quorate.gateway.wire.headers import listed
 from quorate.gateway.wire.offload import run_on_thread
+from quorate.gateway.wire.preferences import MINIMAL
+from quorate.gateway.wire.retry_safety import RetrySafety
 
 if TYPE_CHECKING:
     from quorate.gateway.tracing.spans import Spans

@@ -10,21 +10,23 @@ from prometheus_client.core import Metric
 
 from quorate.cluster.topics.buffer import Message
 from quorate.cluster.topics.relay import MESSAGE_BYTES_MAX
+from quorate.gateway import time_slices
 from quorate.gateway.access.callers import Caller
 from quorate.gateway.access.permits import renewed_caller, while_allowed
 from quorate.gateway.access.roles import READ, TOPICS
 from quorate.gateway.resources.polls import WAIT, cursor_field
-from quorate.gateway.resources.submissions import bounded
-from quorate.gateway.schema import field_types, metrics, queries
-from quorate.gateway.schema.fields import Field, Members, Shape
+from quorate.gateway.routing.calls import Body, BodyParser, Call, HttpCall
+from quorate.gateway.routing.resource import OWN_QUEUES, PATH_NAME, Resource
+from quorate.gateway.schema import metrics, queries
 from quorate.gateway.schema.problems import Problem
-from quorate.gateway.schema.resource import OWN_QUEUES, PATH_NAME, Resource
 from quorate.gateway.schema.responses import Reply, SuccessResponse
-from quorate.gateway.schema.retry_safety import RetrySafety
-from quorate.gateway.server import streams, time_slices
-from quorate.gateway.server.calls import Body, BodyParser, Call, HttpCall
+from quorate.gateway.server import streams
 from quorate.gateway.server.service import Service
+from quorate.gateway.submitting.submissions import bounded
+from quorate.gateway.validation import field_types
+from quorate.gateway.validation.fields import Field, Members, Shape
 from quorate.gateway.wire.encoding import Format, Stored, pack, written
+from quorate.gateway.wire.retry_safety import RetrySafety
 
 resource = Resource("/topics", key=PATH_NAME)
 

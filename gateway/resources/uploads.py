@@ -15,19 +15,20 @@ from quorate.cluster.state_machine.uploads.changes import AddChunk, DropUpload
 from quorate.cluster.state_machine.uploads.queries import Chunk, GetChunk
 from quorate.gateway.access.permits import current_caller
 from quorate.gateway.access.roles import READ, SUBMIT, WORK
-from quorate.gateway.resources.step_pages import check_step_name
 from quorate.gateway.resources.tasks import TASK_ID
-from quorate.gateway.schema import field_types, metrics, queries, tickets
-from quorate.gateway.schema.fields import Field, Members, Shape
+from quorate.gateway.responses.steps import check_step_name
+from quorate.gateway.routing.calls import Call
+from quorate.gateway.routing.resource import CALL, OWN_QUEUES, Feature, Resource, members_of
+from quorate.gateway.schema import metrics, queries
 from quorate.gateway.schema.outcomes import known, read_headers, succeeded, write_headers
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.queries import Reading
-from quorate.gateway.schema.resource import CALL, OWN_QUEUES, Feature, Resource, members_of
 from quorate.gateway.schema.responses import Count, Reply, SuccessResponse
-from quorate.gateway.schema.retry_safety import RetrySafety
-from quorate.gateway.server.calls import Call
 from quorate.gateway.server.service import Service
 from quorate.gateway.server.uploads import commit_chunk, owner
+from quorate.gateway.validation import field_types, tickets
+from quorate.gateway.validation.fields import Field, Members, Shape
+from quorate.gateway.wire.retry_safety import RetrySafety
 
 resource = Resource("/tasks", key=TASK_ID)
 READERS = READ + SUBMIT + WORK

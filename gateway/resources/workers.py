@@ -27,6 +27,7 @@ from quorate.cluster.state_machine.step_values import (
 from quorate.cluster.state_machine.tasks.outcomes import BATCHES_FROM
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.cluster.state_machine.tasks.suspects import HALVING_FROM
+from quorate.gateway import time_slices
 from quorate.gateway.access.roles import OPERATE, READ, WORK
 from quorate.gateway.access.scopes import unknown_worker
 from quorate.gateway.delivery.leases import LeasedTask, shown_lease
@@ -34,26 +35,9 @@ from quorate.gateway.delivery.long_poll import PollRequest
 from quorate.gateway.delivery.registrations import Abilities
 from quorate.gateway.delivery.worker_push import Offering
 from quorate.gateway.resources.attempts import check_token
-from quorate.gateway.resources.submissions import type_options_of
-from quorate.gateway.resources.submit_defaults import SubmitDefaults
-from quorate.gateway.resources.task_options import (
-    check_name,
-    check_tags,
-    check_type,
-)
 from quorate.gateway.resources.task_types import allowed_for_worker, check_options, not_in_effect
-from quorate.gateway.schema import field_types, metrics, queries, timestamps
-from quorate.gateway.schema.field_types import number
-from quorate.gateway.schema.fields import Field, Members, Shape
-from quorate.gateway.schema.outcomes import known, read_headers, succeeded, write_headers
-from quorate.gateway.schema.queries import (
-    IGNORED_QUERY,
-    READING,
-    WAIT_SECONDS_MAX,
-    PageRequest,
-    Reading,
-)
-from quorate.gateway.schema.resource import (
+from quorate.gateway.routing.calls import Body, BodyParser, Call, FrameCall
+from quorate.gateway.routing.resource import (
     CALL,
     EMPTY_BODY,
     LOCATION,
@@ -61,6 +45,15 @@ from quorate.gateway.schema.resource import (
     Resource,
     members_of,
     path_id,
+)
+from quorate.gateway.schema import metrics, queries
+from quorate.gateway.schema.outcomes import known, read_headers, succeeded, write_headers
+from quorate.gateway.schema.queries import (
+    IGNORED_QUERY,
+    READING,
+    WAIT_SECONDS_MAX,
+    PageRequest,
+    Reading,
 )
 from quorate.gateway.schema.responses import (
     Count,
@@ -73,11 +66,16 @@ from quorate.gateway.schema.responses import (
     Time,
     one_of,
 )
-from quorate.gateway.schema.retry_safety import RetrySafety
-from quorate.gateway.server import time_slices
-from quorate.gateway.server.calls import Body, BodyParser, Call, FrameCall
 from quorate.gateway.server.service import Service
+from quorate.gateway.server.submit_defaults import SubmitDefaults
+from quorate.gateway.submitting.submissions import type_options_of
+from quorate.gateway.validation import field_types
+from quorate.gateway.validation.field_types import number
+from quorate.gateway.validation.fields import Field, Members, Shape
+from quorate.gateway.validation.task_options import check_name, check_tags, check_type
+from quorate.gateway.wire import timestamps
 from quorate.gateway.wire.ids import new_id
+from quorate.gateway.wire.retry_safety import RetrySafety
 
 T = TypeVar("T")
 

@@ -8,9 +8,9 @@ from dataclasses import dataclass
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from quorate.cluster.results import Consistency
-from quorate.gateway.schema import field_types
-from quorate.gateway.schema.field_types import Check
-from quorate.gateway.schema.fields import Field, Members, Shape
+from quorate.gateway.validation import field_types
+from quorate.gateway.validation.field_types import Check
+from quorate.gateway.validation.fields import Field, Members, Shape
 
 T_co = TypeVar("T_co", covariant=True)
 C = TypeVar("C", bound=int | str)

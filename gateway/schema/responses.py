@@ -31,7 +31,7 @@ from typing import (
 from msgspec import Struct
 
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.gateway.schema.field_types import Schema
+from quorate.gateway.validation.field_types import Schema
 from quorate.gateway.wire.encoding import Stored
 
 T_co = TypeVar("T_co", covariant=True)

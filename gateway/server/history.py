@@ -21,11 +21,11 @@ from quorate.cluster.replication.status import ClusterStatus
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.scheduling.queries import ListQueues
 from quorate.gateway.delivery.notifier import Notifier
-from quorate.gateway.schema import timestamps
 from quorate.gateway.schema.queries import LIST_LIMIT_MAX, STALE
 from quorate.gateway.schema.responses import Count, Seconds, Time
 from quorate.gateway.server.member_views import MemberViews
 from quorate.gateway.server.queue_history import QueueHistory, ShownQueueHistory
+from quorate.gateway.wire import timestamps
 from quorate.gateway.wire.ids import wall_ms
 
 STEP_MS = 10_000

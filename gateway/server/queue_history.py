@@ -9,8 +9,8 @@ from collections.abc import Mapping
 from heapq import nlargest
 from typing import Any, TypedDict
 
-from quorate.gateway.schema import timestamps
 from quorate.gateway.schema.responses import Count, Time
+from quorate.gateway.wire import timestamps
 
 STEP_MS = 120_000
 STEPS_MAX = 30

@@ -20,6 +20,7 @@ from quorate.cluster.state_machine.general_commands import SIGNED_FROM
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.tasks.commands import Submit, SubmitEach
+from quorate.gateway import time_slices
 from quorate.gateway.access import scopes
 from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.access.callers import Caller
@@ -30,12 +31,10 @@ from quorate.gateway.delivery.long_poll import Polls
 from quorate.gateway.delivery.notifier import Notifier
 from quorate.gateway.delivery.registrations import Registrations
 from quorate.gateway.delivery.worker_push import Sessions
-from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.schema.outcomes import accepted
 from quorate.gateway.schema.positions import prefix_of
 from quorate.gateway.schema.problems import Problem, of_refusal, upgrade_pending
 from quorate.gateway.schema.queries import FRESH, Reading
-from quorate.gateway.server import time_slices
 from quorate.gateway.server.costly_answers import CostlyAnswers
 from quorate.gateway.server.event_readers import Readers
 from quorate.gateway.server.history import Recorder
@@ -44,6 +43,7 @@ from quorate.gateway.server.lingering import Lingering
 from quorate.gateway.server.measurements import Measures
 from quorate.gateway.server.member_views import MemberViews
 from quorate.gateway.server.readiness import Readiness
+from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.server.transfers import Transfers
 from quorate.gateway.wire.ids import random_bits
 

@@ -10,9 +10,9 @@ from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
 from quorate.cluster.state_machine.payloads import CHUNK_BYTES, LARGE_BYTES_MAX
 from quorate.cluster.state_machine.uploads.changes import AddChunk, DropUpload, Uploaded
 from quorate.gateway.access.permits import current_caller
-from quorate.gateway.schema import tickets
 from quorate.gateway.schema.problems import FieldError, Problem, too_large
 from quorate.gateway.server.service import Service
+from quorate.gateway.validation import tickets
 from quorate.gateway.wire.copiers import Diversion, JsonCopier, MsgpackCopier, Read
 from quorate.gateway.wire.encoding import Format, Undecodable, encode
 from quorate.gateway.wire.ids import new_id

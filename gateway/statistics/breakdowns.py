@@ -10,8 +10,8 @@ from typing import Annotated, Any, TypedDict
 from quorate.cluster.state_machine.records.figures import Figures, Histogram, percentile_ms
 from quorate.cluster.state_machine.records.statistics import Key
 from quorate.cluster.state_machine.statistics.queries import TableView
+from quorate.gateway import time_slices
 from quorate.gateway.schema.responses import Count, Seconds, Time
-from quorate.gateway.server import time_slices
 from quorate.gateway.statistics.versions import Change, change_of, newest_first
 from quorate.gateway.statistics.window import ShownWindow, Window
 

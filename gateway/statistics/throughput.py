@@ -9,8 +9,8 @@ from typing import Annotated, TypedDict
 from quorate.cluster.state_machine.records.figures import Figures
 from quorate.cluster.state_machine.records.statistics import SAMPLE_MS, Period
 from quorate.cluster.state_machine.statistics.queries import TableView
+from quorate.gateway import time_slices
 from quorate.gateway.schema.responses import Count, Seconds
-from quorate.gateway.server import time_slices
 from quorate.gateway.statistics.window import ShownWindow, Window
 
 _Counts = Annotated[list[Count | None], "Null before the cluster began to count."]

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Annotated, NamedTuple, TypedDict
 
-from quorate.gateway.schema import timestamps
 from quorate.gateway.schema.responses import Count, Time, one_of
+from quorate.gateway.wire import timestamps
 
 RANGES = ("10m", "1h", "6h", "24h", "7d")  # The names of `RANGES_MS`.
 

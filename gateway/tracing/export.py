@@ -21,7 +21,7 @@ from opentelemetry import context
 from opentelemetry.sdk.trace import ReadableSpan, SpanProcessor
 from opentelemetry.sdk.trace.export import SpanExporter, SpanExportResult
 
-from quorate.gateway.client.threads import start_thread
+from quorate.gateway.threads import start_thread
 
 END_SECONDS = 2.0  # The longest time to spend sending the remaining spans at process exit.
 DEFERRED_MAX = 256  # Further spans are recorded at once, so that the thread keeps up.

@@ -20,10 +20,10 @@ from opentelemetry.trace import (
 )
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
-from quorate.gateway.schema import trace_context
 from quorate.gateway.tracing import conventions
 from quorate.gateway.tracing.deferred import Defer, DeferredSpan
 from quorate.gateway.tracing.sampling import Sampling
+from quorate.gateway.wire import trace_context
 
 # Nodes store only the headers of the W3C standard, so `OTEL_PROPAGATORS` does not apply.
 _W3C = TraceContextTextMapPropagator()

@@ -17,7 +17,7 @@ MESSAGE_BYTES_AIMED = 256 << 10  # Target size of a message; a longer frame is s
 Send = Callable[[bytes], Awaitable[None]]
 
 
-class Outbox:
+class SendBuffer:
     """Packed frames that are not yet passed to the transport."""
 
     def __init__(self) -> None:

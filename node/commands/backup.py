@@ -23,7 +23,7 @@ from quorate.cluster.snapshots.restore import Backup, check_empty
 from quorate.cluster.snapshots.restore import restore as write_data
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.gateway.client.client import Client
-from quorate.gateway.schema.timestamps import written
+from quorate.gateway.wire.timestamps import written
 from quorate.node.backup_storage import age, places
 from quorate.node.backup_storage.s3 import S3Object, S3Path
 from quorate.node.commands.backup_options import BACKUP_FILE, encryption_option, identity_option

@@ -18,7 +18,7 @@ from quorate.cluster.settings import (
     ReplicaSettings,
 )
 from quorate.cluster.state_machine.records.idempotency import REMEMBERED_MS
-from quorate.gateway.resources.submit_defaults import SubmitDefaults
+from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.node.backups import BackupSettings
 from quorate.node.commands.backup_options import backup_options
 from quorate.node.commands.options import (

@@ -30,8 +30,8 @@ from quorate.cluster.state_machine.uploads.queries import whole
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import TaskEnded
 from quorate.gateway.client.failover import Object
-from quorate.gateway.resources.task_options import STORED
-from quorate.gateway.resources.task_responses import shown_task
+from quorate.gateway.responses.tasks import shown_task
+from quorate.gateway.validation.task_options import STORED
 from quorate.gateway.wire.encoding import decode_stored
 from quorate.node.backup_storage import age, places
 from quorate.node.commands.backup_options import BACKUP_FILE, identity_option

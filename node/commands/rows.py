@@ -12,13 +12,13 @@ from enum import Enum
 from types import NoneType
 from typing import Any, NamedTuple, get_args
 
-from quorate.gateway.wire.annotations import shown
+from quorate.gateway.conversion.annotations import shown
+from quorate.gateway.conversion.shapes.base import Composite, Constants, Shape, Simple, Validated
+from quorate.gateway.conversion.shapes.conversion import shape_of
+from quorate.gateway.conversion.shapes.records import Record
+from quorate.gateway.conversion.shapes.unions import Choice
+from quorate.gateway.conversion.values import Ambiguous, plain
 from quorate.gateway.wire.encoding import INTEGER_MAX, INTEGER_MIN, Format, decode
-from quorate.gateway.wire.shapes.base import Composite, Constants, Shape, Simple, Validated
-from quorate.gateway.wire.shapes.conversion import shape_of
-from quorate.gateway.wire.shapes.records import Record
-from quorate.gateway.wire.shapes.unions import Choice
-from quorate.gateway.wire.values import Ambiguous, plain
 from quorate.node.commands import cells
 from quorate.node.commands.cells import Notation
 from quorate.node.worker.tasks import Handler, may_be_object

@@ -11,7 +11,7 @@ from quorate.cluster.state_machine.store.commands import TTL_SECONDS_MAX
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.failover import Object
 from quorate.gateway.client.store import Entry
-from quorate.gateway.schema import timestamps
+from quorate.gateway.wire import timestamps
 from quorate.node.commands.calls import ListGroup, confirm, hand_down, with_client, yes_option
 from quorate.node.commands.options import SECONDS_MAX, Number, client_options, json_value
 from quorate.node.commands.output import as_json, print_table

@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 
 import click
 
-from quorate.gateway.resources.task_options import OF_USERS, OPTIONS, Option
+from quorate.gateway.validation.task_options import OF_USERS, OPTIONS, Option
 from quorate.node.commands.options import Number, share
 
 F = TypeVar("F", bound=Callable[..., Any])

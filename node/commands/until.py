@@ -7,7 +7,7 @@ import re
 import click
 
 from quorate.cluster.snapshots.offline import Until
-from quorate.gateway.schema import timestamps
+from quorate.gateway.wire import timestamps
 from quorate.gateway.wire.ids import wall_ms
 
 _INDEX_MIN = 2  # Every log begins with an entry that changes nothing.

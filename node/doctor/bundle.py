@@ -14,7 +14,7 @@ from typing import Any
 from prometheus_client.samples import Sample
 
 from quorate.gateway.client.failover import Object
-from quorate.gateway.schema import timestamps
+from quorate.gateway.wire import timestamps
 from quorate.node.doctor.findings import Finding
 from quorate.node.doctor.survey import Node, Survey
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from urllib.parse import urlsplit
 
-from quorate.gateway.schema import timestamps
+from quorate.gateway.wire import timestamps
 from quorate.node.config import Address
 from quorate.node.doctor.findings import Finding, Level, duration, origin, size
 from quorate.node.doctor.survey import Node, Survey

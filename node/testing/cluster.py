@@ -25,11 +25,11 @@ from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.app import create_app, open_app
 from quorate.gateway.client.declarations import Declaration
 from quorate.gateway.client.defaults import cluster_of_test
+from quorate.gateway.client.outbox.relays import flush_relays, stop_relays
 from quorate.gateway.client.portal import Portal
-from quorate.gateway.client.relays import flush_relays, stop_relays
-from quorate.gateway.resources.submit_defaults import SubmitDefaults
-from quorate.gateway.schema.timestamps import Duration, in_seconds, seconds_to_wait
 from quorate.gateway.server.listener import serve
+from quorate.gateway.server.submit_defaults import SubmitDefaults
+from quorate.gateway.wire.timestamps import Duration, in_seconds, seconds_to_wait
 from quorate.node.testing.clock import Clock
 from quorate.node.testing.declared import create_queues, create_schedules
 from quorate.node.testing.history import History, SubmittedTask

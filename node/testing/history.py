@@ -22,7 +22,7 @@ from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.searches.queries import task_view
 from quorate.cluster.state_machine.uploads.queries import whole
 from quorate.gateway.client.errors import TaskFailed
-from quorate.gateway.resources.task_responses import shown_task
+from quorate.gateway.responses.tasks import shown_task
 from quorate.gateway.wire.encoding import Format, written
 from quorate.node.testing.raised import Raised
 from quorate.node.worker.tasks import Handler

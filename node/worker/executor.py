@@ -20,7 +20,7 @@ from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
 from quorate.cluster.state_machine.step_values import FIRST_REPLAY
 from quorate.gateway.client.current_run import current_run
 from quorate.gateway.client.middleware import Middleware, entered
-from quorate.gateway.schema import timestamps
+from quorate.gateway.wire import timestamps
 from quorate.node.worker.context import (
     NO_PROGRESS,
     Cancellation,

@@ -39,10 +39,10 @@ from quorate.gateway.client.submissions import (
     TaskOptions,
     requested,
 )
-from quorate.gateway.wire.annotations import Annotation, Misfit, annotations_of, signature_of
+from quorate.gateway.conversion.annotations import Annotation, Misfit, annotations_of, signature_of
+from quorate.gateway.conversion.sorted_sets import with_sorted_sets
+from quorate.gateway.conversion.values import plain, simplified
 from quorate.gateway.wire.encoding import INTEGER_MAX, INTEGER_MIN, Format, Undecodable, decode
-from quorate.gateway.wire.sorted_sets import with_sorted_sets
-from quorate.gateway.wire.values import plain, simplified
 from quorate.node.worker.context import Context, NotStarted
 from quorate.node.worker.signatures import data_parameters, default_name, takes_context
 

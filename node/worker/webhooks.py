@@ -20,7 +20,7 @@ import aiohttp
 
 from quorate.gateway.client.send_once import send_once
 from quorate.gateway.client.submissions import TaskOptions
-from quorate.gateway.schema import timestamps
+from quorate.gateway.wire import timestamps
 from quorate.gateway.wire.encoding import Format, encode
 from quorate.gateway.wire.ids import new_id, normalized, unix_ms_of, wall_ms
 from quorate.node.worker.context import Context, GiveUp

@@ -17,7 +17,7 @@ from quorate.celery.messages import RUNS_AS, SENT, Envelope, Object, own_id, sub
 from quorate.celery.revocations import Revocations, revoked_by
 from quorate.cluster.errors import OutcomeUnknown, QuorateError
 from quorate.gateway.client.errors import RequestRefused
-from quorate.gateway.schema.preferences import MINIMAL
+from quorate.gateway.wire.preferences import MINIMAL
 from quorate.node.logs import Rarely
 
 CONTROL = ".pidbox"  # The end of the names of the exchanges for remote control.

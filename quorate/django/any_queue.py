@@ -15,7 +15,7 @@ from typing import Any
 from quorate.cluster.errors import QuorateError
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import Forbidden
-from quorate.gateway.resources.task_options import SECONDS_MAX
+from quorate.gateway.validation.task_options import SECONDS_MAX
 from quorate.node.worker.loading.handlers import Surroundings
 from quorate.node.worker.resources import Resource
 from quorate.node.worker.tasks import Handler

@@ -42,7 +42,7 @@ from quorate.gateway.client.defaults import default_settings
 from quorate.gateway.client.errors import Forbidden, TaskUnknown
 from quorate.gateway.client.submissions import Submission
 from quorate.gateway.client.urls import parse_urls
-from quorate.gateway.resources.task_options import SECONDS_MAX
+from quorate.gateway.validation.task_options import SECONDS_MAX
 
 if TYPE_CHECKING:
     from quorate.django.outbox import Outbox

@@ -12,8 +12,8 @@ from django.db import connections, router, transaction
 
 from quorate.django.models import OutboxRow
 from quorate.gateway.client.blocking import BlockingClient
-from quorate.gateway.client.outbox_rows import Row, new_row
-from quorate.gateway.client.relays import Relay, relay_of
+from quorate.gateway.client.outbox.relays import Relay, relay_of
+from quorate.gateway.client.outbox.rows import Row, new_row
 from quorate.gateway.client.submissions import Submission
 
 if TYPE_CHECKING:

@@ -12,8 +12,8 @@ from django.utils import timezone
 from quorate.django.interface import Task, TaskError, TaskResult, TaskResultStatus
 from quorate.django.task import PRIORITY_ENTRY
 from quorate.gateway.client.submissions import Submission
-from quorate.gateway.schema.timestamps import of_caller
 from quorate.gateway.wire.ids import unix_ms_of
+from quorate.gateway.wire.timestamps import of_caller
 
 if TYPE_CHECKING:
     from quorate.node.worker.context import Context

@@ -22,9 +22,9 @@ from quorate.gateway.client.submissions import (
     SubmitOptions,
     requested,
 )
-from quorate.gateway.resources.task_options import OF_TYPE, OF_USERS
-from quorate.gateway.schema.fields import Shape
-from quorate.gateway.schema.timestamps import Duration
+from quorate.gateway.validation.fields import Shape
+from quorate.gateway.validation.task_options import OF_TYPE, OF_USERS
+from quorate.gateway.wire.timestamps import Duration
 
 # Django has its own fields for these, and its backends choose the id and the origin.
 _NOT_OFFERED = {"queue", "priority", "delay", "run_at", "id", "origin"}

@@ -18,11 +18,11 @@ from sqlalchemy.orm import Session, scoped_session
 
 from quorate.gateway.client.blocking import BlockingClient
 from quorate.gateway.client.client import Client
-from quorate.gateway.client.outbox_rows import TABLE, Row, new_row
-from quorate.gateway.client.relays import FLUSH_SECONDS, Relay, relay_of
+from quorate.gateway.client.outbox.relays import FLUSH_SECONDS, Relay, relay_of
+from quorate.gateway.client.outbox.rows import TABLE, Row, new_row
 from quorate.gateway.client.submissions import Submission
-from quorate.gateway.schema.timestamps import Duration, seconds_to_wait
 from quorate.gateway.wire.ids import normalized, unix_ms_of, wall_ms
+from quorate.gateway.wire.timestamps import Duration, seconds_to_wait
 from quorate.sqlalchemy.store import Executed, TableStore, table_in
 
 if TYPE_CHECKING:

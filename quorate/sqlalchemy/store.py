@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import sqlalchemy as sa
 from sqlalchemy.dialects import mysql
 
-from quorate.gateway.client.outbox_courier import portal
-from quorate.gateway.client.outbox_rows import ID_CHARACTERS, Row
+from quorate.gateway.client.outbox.courier import portal
+from quorate.gateway.client.outbox.rows import ID_CHARACTERS, Row
 
 if TYPE_CHECKING:
     from sqlalchemy.ext.asyncio import AsyncEngine

@@ -15,8 +15,8 @@ from playwright.async_api import async_playwright
 from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
 from quorate.gateway.app import create_app, open_app
-from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.server.listener import serve
+from quorate.gateway.server.submit_defaults import SubmitDefaults
 from tests.ports import next_port
 
 pytestmark = [

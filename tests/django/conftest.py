@@ -18,7 +18,7 @@ from django.test import override_settings
 from quorate import BlockingClient
 from quorate.django import QuorateBackend
 from quorate.django.handlers import project_handlers
-from quorate.gateway.client.relays import stop_relays
+from quorate.gateway.client.outbox.relays import stop_relays
 from quorate.node.testing.cluster import MemoryCluster
 from tests.tokens import write_tokens
 

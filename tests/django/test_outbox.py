@@ -21,7 +21,7 @@ from benchmarks.postgres import postgres, programs
 from quorate import BlockingClient
 from quorate.django.interface import InvalidTask, task_enqueued
 from quorate.django.models import OutboxRow
-from quorate.gateway.client.relays import flush_relays, stop_relays
+from quorate.gateway.client.outbox.relays import flush_relays, stop_relays
 from tests.fixtures.outboxes import load_outbox
 from tests.ports import next_port
 from tests.tokens import with_least_rights

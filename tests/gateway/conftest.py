@@ -16,8 +16,8 @@ from aiohttp import web
 from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
 from quorate.gateway.app import create_app, open_app
-from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.server.listener import serve
+from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.wire.ids import new_id
 from quorate.node.local.cluster import wait_until
 from tests.ports import next_port

@@ -21,7 +21,7 @@ from sqlalchemy import orm
 
 import quorate
 from quorate import BlockingClient, Context, Handler, task
-from quorate.gateway.client.relays import stop_relays
+from quorate.gateway.client.outbox.relays import stop_relays
 from tests.manual.pages import code, session
 from tests.ports import next_base
 

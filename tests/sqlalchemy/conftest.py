@@ -6,7 +6,7 @@ import pytest
 import sqlalchemy as sa
 
 from benchmarks.postgres import postgres, programs
-from quorate.gateway.client.relays import stop_relays
+from quorate.gateway.client.outbox.relays import stop_relays
 from tests.ports import next_port
 
 

@@ -18,8 +18,8 @@ from sqlalchemy.schema import CreateTable
 
 from quorate import BlockingClient, Client, Context, QueueFull, Submission, configure, task
 from quorate.gateway.client.defaults import cluster_of_test
-from quorate.gateway.client.outbox_rows import new_row
-from quorate.gateway.client.relays import stop_relays
+from quorate.gateway.client.outbox.relays import stop_relays
+from quorate.gateway.client.outbox.rows import new_row
 from quorate.gateway.wire.ids import new_id, uuid7, wall_ms
 from quorate.node.testing.cluster import MemoryCluster
 from quorate.sqlalchemy import Outbox

@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import TypedDict
 
 from quorate.gateway.access.roles import OPERATE, READ
+from quorate.gateway.routing.calls import Call
+from quorate.gateway.routing.resource import OWN_QUEUES, PATH_NAME, Resource
 from quorate.gateway.schema.queries import READING
-from quorate.gateway.schema.resource import OWN_QUEUES, PATH_NAME, Resource
 from quorate.gateway.schema.responses import Reply
-from quorate.gateway.server.calls import Call
 
 notes = Resource("/notes", key=PATH_NAME)
 

@@ -25,8 +25,8 @@ import msgpack
 from quorate.gateway.client.current_run import current_run
 from quorate.gateway.client.defaults import adopt_parent_cluster
 from quorate.gateway.client.middleware import Middleware, entered
-from quorate.gateway.schema import timestamps
-from quorate.gateway.wire.values import simplified
+from quorate.gateway.conversion.values import simplified
+from quorate.gateway.wire import timestamps
 from quorate.node.local.child_process import hold_on_to_parent
 from quorate.node.logs import configure_logging
 from quorate.node.signals import ignore_sigterm

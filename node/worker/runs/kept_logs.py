@@ -11,7 +11,7 @@ from contextvars import ContextVar
 from typing import Any
 
 from quorate.gateway.client.current_run import Run, current_run
-from quorate.gateway.schema import timestamps
+from quorate.gateway.wire import timestamps
 from quorate.node.logs import extra_text
 from quorate.node.worker.exceptions import encodable
 

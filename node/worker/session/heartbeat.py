@@ -24,8 +24,8 @@ from typing import Any, Protocol, Self
 
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.rotation import Rotation
-from quorate.gateway.client.threads import real_popen
 from quorate.gateway.client.urls import without_password
+from quorate.gateway.threads import real_popen
 from quorate.node.logs import Rarely
 from quorate.node.worker.session import heartbeat_process
 from quorate.node.worker.session.lease_board import LeaseBoard

@@ -10,7 +10,7 @@ import threading
 from contextvars import ContextVar
 from typing import Any
 
-from quorate.gateway.wire.annotations import shown
+from quorate.gateway.conversion.annotations import shown
 from quorate.node.worker.context import GiveUp
 
 NAME_CHARACTERS_MAX = 200

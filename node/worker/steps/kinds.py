@@ -13,8 +13,8 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
 
 from quorate.cluster.state_machine.step_values import SIGNAL_PREFIX, signal_step
-from quorate.gateway.wire.annotations import Misfit
-from quorate.gateway.wire.sorted_sets import with_sorted_sets
+from quorate.gateway.conversion.annotations import Misfit
+from quorate.gateway.conversion.sorted_sets import with_sorted_sets
 from quorate.node.worker.context import NotStarted
 from quorate.node.worker.session.actions import Object
 from quorate.node.worker.steps.errors import (

@@ -12,7 +12,7 @@ from functools import cached_property, lru_cache, partial
 from types import FunctionType, MethodType, NoneType, UnionType
 from typing import Any, Union, get_args, get_origin
 
-from quorate.gateway.wire.annotations import Annotation, Misfit, annotations_of, shown
+from quorate.gateway.conversion.annotations import Annotation, Misfit, annotations_of, shown
 
 _CACHED_MAX = 4_096
 _SCALARS = (bool, int, float, str, NoneType)

@@ -8,7 +8,7 @@ from collections.abc import Coroutine, Generator
 from typing import TYPE_CHECKING, Any, Self, TypedDict, TypeVar, Unpack
 
 from quorate.gateway.client.submissions import Backoff
-from quorate.gateway.schema.timestamps import Duration
+from quorate.gateway.wire.timestamps import Duration
 
 if TYPE_CHECKING:
     from quorate.node.worker.steps.workflow import Workflow

@@ -21,10 +21,10 @@ from quorate.cluster.state_machine.step_values import (
 )
 from quorate.gateway.client.before_submit import prepared
 from quorate.gateway.client.submissions import Submission, Submittable, check_data, requested
-from quorate.gateway.resources.task_options import OPTIONS
-from quorate.gateway.schema import timestamps
-from quorate.gateway.schema.field_types import Invalid
-from quorate.gateway.wire.annotations import shown
+from quorate.gateway.conversion.annotations import shown
+from quorate.gateway.validation.field_types import Invalid
+from quorate.gateway.validation.task_options import OPTIONS
+from quorate.gateway.wire import timestamps
 from quorate.node.worker.context import Context, GiveUp
 from quorate.node.worker.retry import SECONDS_MAX
 from quorate.node.worker.session.actions import Object

@@ -16,8 +16,8 @@ from quorate.gateway.access.peers import Peers
 from quorate.gateway.access.roles import Role
 from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
 from quorate.gateway.app import create_app, open_app
-from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.server.listener import serve
+from quorate.gateway.server.submit_defaults import SubmitDefaults
 
 SECRET = b"a secret that all nodes share"
 

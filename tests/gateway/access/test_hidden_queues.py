@@ -19,8 +19,8 @@ from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.app import create_app, open_app
 from quorate.gateway.client.connection import Connection
 from quorate.gateway.client.credentials import Credentials
-from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.server.listener import serve
+from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.wire.ids import new_id
 from tests.cluster.conftest import SlowDisk
 from tests.gateway.access.conftest import bearer

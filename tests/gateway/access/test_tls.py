@@ -23,9 +23,9 @@ from quorate.gateway.app import create_app, open_app
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.proxy.proxy import create_proxy
-from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.server import listener
 from quorate.gateway.server.listener import serve
+from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.node.worker.session import heartbeat_process
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

@@ -16,9 +16,9 @@ from quorate.gateway.app import create_app, open_app
 from quorate.gateway.client import connection, leader_route
 from quorate.gateway.client.leader_route import WRITES_MIN
 from quorate.gateway.client.leader_search import LeaderSearch
-from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.server.admission import ConnectionLimit
 from quorate.gateway.server.listener import serve
+from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.node.local.cluster import wait_until
 from quorate.node.worker.session import connection as worker_connection
 from tests.node.worker.session.test_connection import linked

@@ -20,7 +20,7 @@ from quorate.gateway.schema.outcomes import accepted
 from quorate.gateway.wire import frames
 from quorate.gateway.wire.frames import Pushed
 from quorate.gateway.wire.ids import new_id
-from quorate.gateway.wire.send_buffer import Outbox
+from quorate.gateway.wire.send_buffer import SendBuffer
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -33,7 +33,7 @@ class Receiver:
     def __init__(self, replica: Replica, worker_id: str) -> None:
         self.replica = replica
         self.worker_id = worker_id
-        self._outbox = Outbox()
+        self._outbox = SendBuffer()
         self._messages: asyncio.Queue[Pushed] = asyncio.Queue()
         self.pusher = Pusher(replica, worker_id, self._outbox)
         self.tasks = [

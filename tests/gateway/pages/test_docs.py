@@ -16,12 +16,12 @@ from quorate.gateway.app import create_app
 from quorate.gateway.pages import docs
 from quorate.gateway.resources.catalogue import ROUTES
 from quorate.gateway.resources.searches import STATUSES
-from quorate.gateway.resources.submit_defaults import SubmitDefaults
-from quorate.gateway.resources.task_options import SUBMISSION
+from quorate.gateway.routing.calls import CONTENT_BYTES_MAX
 from quorate.gateway.schema import responses
 from quorate.gateway.schema.problems import PROBLEM_TYPES
 from quorate.gateway.server.bodies import BODY_BYTES_MAX
-from quorate.gateway.server.calls import CONTENT_BYTES_MAX
+from quorate.gateway.server.submit_defaults import SubmitDefaults
+from quorate.gateway.validation.task_options import SUBMISSION
 
 
 def served() -> set[tuple[str, str]]:

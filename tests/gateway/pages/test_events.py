@@ -25,10 +25,10 @@ from quorate.gateway.app import create_app, open_app
 from quorate.gateway.client.errors import EventsGone, InvalidRequest, RequestRefused
 from quorate.gateway.client.events import Block, Blocks, EventSource
 from quorate.gateway.pages import events
-from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.server import streams
 from quorate.gateway.server.event_readers import Readers
 from quorate.gateway.server.listener import serve
+from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.wire.ids import new_id
 
 START = "1-000000-0-0"  # The position before all events, in any cluster.

@@ -16,8 +16,8 @@ from quorate.chaos.report import page
 from quorate.gateway.app import create_app
 from quorate.gateway.pages import reports
 from quorate.gateway.proxy.proxy import create_proxy
-from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.server.listener import serve
+from quorate.gateway.server.submit_defaults import SubmitDefaults
 from tests.chaos.sample_records import broken_record, held_record
 
 PATH = "/dashboard/reports"

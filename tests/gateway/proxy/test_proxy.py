@@ -21,10 +21,10 @@ from quorate.gateway.proxy import proxy
 from quorate.gateway.proxy.proxy import create_proxy
 from quorate.gateway.proxy.repeatable_requests import is_request_repeatable
 from quorate.gateway.resources.catalogue import route_of
-from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.server import streams
 from quorate.gateway.server.bodies import BODY_BYTES_MAX
 from quorate.gateway.server.listener import serve
+from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.wire.ids import new_id
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

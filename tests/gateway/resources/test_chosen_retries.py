@@ -9,7 +9,7 @@ from quorate.cluster.snapshots.restore import read_backup
 from quorate.cluster.state_machine.flow_control.queries import GetLimit
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import RequestRefused
-from quorate.gateway.schema.timestamps import written
+from quorate.gateway.wire.timestamps import written
 from tests.gateway.calls import call
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

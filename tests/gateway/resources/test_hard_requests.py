@@ -7,11 +7,11 @@ from itertools import pairwise
 
 import pytest
 
+from quorate.gateway import time_slices
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.connection import Connection
 from quorate.gateway.client.errors import InvalidRequest
-from quorate.gateway.schema import field_types
-from quorate.gateway.server import time_slices
+from quorate.gateway.validation import field_types
 from quorate.gateway.wire.offload import free_gradually, run_on_thread
 from tests.steps import counting_steps
 

@@ -4,8 +4,8 @@ import pytest
 
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.gateway.client.client import Client
-from quorate.gateway.resources import submissions
-from quorate.gateway.resources.submit_defaults import SubmitDefaults
+from quorate.gateway.server.submit_defaults import SubmitDefaults
+from quorate.gateway.submitting import submissions
 from quorate.gateway.wire.encoding import Format
 from quorate.gateway.wire.ids import new_id
 from tests.gateway.calls import call

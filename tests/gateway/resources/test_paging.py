@@ -16,9 +16,9 @@ from quorate.cluster.state_machine.searches.queries import ListTasks
 from quorate.cluster.state_machine.tasks.commands import Submit
 from quorate.gateway.resources import searches
 from quorate.gateway.resources.searches import LIMIT_SMALL, page
-from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.schema.queries import FRESH, Reading
 from quorate.gateway.server.service import Service
+from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.wire.ids import new_id
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

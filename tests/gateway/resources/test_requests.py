@@ -10,12 +10,13 @@ import pytest
 from quorate.cluster.results import Consistency
 from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX, TaskStatus
 from quorate.cluster.state_machine.new_task import Backoff, Extras, Policy, TypeOptions, UniqueAmong
-from quorate.gateway.resources import searches, submissions, workers
+from quorate.gateway.resources import searches, workers
 from quorate.gateway.resources.catalogue import CALLS
-from quorate.gateway.resources.submit_defaults import SubmitDefaults
-from quorate.gateway.resources.task_options import rules_needed
 from quorate.gateway.schema import queries
 from quorate.gateway.schema.problems import Problem
+from quorate.gateway.server.submit_defaults import SubmitDefaults
+from quorate.gateway.submitting import submissions
+from quorate.gateway.validation.task_options import rules_needed
 from quorate.gateway.wire.encoding import Format
 from quorate.gateway.wire.ids import normalized
 

@@ -4,8 +4,8 @@ import pytest
 
 from quorate.gateway.wire.frames import NEWEST_PROTOCOL
 from quorate.gateway.wire.ids import new_id
-from tests.gateway.resources.test_submit_groups import exchange
 from tests.gateway.runs import Run
+from tests.gateway.submitting.test_submit_groups import exchange
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -15,9 +15,9 @@ from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit
 from quorate.gateway import Client
 from quorate.gateway.client.errors import RequestRefused
-from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server.service import Service
+from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.wire.ids import new_id
 from quorate.node.worker.context import Context
 from quorate.node.worker.tasks import task

@@ -11,7 +11,7 @@ from quorate.cluster.state_machine.model import Lease, TaskStatus
 from quorate.cluster.state_machine.new_task import Extras, Policy, TaskSpec
 from quorate.cluster.state_machine.searches.queries import TaskView
 from quorate.gateway.delivery.leases import leases_fitting, shown_lease
-from quorate.gateway.resources.task_responses import shown_task, tasks_fitting
+from quorate.gateway.responses.tasks import shown_task, tasks_fitting
 from quorate.gateway.schema.response_sizes import ANSWER_BYTES_MAX
 from quorate.gateway.wire.encoding import Format, decode_stored, encode
 from quorate.gateway.wire.frames import FRAME_BYTES_MAX

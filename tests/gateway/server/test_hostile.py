@@ -16,10 +16,10 @@ import pytest_asyncio
 from yarl import URL
 
 from quorate.gateway.resources.catalogue import ROUTES
-from quorate.gateway.schema.fields import Field
+from quorate.gateway.routing.resource import Route
 from quorate.gateway.schema.problems import ERRORS_MAX, PROBLEM_TYPES
-from quorate.gateway.schema.resource import Route
 from quorate.gateway.server import bodies
+from quorate.gateway.validation.fields import Field
 from quorate.gateway.wire.ids import new_id
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

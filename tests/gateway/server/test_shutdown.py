@@ -17,9 +17,9 @@ from quorate.cluster.state_machine.scheduling.queries import GetWorker
 from quorate.gateway import app, websocket
 from quorate.gateway.app import create_app, open_app
 from quorate.gateway.client.connection import Connection
-from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.server import listener
 from quorate.gateway.server.listener import serve
+from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.wire.frames import PROTOCOL, Pushed
 from quorate.node.local.cluster import wait_until
 

@@ -12,10 +12,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorate.gateway.resources.submissions import new_task
-from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.schema import bulk
 from quorate.gateway.schema.problems import Problem
+from quorate.gateway.server.submit_defaults import SubmitDefaults
+from quorate.gateway.submitting.submissions import new_task
 from quorate.gateway.wire import encoding, fast_path, pieces
 from quorate.gateway.wire.encoding import (
     DEPTH_MAX,

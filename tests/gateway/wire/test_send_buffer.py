@@ -7,7 +7,7 @@ import asyncio
 import msgpack
 
 from quorate.gateway.wire.frames import MESSAGE_BYTES_MAX, MESSAGE_FRAMES_MAX
-from quorate.gateway.wire.send_buffer import MESSAGE_BYTES_AIMED, QUEUED_BYTES_MAX, Outbox
+from quorate.gateway.wire.send_buffer import MESSAGE_BYTES_AIMED, QUEUED_BYTES_MAX, SendBuffer
 
 LARGE = MESSAGE_BYTES_AIMED // 2 + 1
 
@@ -19,7 +19,7 @@ async def sent(*frames: bytes) -> list[list[bytes]]:
     async def send(message: bytes) -> None:
         messages.append(message)
 
-    box = Outbox()
+    box = SendBuffer()
     for frame in frames:
         box.put(msgpack.packb(frame))
     running = asyncio.create_task(box.run(send))
@@ -59,7 +59,7 @@ async def test_there_is_room_again_once_enough_was_sent() -> None:
     async def send(_message: bytes) -> None:
         await may_send.wait()
 
-    box = Outbox()
+    box = SendBuffer()
     running = asyncio.create_task(box.run(send))
     box.put(bytes(QUEUED_BYTES_MAX))
     waiting = asyncio.create_task(box.wait_writable())

@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 import pytest
 
-from quorate.gateway.resources.submit_defaults import SubmitDefaults
+from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.node.commands import quorate
 
 PAGE = Path(__file__).resolve().parents[3] / "docs/reference/configuration.md"

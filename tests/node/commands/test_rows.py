@@ -16,7 +16,7 @@ from quorate.node.commands.checked_tasks import Application
 from quorate.node.commands.records import Unreadable, rows_or_json_records
 from quorate.node.commands.rows import Rows
 from quorate.node.testing.cluster import MemoryCluster
-from tests.gateway.wire.generated_types import Colour, Level
+from tests.gateway.conversion.generated_types import Colour, Level
 from tests.node.commands import invoicing
 
 DAY = date(2030, 1, 31)

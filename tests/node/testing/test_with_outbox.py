@@ -4,7 +4,7 @@ import pytest
 import sqlalchemy as sa
 
 from quorate import task
-from quorate.gateway.client.relays import stop_relays
+from quorate.gateway.client.outbox.relays import stop_relays
 from quorate.sqlalchemy import Outbox
 
 

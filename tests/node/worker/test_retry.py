@@ -12,7 +12,7 @@ import pytest_asyncio
 from quorate import BlockingClient, Client, Context, Retry, TaskFailed
 from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
-from quorate.gateway.resources import task_options
+from quorate.gateway.validation import task_options
 from quorate.node.local.cluster import wait_until
 from quorate.node.worker import retry
 from quorate.node.worker.context import Progress

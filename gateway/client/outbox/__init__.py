@@ -1,0 +1,1 @@
+"""The outbox: tasks that are submitted when the application's own transaction has committed."""

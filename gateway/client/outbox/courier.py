@@ -1,0 +1,303 @@
+"""Submits the rows of an outbox, and decides what the cluster's answers mean for them.
+
+It locks no row. Several couriers may submit the same row, because a repetition is a duplicate. So a
+courier that hangs or dies holds up nobody. `relays.py` decides when a courier works.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import logging
+from collections.abc import Iterable, Iterator, Sequence
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from quorate.cluster.errors import QuorateError
+from quorate.gateway.client.errors import RequestRefused
+from quorate.gateway.client.outbox.rows import Row, Store, key_of
+from quorate.gateway.client.portal import Portal
+from quorate.gateway.client.submissions import Submission
+
+if TYPE_CHECKING:
+    from quorate.gateway.client.client import Client
+
+ROWS_MAX = 250  # In one statement of the database.
+REQUEST_CHARACTERS = 1 << 20  # A request ends with the row that reaches this size.
+PATIENCE_SECONDS = 2.0  # Short, because the rows are safe and are tried again.
+OLDER_ROWS_MAX = 1_000  # How many rows are submitted in search of a dependency with a chosen id.
+_DELAYS_MAX = 100_000  # For how many rows a courier remembers the kind of their last error.
+
+# These refusals say that the row itself is wrong. All others may pass: 401 and 403 concern the
+# token of this process, which may be in the middle of a rotation, or lack a role that others have.
+_FINAL_STATUSES = frozenset({400, 409, 413, 422})
+_UPGRADE_PENDING = "upgrade_pending"  # A 409 that passes.
+# These hold for all tasks of one type and queue.
+_OF_QUEUE = frozenset({"queue_full", "forbidden", "type_refused"})
+_OF_CLUSTER = frozenset({"unauthorized", "cluster_full", "idempotency_full"})
+
+log = logging.getLogger("quorate.outbox")
+
+# The event loop for clients, and for async database drivers. Its thread starts on first use.
+portal = Portal("quorate-outbox")
+
+
+class Courier:
+    """Delivers rows of one store. Its methods block, and several threads may call them."""
+
+    def __init__(self, store: Store, client: Client) -> None:
+        self._store = store
+        self._client = client
+        # Rows that only need to be deleted. If that fails, they are not submitted again.
+        self._delivered: set[str] = set()
+        self._delays: dict[str, QuorateError] = {}  # Why rows wait, until that is stored.
+        self._stored_delays: dict[str, str] = {}  # The kind of error that each row has.
+
+    def deliver(self, ids: Sequence[str]) -> RequestRefused | None:
+        """Submit those of the rows that wait. Returns why some have to wait longer, if they do.
+
+        Raises:
+            QuorateError: the cluster takes no tasks now.
+            Exception: the database failed.
+        """
+        delay = None
+        for batch in batches([each for each in ids if each not in self._delivered]):
+            rows = self._store.read(batch)
+            if not rows:
+                continue
+            sending = self._send(sorted(rows))  # Dependencies are older than their dependants.
+            delay = delay or sending.delay
+            for task, error in sorted(sending.early, key=lambda early: early[0].row.id):
+                own = self._send_dependant(task, error)
+                delay = delay or own
+        return delay
+
+    def deliver_with_dependencies(self, row_id: str) -> RequestRefused | None:
+        """Like `deliver`, for one row and the rows that it needs."""
+        delay = self.deliver([row_id])
+        if _is_early(delay):
+            delay = self._deliver_graph(self._graph_of(row_id))
+        if _is_early(delay):  # A task with an id of the application's choice may be in any row.
+            oldest = self._store.waiting(after="", limit=OLDER_ROWS_MAX)
+            self._deliver_graph([each for each in oldest if each < row_id])
+            delay = self._deliver_graph(self._graph_of(row_id))
+        return delay
+
+    def _graph_of(self, row_id: str) -> list[str]:
+        """The id of a row, and those of its direct and indirect dependencies, oldest first."""
+        found, new = {row_id}, [row_id]
+        while new:
+            rows = [row for batch in batches(new) for row in self._store.read(batch)]
+            new = list({each for row in rows for each in _dependencies_of(row)} - found)
+            found.update(new)
+        return sorted(found)
+
+    def _deliver_graph(self, ids: list[str]) -> RequestRefused | None:
+        """Repeat `deliver` while that helps. Rows of different traces may overtake each other."""
+        while (delay := self.deliver(ids)) is not None:
+            untaken = [each for each in ids if each not in self._delivered]
+            left = sorted(row.id for batch in batches(untaken) for row in self._store.read(batch))
+            if len(left) == len(ids):
+                break
+            ids = left
+        return delay
+
+    def _send(self, rows: Sequence[Row]) -> _Sending:
+        sending = _Sending(self._client)
+        portal.run(sending.send(rows))
+        self._delivered.update(sending.delivered)
+        for row_id, reason in sending.refused.items():
+            self._refuse(row_id, reason)
+        self._delays.update(sending.delays)
+        if sending.failure is not None:
+            raise sending.failure
+        return sending
+
+    def _send_dependant(self, task: _Task, error: RequestRefused) -> RequestRefused | None:
+        """Handle a row whose dependency was unknown. It waits if that may still be in the table.
+
+        A task with an id of the application's choice may be in any older row. The table is read
+        before the last try, because another courier may have delivered the dependency meanwhile.
+        """
+        older = [each for each in self._store.waiting(after="", limit=1) if each < task.row.id]
+        if older or any(map(self._store.read, batches(task.body["depends_on"]))):
+            self._delays[task.row.id] = error
+            return error
+        sending = self._send([task.row])
+        for _, refusal in sending.early:
+            self._refuse(task.row.id, _reason(refusal))
+        return sending.delay
+
+    def _refuse(self, row_id: str, reason: str) -> None:
+        log.error("the row %s of the outbox was refused, and is kept: %s", row_id, reason)
+        self._store.refuse(row_id, reason)
+
+    @property
+    def has_delivered(self) -> bool:
+        """Whether this courier has submitted rows that it has not deleted yet."""
+        return bool(self._delivered)
+
+    def store_delays(self) -> None:
+        """Store why rows wait. A row is written again only for another kind of error."""
+        delays, self._delays = self._delays.copy(), {}
+        if len(self._stored_delays) > _DELAYS_MAX:
+            self._stored_delays.clear()
+        news: dict[tuple[str, str], list[str]] = {}
+        for row_id, error in delays.items():
+            kind = error.code if isinstance(error, RequestRefused) else type(error).__name__
+            if self._stored_delays.get(row_id) != kind:
+                news.setdefault((kind, _reason(error)), []).append(row_id)
+        for (kind, reason), ids in news.items():
+            for batch in batches(sorted(ids)):
+                self._store.explain(batch, f"{kind}: {reason}")
+                self._stored_delays.update(dict.fromkeys(batch, kind))
+
+    def delete_delivered(self) -> None:
+        """Delete the rows whose tasks the cluster has stored."""
+        # In order, so that two transactions that delete the same rows do not deadlock.
+        for batch in batches(sorted(self._delivered.copy())):
+            self._store.delete(batch)
+            self._delivered.difference_update(batch)
+
+
+def batches(ids: Sequence[str]) -> list[Sequence[str]]:
+    """Split *ids* into parts that fit into one statement."""
+    return [ids[start : start + ROWS_MAX] for start in range(0, len(ids), ROWS_MAX)]
+
+
+class _Task(NamedTuple):
+    row: Row
+    body: dict[str, Any]
+
+    @property
+    def queue(self) -> tuple[str, str]:
+        """Equal for tasks that go to the same queue. A type may have a queue of its own."""
+        return self.body["type"], str(self.body.get("queue"))
+
+
+class _Sending:
+    """One attempt to submit some rows, and what became of each."""
+
+    def __init__(self, client: Client) -> None:
+        self.delivered: list[str] = []
+        self.refused: dict[str, str] = {}  # The reason for each row.
+        self.early: list[tuple[_Task, RequestRefused]] = []  # A dependency of each is unknown.
+        self.delay: RequestRefused | None = None  # Why some rows have to wait.
+        self.failure: QuorateError | None = None  # Why all further rows have to wait.
+        self.delays: dict[str, QuorateError] = {}  # One of these two for each such row.
+        self._client = client
+        self._closed_queues: dict[tuple[str, str], RequestRefused] = {}
+
+    async def send(self, rows: Iterable[Row]) -> None:
+        """Submit the rows. A request has one trace context, so each trace has its own."""
+        by_trace: dict[str | None, tuple[dict[str, str], list[_Task]]] = {}
+        for row in rows:
+            try:
+                task = _Task(row, Submission.from_json(row.submission).body())
+                if row.trace not in by_trace:
+                    by_trace[row.trace] = (dict(json.loads(row.trace or "{}")), [])
+            except (TypeError, ValueError) as error:
+                self.refused[row.id] = f"the row cannot be read: {error}"
+            else:
+                by_trace[row.trace][1].append(task)
+        async with asyncio.TaskGroup() as group:
+            for headers, tasks in by_trace.values():
+                group.create_task(self._send_trace(tasks, headers))
+
+    async def _send_trace(self, tasks: list[_Task], headers: dict[str, str]) -> None:
+        for request in _requests(tasks):
+            await self._submit(request, headers)
+
+    async def _submit(self, tasks: list[_Task], headers: dict[str, str]) -> None:
+        """Submit the tasks together. If that is refused, find the cause by halving them."""
+        tasks = self._without_delayed(tasks)
+        if not tasks:
+            return
+        error = await self._refusal_of(tasks, headers)
+        if error is None:
+            self.delivered += (task.row.id for task in tasks)
+        elif isinstance(error, QuorateError) and _is_of_cluster(error):
+            self.failure = error
+            self.delays.update((task.row.id, error) for task in tasks)
+        elif len(tasks) > 1:
+            await self._submit(tasks[: len(tasks) // 2], headers)
+            await self._submit(tasks[len(tasks) // 2 :], headers)
+        else:
+            self._judge(tasks[0], error)
+
+    def _without_delayed(self, tasks: list[_Task]) -> list[_Task]:
+        for task in tasks:
+            if (error := self._closed_queues.get(task.queue, self.failure)) is not None:
+                self.delays[task.row.id] = error
+        return [task for task in tasks if task.row.id not in self.delays]
+
+    async def _refusal_of(self, tasks: list[_Task], headers: dict[str, str]) -> Exception | None:
+        try:
+            # The client's middleware has run already, when the rows were made.
+            await self._client._caller.call(
+                "submit_batch",
+                {"tasks": [task.body for task in tasks]},
+                extras=headers,
+                patience_seconds=PATIENCE_SECONDS,
+            )
+        except (QuorateError, TypeError, ValueError, OverflowError) as error:
+            return error
+        return None
+
+    def _judge(self, task: _Task, error: Exception) -> None:
+        row_id = task.row.id
+        if not isinstance(error, RequestRefused):
+            self.refused[row_id] = f"the row cannot be sent: {error}"
+        elif _proves_delivery(task, error):
+            self.delivered.append(row_id)
+        elif _is_early(error) and task.body.get("depends_on"):
+            self.early.append((task, error))
+        elif error.status in _FINAL_STATUSES and error.code != _UPGRADE_PENDING:
+            self.refused[row_id] = _reason(error)
+        else:
+            self.delay = self.delays[row_id] = error
+            if error.code in _OF_QUEUE:
+                self._closed_queues[task.queue] = error
+
+
+def _is_early(error: RequestRefused | None) -> bool:
+    """Whether the refusal of a dependant may mean that a dependency is unknown."""
+    return error is not None and error.code == "invalid"
+
+
+def _dependencies_of(row: Row) -> list[str]:
+    with contextlib.suppress(TypeError, ValueError):  # The row is refused when it is sent.
+        ids = Submission.from_json(row.submission).body().get("depends_on") or ()
+        return [str(each).lower() for each in ids]
+    return []
+
+
+def _reason(error: QuorateError) -> str:
+    return str(error).replace("tasks[0].", "")
+
+
+def _is_of_cluster(error: QuorateError) -> bool:
+    return not isinstance(error, RequestRefused) or error.code in _OF_CLUSTER
+
+
+def _proves_delivery(task: _Task, error: RequestRefused) -> bool:
+    """Whether the cluster knows a key or an id that only this row has.
+
+    A repeated submission may seem to have another body after the cluster has been upgraded.
+    """
+    if error.code == "idempotency_conflict":
+        return task.body.get("idempotency_key") == key_of(task.row.id)
+    return error.code == "id_conflict" and task.body["id"] == task.row.id
+
+
+def _requests(tasks: Iterable[_Task]) -> Iterator[list[_Task]]:
+    request: list[_Task] = []
+    characters = 0
+    for task in tasks:
+        request.append(task)
+        characters += len(task.row.submission)
+        if characters >= REQUEST_CHARACTERS:
+            yield request
+            request, characters = [], 0
+    if request:
+        yield request

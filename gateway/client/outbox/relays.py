@@ -1,0 +1,312 @@
+"""Relays: background threads that submit the rows of an outbox when they have been committed.
+
+A relay submits only what it reads from the database with a connection of its own. So it need not
+know how a transaction has ended, and never submits a task that was rolled back. It reads no clock.
+"""
+
+from __future__ import annotations
+
+import atexit
+import contextlib
+import logging
+import os
+import sys
+import threading
+from collections.abc import Callable, Hashable, Iterator, Sequence
+from typing import TYPE_CHECKING
+
+from quorate.cluster.errors import QuorateError
+from quorate.gateway.client.outbox.courier import Courier, batches
+from quorate.gateway.client.outbox.rows import Store
+from quorate.gateway.wire.ids import random_bits
+
+if TYPE_CHECKING:
+    from quorate.gateway.client.client import Client
+
+POLL_SECONDS = 0.005  # How often a relay looks whether open transactions have ended.
+ROUND_SECONDS = 0.025  # The pause after a submission. The commits within it are submitted together.
+# A round has fixed costs in the database and in the cluster, so a busy process makes fewer rounds.
+BUSY_ROWS = 8
+BUSY_ROUND_SECONDS = 0.1
+DELETION_SECONDS = 0.5  # About how long a busy process waits before it deletes delivered rows.
+LINGER_SECONDS = 0.02  # If no row is added for this long, the delivered rows are deleted at once.
+IDLE_SECONDS = 2.0  # If no row is added for this long, the thread ends and frees its connection.
+SWEEP_SECONDS = 1.0  # The pause between two sweeps of the table.
+SWEEP_IDS_MAX = 10_000  # How many ids a sweep holds in memory.
+FLUSH_SECONDS = 30.0
+STOP_SECONDS = 2.0  # How long a process that ends waits for a step. Workers deliver the rest.
+
+log = logging.getLogger("quorate.outbox")
+
+
+class Relay:
+    """Delivers the rows of one store.
+
+    One thread submits the rows that this process has just committed, in *rounds*. Another *sweeps*
+    the table: in a worker always, and elsewhere for as long as rows have to be tried again.
+    """
+
+    def __init__(self, store: Store, client: Client) -> None:
+        self.store = store
+        self._courier = Courier(store, client)
+        self._changed = threading.Condition()
+        self._stopped = threading.Event()
+        self._sweeps = _Sweeps(store, self._courier, self._stopped)
+        # For each row that this process has added: whether its transaction is still open.
+        self._expected: dict[str, Callable[[], bool]] = {}
+        self._rounds_begun = self._rounds_ended = 0
+        self._workers = 0  # How many workers want sweeps.
+        self._has_leftovers = False
+        self._problem: str | None = None  # The kind of failure that was logged last.
+        self._follower: threading.Thread | None = None
+        self._sweeper: threading.Thread | None = None
+
+    def expect(self, row_id: str, is_open: Callable[[], bool] = lambda: False) -> None:
+        """Deliver a row, if it exists, as soon as its transaction is no longer open.
+
+        *is_open* is called on another thread. This method neither blocks nor fails.
+        """
+        with self._changed:
+            if not self._expected:
+                self._changed.notify_all()
+            self._expected[row_id] = is_open
+            self._follower = self._follower or self._start(self._follow)
+
+    def deliver(self, row_id: str) -> None:
+        """Submit one row now, on the calling thread, if it is committed and still waits.
+
+        Raises:
+            QuorateError: the cluster does not take the task now.
+        """
+        try:
+            if (delay := self._courier.deliver_with_dependencies(row_id)) is not None:
+                raise delay
+        finally:
+            if self._courier.has_delivered:
+                self.expect(row_id)  # So that the rows are deleted.
+
+    def flush(self, timeout: float = FLUSH_SECONDS, *, with_retries: bool = False) -> bool:
+        """Wait until the rows of ended transactions have been tried once, or *with_retries*.
+
+        Returns whether all are submitted or refused. It does not wait for their deletion, which an
+        open transaction of the caller might block.
+        """
+        if self.store.is_private:
+            if self._has_leftovers:
+                self._sweep_once()
+            self._round()
+            self._attempt(self._courier.delete_delivered)
+            return self._problem is None
+
+        def is_over() -> bool:
+            was_tried = self._rounds_ended >= wanted or self._follower is None
+            return was_tried and not (with_retries and self._problem)
+
+        with self._changed:
+            wanted = self._rounds_begun + bool(self._expected)
+            return self._changed.wait_for(is_over, timeout) and self._problem is None
+
+    @contextlib.contextmanager
+    def sweeping(self) -> Iterator[None]:
+        """Deliver the rows that other processes have left behind, until the `with` block ends."""
+        with self._changed:
+            self._workers += 1
+            self._start_sweeps()
+            sweeper = self._sweeper
+        try:
+            if sweeper is not None:  # An ORM's first connection must not race with a handler's.
+                self._sweeps.has_connected.wait(STOP_SECONDS)
+            yield
+        finally:
+            with self._changed:
+                self._workers -= 1
+            self.flush(STOP_SECONDS)
+
+    def stop(self) -> None:
+        """Deliver what this process has committed, if that is quick, and end the threads."""
+        self.flush(STOP_SECONDS)
+        with self._changed:
+            self._stopped.set()
+            self._changed.notify_all()
+            threads = (self._follower, self._sweeper)
+        # If the cluster is down, the threads are waiting for it, and have nothing to finish.
+        for thread in threads if self._problem is None else ():
+            if thread is not None:
+                thread.join(STOP_SECONDS)
+
+    def _start(self, work: Callable[[], None]) -> threading.Thread | None:
+        if self.store.is_private or self._stopped.is_set():
+            return None
+
+        def run() -> None:
+            try:
+                work()
+            finally:
+                with contextlib.suppress(Exception):  # The connection may be broken.
+                    self.store.release()
+
+        thread = threading.Thread(target=run, name="quorate-relay", daemon=True)
+        try:
+            thread.start()
+        except RuntimeError as error:  # The row is safe, so the caller must not fail.
+            log.warning("the outbox leaves its rows to the workers: %s", error)
+            return None
+        return thread
+
+    # The rows of this process.
+
+    def _follow(self) -> None:
+        while self._wait_for_rows(IDLE_SECONDS, or_end=True):
+            paused = 0.0
+            while paused < DELETION_SECONDS:
+                pause = _pause_after(self._round())
+                self._stopped.wait(pause)
+                paused += max(pause, ROUND_SECONDS)
+                if not self._wait_for_rows(LINGER_SECONDS):
+                    break
+            self._attempt(self._courier.delete_delivered)
+
+    def _wait_for_rows(self, seconds: float, *, or_end: bool = False) -> bool:
+        with self._changed:
+            self._changed.wait_for(lambda: self._expected or self._stopped.is_set(), seconds)
+            has_rows = bool(self._expected) and not self._stopped.is_set()
+            if or_end and not has_rows:
+                self._follower = None
+                self._changed.notify_all()
+            return has_rows
+
+    def _round(self) -> int:
+        """Deliver the rows of the transactions that have ended. Returns their number."""
+        with self._changed:
+            self._rounds_begun += 1
+            ended = [row_id for row_id, is_open in self._expected.items() if not is_open()]
+            for row_id in ended:
+                del self._expected[row_id]
+        if ended:
+            self._attempt(lambda: self._courier.deliver(ended))
+        with self._changed:
+            self._rounds_ended += 1
+            self._changed.notify_all()
+        return len(ended)
+
+    # The rows of all processes.
+
+    def _start_sweeps(self) -> None:
+        self._has_leftovers = True
+        self._sweeper = self._sweeper or self._start(self._sweep)
+
+    def _sweep(self) -> None:
+        while True:
+            with self._changed:
+                if self._stopped.is_set() or not (self._workers or self._has_leftovers):
+                    self._sweeper = None
+                    return
+            self._sweep_once()
+            self._stopped.wait(SWEEP_SECONDS)
+
+    def _sweep_once(self) -> None:
+        with self._changed:
+            takes_all, self._has_leftovers = self._has_leftovers, False
+        self._attempt(lambda: self._sweeps.run(takes_all=takes_all))
+        self._attempt(self._courier.store_delays)
+        with self._changed:
+            if self._problem is not None and not self._has_leftovers and not self._stopped.is_set():
+                self._problem = None
+                self._changed.notify_all()
+                log.info("the outbox has submitted the rows that had to wait")
+
+    def _attempt(self, step: Callable[[], Exception | None]) -> None:
+        """Run *step*. If it raises or returns an exception, sweeps try again."""
+        try:
+            error = step()
+        except Exception as raised:  # noqa: BLE001 - Each database driver has its own errors.
+            error = raised
+            if not isinstance(error, QuorateError):
+                with contextlib.suppress(Exception):  # The connection may be broken.
+                    self.store.release()
+        if error is None or self._stopped.is_set():
+            return
+        problem = f"{type(error).__name__} {getattr(error, 'code', '')}"
+        with self._changed:
+            is_new, self._problem = problem != self._problem, problem
+            self._start_sweeps()
+        if is_new:
+            reason = str(error).partition("\n")[0] or type(error).__name__
+            log.warning("the outbox keeps its rows and tries again: %s", reason)
+
+
+def _pause_after(rows: int) -> float:
+    """The seconds to wait after a round with this many rows."""
+    if not rows:
+        return POLL_SECONDS
+    return BUSY_ROUND_SECONDS if rows >= BUSY_ROWS else ROUND_SECONDS
+
+
+class _Sweeps:
+    """Looks for rows that nobody has delivered."""
+
+    def __init__(self, store: Store, courier: Courier, stopped: threading.Event) -> None:
+        self.has_connected = threading.Event()  # Or has failed to.
+        self._newest = ""  # The greatest id of the last sweep. Ids grow with time.
+        self._store = store
+        self._courier = courier
+        self._stopped = stopped
+
+    def run(self, *, takes_all: bool) -> Exception | None:
+        """Go through the table once. Returns why some rows have to wait longer, if they do.
+
+        Unless it *takes_all*, it leaves new rows to the processes that have just added them.
+        """
+        delay, after, newest = None, "", self._newest
+        while True:
+            try:
+                ids = self._store.waiting(after=after, limit=SWEEP_IDS_MAX)
+            finally:
+                self.has_connected.set()
+            after = self._newest = max(ids, default=after)
+            delay = self._deliver([i for i in ids if takes_all or i <= newest]) or delay
+            if len(ids) < SWEEP_IDS_MAX or self._stopped.is_set():
+                self._courier.delete_delivered()
+                return delay
+
+    def _deliver(self, ids: Sequence[str]) -> Exception | None:
+        delay = None
+        # In random order, so that several workers share a backlog.
+        for batch in sorted(batches(ids), key=lambda _batch: random_bits(32)):
+            if self._stopped.is_set():
+                break
+            delay = self._courier.deliver(batch) or delay
+            self._courier.delete_delivered()
+        return delay
+
+
+_relays: dict[Hashable, Relay] = {}
+# The relays of the parent process. They are kept, because freeing them might close its connections.
+_inherited: list[Relay] = []
+
+
+def relay_of(key: Hashable, create: Callable[[], Relay]) -> Relay:
+    """Return this process's relay for *key*. The first call creates it."""
+    return _relays.get(key) or _relays.setdefault(key, create())
+
+
+def flush_relays() -> None:
+    """Wait until the rows that this process has committed have been tried."""
+    for relay in list(_relays.values()):
+        relay.flush()
+
+
+@atexit.register
+def stop_relays() -> None:
+    """Stop all relays. An outbox that is used again gets a new one."""
+    for key in list(_relays):
+        _relays.pop(key).stop()
+
+
+def _forget_in_fork() -> None:
+    _inherited.extend(_relays.values())
+    _relays.clear()
+
+
+if sys.platform != "win32":
+    os.register_at_fork(after_in_child=_forget_in_fork)

@@ -1,0 +1,110 @@
+"""The rows of an outbox: tasks that an application stores in its own database transaction.
+
+It knows no database and no ORM: `quorate.sqlalchemy` and `quorate.django` each have a `Store`.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from typing import Any, NamedTuple, Protocol
+
+from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
+from quorate.gateway.client.client import Client, many_tasks
+from quorate.gateway.client.submissions import Submission, check_data
+from quorate.gateway.conversion.values import plain, to_text
+from quorate.gateway.validation.task_options import SUBMISSION
+from quorate.gateway.wire.encoding import pack
+from quorate.gateway.wire.ids import new_id
+
+TABLE = "quorate_outbox"
+ID_CHARACTERS = 36
+
+
+class Row(NamedTuple):
+    """A task that waits to be submitted. Its fields are the table's columns."""
+
+    id: str  # The task's id too, unless the application has chosen another one.
+    submission: str  # As `Submission.to_json` writes it, with an id and an idempotency key.
+    trace: str | None  # The trace context of the transaction, as a JSON object of headers.
+
+
+class Store(Protocol):
+    """The table of an outbox. Each call is a short transaction, and any thread may make it.
+
+    A row *waits* unless it has a refusal.
+    """
+
+    # Whether only the application's own connection can see the table, as with SQLite in memory. A
+    # relay then starts no thread, and works only in `flush`.
+    is_private: bool
+
+    def waiting(self, *, after: str, limit: int) -> Sequence[str]:
+        """Return the first ids of waiting rows that are greater than *after*, in order."""
+
+    def read(self, ids: Sequence[str]) -> Sequence[Row]:
+        """Return those of the rows that are committed and wait."""
+
+    def delete(self, ids: Sequence[str]) -> None:
+        """Delete those of the rows that exist."""
+
+    def refuse(self, row_id: str, reason: str) -> None:
+        """Set the refusal of a row."""
+
+    def explain(self, ids: Sequence[str], reason: str) -> None:
+        """Set the last error of rows that go on waiting."""
+
+    def release(self) -> None:
+        """Close the connections that were opened for the calling thread. Later calls still work."""
+
+
+def new_row(submission: Submission[Any], client: Client) -> tuple[str, Row]:
+    """Return the task's id and its row, with all that *client* would add to a submission now.
+
+    The submission is checked here, because later nobody can be told about a mistake.
+
+    Raises:
+        TypeError: *submission* is not a `Submission`, or its data cannot be sent.
+        ValueError: an option is invalid or is `unique`, or the data is too large.
+    """
+    if not isinstance(submission, Submission):
+        raise TypeError(f"{submission!r} is not a submission: pass `handler.submission(…)`")
+    outgoing = many_tasks([submission])
+    with client._middleware(outgoing):
+        (body,) = outgoing.tasks
+        # An id that the application has chosen may be repeated, so it cannot be the table's key.
+        row_id = new_id() if "id" in submission.options else body["id"]
+        body.setdefault("idempotency_key", key_of(row_id))
+        try:
+            text = to_text(body)
+        except TypeError:
+            check_data([submission])
+            raise
+        _check(body, characters=len(text))
+    trace = json.dumps(outgoing.headers) if outgoing.headers else None
+    return str(body["id"]).lower(), Row(row_id, text, trace)
+
+
+def key_of(row_id: str) -> str:
+    """The idempotency key of a row. The cluster remembers it after the task has been removed."""
+    return f"outbox:{row_id}"
+
+
+def _check(body: dict[str, Any], *, characters: int) -> None:
+    if "unique" in body:
+        raise ValueError(
+            f"{body['type']}: the outbox does not take `unique`, because the cluster could then"
+            " skip the task of a committed transaction; submit the task directly"
+        )
+    if SUBMISSION.read(body).errors:
+        # Check again as the node will see it, with lists for tuples and strings for UUIDs.
+        errors = SUBMISSION.read(plain(body)).errors
+        if errors:
+            raise ValueError(f"{body['type']}: {', '.join(' '.join(each) for each in errors)}")
+    # A float may take 4 characters here and 9 bytes in the cluster.
+    if characters * 3 > PAYLOAD_BYTES_MAX:
+        size = len(pack(plain(body["data"])))
+        if size > PAYLOAD_BYTES_MAX:
+            raise ValueError(
+                f"{body['type']}: data has {size:,} bytes, the limit is {PAYLOAD_BYTES_MAX:,}"
+            )

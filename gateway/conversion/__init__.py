@@ -1,0 +1,1 @@
+"""Converts Python values to plain values, and plain values to annotated types."""

@@ -1,0 +1,177 @@
+"""Convert values to annotated types, and objects to plain values, with pydantic.
+
+Import this module only when a value needs it, because the import takes a tenth of a second.
+"""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Callable, Collection, Iterable, Sequence
+from functools import cache
+from types import GenericAlias, SimpleNamespace, UnionType
+from typing import (
+    Annotated,
+    Any,
+    NotRequired,
+    Required,
+    Union,
+    get_args,
+    get_origin,
+    get_type_hints,
+    is_typeddict,
+)
+
+import msgpack
+import typing_extensions
+from pydantic import (
+    AfterValidator,
+    BeforeValidator,
+    ConfigDict,
+    EncodedBytes,
+    EncodedStr,
+    GetCoreSchemaHandler,
+    PlainValidator,
+    StringConstraints,
+    TypeAdapter,
+    ValidationError,
+    WrapValidator,
+)
+
+from quorate.gateway.conversion.hints import modules_of, with_missing_names
+from quorate.gateway.conversion.shapes.members import members_of
+
+_ANYTHING: TypeAdapter[Any] = TypeAdapter(Any)
+_CONFIG = ConfigDict(coerce_numbers_to_str=True)
+_SCHEMA_HOOK = "__get_pydantic_core_schema__"
+_CHANGING = (
+    AfterValidator, BeforeValidator, PlainValidator, WrapValidator,
+    StringConstraints, EncodedBytes, EncodedStr,
+)  # fmt: skip
+
+
+def converter(hint: Any, *, inner: Sequence[type]) -> Callable[[object], Any]:
+    """Return the function that converts a plain value to the type *hint*.
+
+    *inner* are the classes with fields that occur in the type. The function raises ValueError with
+    the reason if the value does not fit.
+
+    Raises:
+        Exception: pydantic does not support the type.
+    """
+    adapter = _adapter(hint, inner)
+
+    def convert(value: object) -> Any:
+        try:
+            try:
+                return adapter.validate_python((value,))[0]
+            except ValidationError as error:
+                return _despite_strictness(adapter, value, error)
+        except ValidationError as error:
+            raise ValueError(_reason(error)) from None
+        except Exception as error:  # The user's class may raise any exception.
+            raise ValueError(f"{type(error).__name__}: {error}") from error
+
+    return convert
+
+
+def changes_values(note: object) -> bool:
+    """Whether this part of an `Annotated` type is meant to change the value that it gets."""
+    return isinstance(note, _CHANGING)
+
+
+def dump_model(value: object) -> Any:
+    """Convert a pydantic object to dicts and lists, which may still contain dates or bytes."""
+    try:
+        return _ANYTHING.dump_python(value, by_alias=True, round_trip=True)
+    except TypeError:  # A set of models cannot become a set of dicts.
+        return _ANYTHING.dump_python(value, mode="json", by_alias=True, round_trip=True)
+
+
+def dump_simple(value: object) -> Any:
+    """Return the JSON form of a date, decimal, UUID, path, or the like.
+
+    Raises:
+        ValueError: the value has no JSON form.
+    """
+    return _ANYTHING.dump_python(value, mode="json")
+
+
+def _adapter(hint: Any, inner: Sequence[type]) -> TypeAdapter[Any]:
+    if sys.version_info < (3, 12):
+        for kind in filter(is_typeddict, inner):
+            if not hasattr(kind, _SCHEMA_HOOK):
+                setattr(kind, _SCHEMA_HOOK, _schema_of_typed_dict)
+    # Wrap the type in a tuple. Pydantic accepts the argument `config` for a tuple, but not for a
+    # class that can have its own config, such as a dataclass.
+    hints: Any = tuple[_supported(hint)]  # type: ignore[misc]
+    adapter: TypeAdapter[Any] = TypeAdapter(hints, config=_CONFIG)
+    # If a name is undefined, pydantic 2.10 and later raise no error until the first value.
+    if not getattr(adapter, "pydantic_complete", True):
+        modules = [module for kind in inner for module in modules_of(kind)]
+        with_missing_names(lambda names: adapter.rebuild(_types_namespace=names), modules)
+    return adapter
+
+
+def _despite_strictness(adapter: TypeAdapter[Any], value: object, error: ValidationError) -> Any:
+    """Read a value that a strict type has refused, such as a string for a `date`.
+
+    In JSON, strict types accept the plain forms of their values and nothing else.
+    """
+    if not any(each["type"].endswith(("_type", "_of")) for each in error.errors()):
+        raise error
+    try:
+        # JSON would undo the choice of an `IntEnum` or a `StrEnum` that a shape has put in.
+        msgpack.packb(value, strict_types=True)
+        text = json.dumps([value], allow_nan=False)
+    except (TypeError, ValueError, OverflowError):  # It has bytes, for example.
+        return adapter.validate_python((value,), strict=False)[0]
+    try:
+        return adapter.validate_json(text)[0]
+    except ValidationError as in_json:
+        place = error.errors()[0]["loc"]
+        is_same = any(each["loc"] == place for each in in_json.errors())
+        raise (error if is_same else in_json) from None
+    except NotImplementedError:  # The type cannot be read from JSON.
+        raise error from None
+
+
+def _supported(hint: Any) -> Any:
+    """Replace types that pydantic does not support, or converts to something unsuitable."""
+    origin, arguments = get_origin(hint), get_args(hint)
+    if (origin or hint) in (Iterable, Collection):
+        # Pydantic would convert the value to a generator, which can be read only a single time.
+        return list[arguments[0]] if arguments else list  # type: ignore[valid-type]
+    if origin in (Union, UnionType):
+        return Union[tuple(map(_supported, arguments))]  # noqa: UP007 - `|` cannot join a tuple.
+    if type(hint) is GenericAlias:  # Such as `list[Iterable[int]]`.
+        return GenericAlias(origin, tuple(map(_supported, arguments)))
+    numpy = sys.modules.get("numpy")
+    if numpy is not None and isinstance(hint, type) and issubclass(hint, numpy.generic):
+        return Annotated[Any, AfterValidator(hint)]
+    return hint
+
+
+def _schema_of_typed_dict(hint: Any, handler: GetCoreSchemaHandler) -> Any:
+    """Pydantic's hook for a TypedDict of `typing`, which it refuses in Python 3.11.
+
+    Only a hook on the class also reaches a TypedDict that is a field of a dataclass.
+    """
+    return handler.generate_schema(_with_extensions(hint))
+
+
+@cache  # A TypedDict that contains itself must find the same class again.
+def _with_extensions(hint: Any) -> Any:
+    """Return the same TypedDict from `typing_extensions`."""
+    members = members_of(hint)
+    hints = get_type_hints(SimpleNamespace(__annotations__={m.name: m.hint for m in members}))
+    fields = {m.name: (Required if m.is_required else NotRequired)[hints[m.name]] for m in members}
+    return typing_extensions.TypedDict(hint.__name__, fields)  # type: ignore[operator]
+
+
+def _reason(error: ValidationError) -> str:
+    """Return pydantic's first error message, with the path to the invalid part of the value."""
+    first = error.errors(include_url=False, include_context=False)[0]
+    # Skip the first item of the path, which is the index in our wrapper tuple.
+    place = ".".join(map(str, first["loc"][1:]))
+    return f"{place}: {first['msg']}" if place else first["msg"]

@@ -1,0 +1,134 @@
+"""The shape of a union: which of its types a value has."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import cached_property
+from types import NoneType, UnionType
+from typing import Any, Union, get_args
+
+from quorate.gateway.conversion.shapes.base import SCALARS, Changed, Composite, Shape, passes
+from quorate.gateway.conversion.shapes.containers import Entries, Items
+from quorate.gateway.conversion.shapes.members import substituted
+from quorate.gateway.conversion.shapes.records import Record
+from quorate.gateway.conversion.values import plain
+
+
+class Choice(Composite):
+    """A union, or a type alias, which has one option."""
+
+    @cached_property
+    def parts(self) -> Sequence[Shape]:
+        if self.kind in (Union, UnionType):
+            hints = get_args(self.hint)
+        else:
+            names = dict(zip(self.kind.__type_params__, get_args(self.hint), strict=False))
+            hints = (substituted(self.kind.__value__, names),)
+        shapes = map(self._shape_of, hints)
+        return [part for s in shapes for part in (s.parts if isinstance(s, Choice) else [s])]
+
+    @cached_property
+    def _options(self) -> list[Shape]:
+        return [shape for shape in self.parts if shape.hint is not NoneType]
+
+    @cached_property
+    def _is_mixed(self) -> bool:
+        """Whether pydantic may prefer an option that `may_be` excludes, such as a NamedTuple."""
+        return len(self._options) > 1 and not all(isinstance(s, Record) for s in self._options)
+
+    @cached_property
+    def _takes_text(self) -> bool:
+        return self.holds("any text")
+
+    @cached_property
+    def _is_open(self) -> bool:
+        return any(type(shape) is Shape for shape in self.parts)
+
+    @property
+    def is_irregular(self) -> bool:
+        unusual = [shape for shape in self._options if shape.hint not in SCALARS]
+        if len(self._options) < 2 or not unusual:
+            return False
+        if self._shape_of.is_result:
+            return True
+        return not self._takes_text and not all(isinstance(each, Composite) for each in unusual)
+
+    def holds(self, value: Any) -> bool:
+        return any(shape.holds(value) for shape in self.parts)
+
+    def may_be(self, data: Any) -> bool:
+        return any(shape.may_be(data) for shape in self.parts)
+
+    def prepared(self, data: Any) -> Any:
+        if not self.needs_preparing or self._is_open:
+            return data
+        if type(data) in SCALARS and self.holds(data):
+            return data
+        options = [shape for shape in self._options if shape.may_be(data)]
+        if len(options) == 1 and not self._is_mixed:
+            return options[0].prepared(data)
+        if type(data) is dict:
+            options = [s for s in options if not isinstance(s, Record) or s.knows(data)] or options
+        # A result always has the complete plain form. So has text, but other data may lack fields.
+        if self._shape_of.is_result or type(data) is str:
+            return self._by_its_writer(data, options)
+        return options[0].prepared(data) if len(options) == 1 else data
+
+    def _by_its_writer(self, data: Any, options: list[Shape]) -> Any:
+        """Choose the option whose value has exactly this plain form."""
+        found = {}
+        for shape in options:
+            prepared = shape.prepared(data)  # If a part is ambiguous, so is the whole.
+            with suppress(ValueError, TypeError, OverflowError):
+                value = self._shape_of.converter(shape)(prepared)
+                if len(options) == 1 or plain(value) == data:
+                    found[type(value), repr(value)] = prepared, value
+        records = [shape for shape in options if isinstance(shape, Record) and shape.knows(data)]
+        # A dataclass that gets its aliases from the model around it cannot be tried alone.
+        # Pydantic also reads an object as a NamedTuple.
+        is_untried = any(shape.has_own_keys and not shape.is_pydantic for shape in records)
+        has_tuple = any(hasattr(shape.hint, "_fields") for shape in self._options)
+        if (len(records) > 1 and (is_untried or not found)) or (is_untried and has_tuple):
+            raise ValueError("several classes of the union have these fields")
+        if not found:  # Perhaps another version of the program has written it.
+            return options[0].prepared(data) if len(options) == 1 else data
+        prepared, value = next(iter(found.values()))
+        try:
+            chosen = self._shape_of.converter(self)(prepared)
+        except ValueError:
+            chosen = ...
+        is_unconverted = type(chosen) is type(data) and chosen == data
+        if len(found) > 1 and self._shape_of.is_result and not is_unconverted:
+            raise ValueError(f"it may be {' or '.join(text[:50] for _, text in found)}")
+        # The user's validators expect plain data, so replace it only if that is necessary.
+        return prepared if (type(chosen), repr(chosen)) in found else value
+
+    def trimmed(self, value: Any, data: Any, *, keeps_unset: bool) -> Any:
+        if not self.has_models or value is None:
+            return data
+        if len(self._options) == 1:
+            return self._options[0].trimmed(value, data, keeps_unset=keeps_unset)
+        held = [shape for shape in self._options if shape.holds(value)]
+        shape = next((each for each in held if each.hint is type(value)), held[0] if held else None)
+        if isinstance(shape, Record):
+            return shape.trimmed(value, data, keeps_unset=keeps_unset, is_option=True)
+        return data if shape is None else shape.trimmed(value, data, keeps_unset=keeps_unset)
+
+    def check(self, sent: Any, arrived: Any) -> None:
+        if sent is None and arrived is None:
+            return
+        if len(self._options) == 1 and sent is not None:
+            self._options[0].check(sent, arrived)
+            return
+        if type(arrived) is str and self._takes_text and plain(sent) == arrived:
+            return  # In a union with `str`, text stays text.
+        held = [shape for shape in self.parts if shape.holds(sent)]
+        if not held and type(sent) is type(arrived):  # Some of its items are to be converted.
+            held = [s for s in self.parts if isinstance(s, Items | Entries) and s.holds(arrived)]
+        if held and not any(passes(shape, sent, arrived) for shape in held[1:]):
+            try:
+                held[0].check(sent, arrived)
+            except Changed as changed:
+                changed.is_in_union = True
+                raise

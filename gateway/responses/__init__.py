@@ -1,0 +1,1 @@
+"""Turns the state machine's records into responses that several routes share."""

@@ -1,0 +1,150 @@
+"""Steps as clients and workers get them, with their cursors and the rules for their names."""
+
+from __future__ import annotations
+
+import re
+from typing import Annotated, NotRequired, TypedDict
+
+from quorate.cluster.state_machine.step_values import (
+    StepCursor,
+    StepKind,
+    StepPage,
+    StepStatus,
+    StepView,
+)
+from quorate.gateway.responses.tasks import DescribedException, described_exception
+from quorate.gateway.schema.response_sizes import stored_bytes, text_bytes_max
+from quorate.gateway.schema.responses import Count, Id, LargeSize, Status, Time, one_of, stored
+from quorate.gateway.validation import field_types
+from quorate.gateway.validation.field_types import Check
+from quorate.gateway.wire import timestamps
+
+CURSOR = "s[0-9a-f]{1,15}-[0-9a-f]{1,15}"
+SIGNAL_NAME = "[^#:]{1,200}"
+_AROUND_STEP_BYTES = 470  # An upper bound on a step's field names, id, numbers and times.
+
+check_step_name = field_types.text(characters_max=255)
+
+
+def _signal_name(value: object) -> str:
+    if isinstance(value, str) and re.fullmatch(SIGNAL_NAME, value):
+        return value
+    given = field_types.shown(value)
+    raise field_types.refused(f"must have 1 to 200 characters, without '#' and ':', not {given}")
+
+
+check_signal_name = Check(_signal_name, {"type": "string", "pattern": f"^{SIGNAL_NAME}$"})
+
+
+class _Step(TypedDict):
+    name: str
+    kind: Annotated[str, one_of(StepKind)]
+    status: Annotated[str, one_of(StepStatus)]
+    added: Annotated[Count, "Sorts the steps in the order in which they were added."]
+    position: Annotated[Count | None, "The order in which the steps ended."]
+    result: object
+    result_bytes: NotRequired[LargeSize]
+    error: str | None
+    exception: DescribedException | None
+    task_id: Annotated[Id | None, "The child or the dependency."]
+    until: Annotated[Time | None, "The end of a sleep, or of the backoff of a function."]
+    created_at: Time
+    finished_at: Time | None
+    code_version: str | None
+    inputs: NotRequired[Annotated[str, "The worker's digest of what the step was called with."]]
+    compensates: NotRequired[Annotated[str, "What the step reacts to, if it is a compensation."]]
+    failed_attempts: NotRequired[Annotated[Count, "How often a function was left to a retry."]]
+
+
+class StepPageResponse(TypedDict):
+    steps: Annotated[list[_Step], "In the order of their last change."]
+    status: Status
+    progress: object
+    more: Annotated[bool, "Whether further steps follow at once."]
+    next: Annotated[str, "The cursor after these steps. It is valid on every node."]
+    after: Annotated[
+        str | None,
+        "The cursor that this page continues. If it is null, the page starts at the beginning: "
+        "forget the steps that you have, because a retry or a restart may have discarded them.",
+    ]
+    restarts: Annotated[Count, "How often the task has restarted."]
+    emitted: Annotated[Count, "How many of the values that it emits outside steps a replay skips."]
+    discarded: Annotated[
+        dict[str, Count],
+        "How often a retry has discarded each function step since the last restart. It is empty "
+        "unless `after` is null.",
+    ]
+    warnings: NotRequired[Annotated[list[str], "Those of the task, if `after` is null."]]
+    seen: NotRequired[Annotated[Count, "The last position that the handler has reacted to."]]
+    worker_lost: NotRequired[Annotated[bool, "Whether a worker was lost since the last step."]]
+
+
+def cursor_of(text: str | None) -> StepCursor | None:
+    """Read a cursor that matches `CURSOR`."""
+    if text is None:
+        return None
+    epoch, _, change = text[1:].partition("-")
+    return StepCursor(int(epoch, 16), int(change, 16))
+
+
+def shown_page(page: StepPage) -> StepPageResponse:
+    shown: StepPageResponse = {
+        "steps": [_shown(step) for step in page.steps],
+        "status": page.status,
+        "progress": stored(page.progress, page.progress_content_type),
+        "more": page.more,
+        "next": _written(page.next),
+        "after": None if page.after is None else _written(page.after),
+        "restarts": page.restarts,
+        "emitted": page.emitted,
+        "discarded": dict(page.discarded),
+    }
+    if page.warnings:
+        shown["warnings"] = list(page.warnings)
+    if page.seen is not None:
+        shown["seen"] = page.seen
+    if page.has_lost_worker:
+        shown["worker_lost"] = True
+    return shown
+
+
+def page_bytes_max(page: StepPage) -> int:
+    """An estimate as in `response_sizes.py`."""
+    size = stored_bytes(page.progress) + sum(text_bytes_max(name) for name, _ in page.discarded)
+    size += sum(map(text_bytes_max, page.warnings))
+    for step in page.steps:
+        texts = f"{step.name}{step.error or ''}{step.code_version or ''}{step.inputs or ''}"
+        size += _AROUND_STEP_BYTES + text_bytes_max(texts)
+        size += len(step.result or step.exception or b"")
+    return size
+
+
+def _written(cursor: StepCursor) -> str:
+    return f"s{cursor.epoch:x}-{cursor.change:x}"
+
+
+def _shown(step: StepView) -> _Step:
+    shown: _Step = {
+        "name": step.name,
+        "kind": step.kind,
+        "status": step.status,
+        "added": step.added,
+        "position": step.position,
+        "result": stored(step.result, step.content_type, step.result_bytes),
+        "error": step.error,
+        "exception": None if step.exception is None else described_exception(step.exception),
+        "task_id": step.task_id,
+        "until": timestamps.written(step.until_ms),
+        "created_at": timestamps.written(step.created_at_ms),
+        "finished_at": timestamps.written(step.finished_at_ms),
+        "code_version": step.code_version,
+    }
+    if step.result_bytes:
+        shown["result_bytes"] = step.result_bytes
+    if step.inputs:
+        shown["inputs"] = step.inputs
+    if step.compensates:
+        shown["compensates"] = step.compensates
+    if step.failed_attempts:
+        shown["failed_attempts"] = step.failed_attempts
+    return shown

@@ -1,0 +1,1 @@
+"""The means to declare a resource: its routes, their calls, and their OpenAPI document."""

@@ -1,0 +1,358 @@
+"""Resources and their routes. A route is declared once, on its handler.
+
+The HTTP application, the calls over `/connect`, `/openapi.json` and the proxy all read these
+declarations. This module knows no particular resource.
+"""
+
+from __future__ import annotations
+
+import inspect
+import re
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from dataclasses import dataclass
+from enum import Enum, auto
+from functools import cached_property
+from typing import Any, NamedTuple, TypeVar, get_args, get_origin, get_type_hints
+
+from aiohttp import web
+from prometheus_client.core import Metric
+
+from quorate.gateway.access.permits import check_all_queues
+from quorate.gateway.access.roles import Roles
+from quorate.gateway.routing.calls import BodyParser, Call, Handler, HttpCall
+from quorate.gateway.schema.problems import PROBLEM_TYPES, FieldError, Problem, invalid
+from quorate.gateway.schema.queries import IGNORED_QUERY, NO_QUERY, QueryParser
+from quorate.gateway.schema.responses import Reply
+from quorate.gateway.server.service import Service
+from quorate.gateway.validation import field_types
+from quorate.gateway.validation.field_types import Invalid, Schema
+from quorate.gateway.validation.fields import Members, Shape
+from quorate.gateway.wire.ids import normalized
+from quorate.gateway.wire.retry_safety import RetrySafety
+
+T = TypeVar("T")
+
+CALL = "CALL"  # In place of an HTTP method: the route is served only over `/connect`.
+LOCATION: Schema = {
+    "Location": {"description": "Path of the new resource.", "schema": {"type": "string"}}
+}
+
+# A handler takes the call, then the path's parameters if it has any, and then the parsed query or
+# body if there is one. mypy checks the type of the last, and `Route` the others.
+_Replied = Awaitable[Reply[Any]]
+RouteHandler = (
+    Callable[[Call], _Replied]
+    | Callable[[Call, str], _Replied]
+    | Callable[[Call, T], _Replied]
+    | Callable[[Call, str, T], _Replied]
+    | Callable[[Call, str, str, T], _Replied]
+)
+StreamHandler = Callable[[web.Request, Service], Awaitable[web.StreamResponse]]
+MetricsReader = Callable[[Service], Iterable[Metric]]
+
+
+class QueueScope(Enum):
+    """What a route does for a token that is valid for some queues only."""
+
+    # It serves the token. `access/scopes.py` confines each command and query to the token's queues,
+    # so the handler must read the state only through `Service`.
+    OWN = auto()
+    ALL = auto()  # It refuses the token, because the route concerns all queues.
+
+
+OWN_QUEUES, ALL_QUEUES = QueueScope.OWN, QueueScope.ALL
+
+
+class Feature(NamedTuple):
+    """Something that needs a version of the rules. An error message begins with its name."""
+
+    name: str
+    first_version: int
+
+
+ANY_VERSION = Feature("", 0)
+
+
+class PathParameter(NamedTuple):
+    """The `{id}` or `{name}` in a path. *read* returns its value, or raises a `Problem`."""
+
+    schema: Schema
+    read: Callable[[str], str]
+
+
+def path_id(code: str) -> PathParameter:
+    """A UUID, in lower case. No record has another id, so any other gets the 404 error *code*."""
+
+    def read(written: str) -> str:
+        if canonical := normalized(written):
+            return canonical
+        raise Problem(code, f"{written[:64]!r} is not a valid id: ids are UUIDs")
+
+    return PathParameter(field_types.uuid.schema, read)
+
+
+def path_name(check: field_types.Check[str], field: str = "name") -> PathParameter:
+    """A name that passes *check*. Any other gets a 422 error for *field*."""
+
+    def read(written: str) -> str:
+        try:
+            return check(written)
+        except Invalid as error:
+            raise invalid([FieldError(field, message) for _, message in error.errors]) from None
+
+    return PathParameter(check.schema, read)
+
+
+PATH_NAME = path_name(field_types.name())
+
+
+def members_of(shape: Shape) -> BodyParser[Members]:
+    """A body that the handler gets as its validated fields."""
+    return BodyParser(shape, lambda body: shape.parse(body.value))
+
+
+EMPTY_BODY: BodyParser[Any] = members_of(Shape("Nothing"))  # The handler does not get it.
+
+
+@dataclass(frozen=True, kw_only=True)
+class Route:
+    """A method and path, with their handler. Every GET route also serves HEAD.
+
+    A call over `/connect` selects the route by its name, and passes the parameters of the path and
+    the query, and the fields of the body, together in one map.
+    """
+
+    resource: Resource
+    name: str
+    method: str
+    path: str
+    function: Callable[..., _Replied]
+    roles: Roles  # The caller needs one of them. `OPEN` means that no token is required.
+    scope: QueueScope
+    retry: RetrySafety
+    query: QueryParser[Any]
+    body: BodyParser[Any] | None = None
+    inner_key: PathParameter | None = None  # Reads the second parameter of the path.
+    since: Feature = ANY_VERSION
+    statuses: Sequence[int]  # All that have the handler's response as their body.
+    problems: Sequence[str]  # Error codes in addition to those common to all routes.
+    request_headers: Sequence[Schema] = ()
+    response_headers: Schema | None = None
+    wrapper: Callable[[Handler], Handler] | None = None
+    events: StreamHandler | None = None  # Answers a client that prefers server-sent events.
+
+    def __post_init__(self) -> None:
+        hints = get_type_hints(self.function, include_extras=True)
+        _, *arguments = (hints[name] for name in inspect.signature(self.function).parameters)
+        count = len(self.path_names) + self._passes_query + self._passes_body
+        if len(arguments) != count or (arguments[:1] == [str]) != bool(self.path_names):
+            raise TypeError(f"the parameters of {self.name} do not match {self.method} {self.path}")
+        if get_origin(hints["return"]) is not Reply:
+            raise TypeError(f"{self.name} must return Reply[the type of its response]")
+        if unknown := set(self.problems) - PROBLEM_TYPES.keys():
+            raise TypeError(f"{self.name} lists problems that do not exist: {sorted(unknown)}")
+
+    @cached_property
+    def path_names(self) -> tuple[str, ...]:
+        """The names of the path's parameters."""
+        return tuple(re.findall(r"{(\w+)}", self.path))
+
+    @cached_property
+    def path_parameters(self) -> tuple[tuple[str, PathParameter], ...]:
+        """The path's parameters, each with its name."""
+        keys = [key for key in (self.resource.key, self.inner_key) if key is not None]
+        return tuple(zip(self.path_names, keys[: len(self.path_names)], strict=True))
+
+    @property
+    def summary(self) -> str:
+        """The first paragraph of the handler's docstring."""
+        return _summary_of(self.function)
+
+    @property
+    def response(self) -> Any:
+        """The type of the response's body."""
+        return get_args(get_type_hints(self.function, include_extras=True)["return"])[0]
+
+    @cached_property
+    def handler(self) -> Handler:
+        """Checks a call's scope, query, path, body and version, in this order, and answers it."""
+        function, query, body = self.function, self.query, self.body
+        last_to_first = self.path_parameters[::-1]
+        needs_all_queues = self.scope is ALL_QUEUES
+        passes_query, passes_body = self._passes_query, self._passes_body
+        feature, first_version = self.since
+
+        async def answer(call: Call) -> Reply[Any]:
+            arguments: tuple[object, ...] = ()
+            if needs_all_queues:
+                check_all_queues()
+            if passes_query:
+                arguments = (query.parse(call.query),)
+            elif query is NO_QUERY and call.query:
+                query.parse(call.query)
+            for name, key in last_to_first:
+                arguments = (key.read(call.path[name]), *arguments)
+            if body is not None:
+                if body.uses_rules and not call.service.knows_rules:
+                    await call.service.learn_rules()
+                parsed = await call.parse(body)
+                if passes_body:
+                    arguments += (parsed,)
+            if first_version and call.service.rules < first_version:
+                await call.service.check_rules(first_version, feature)
+            return await function(call, *arguments)
+
+        return answer if self.wrapper is None else self.wrapper(answer)
+
+    @property
+    def _passes_query(self) -> bool:
+        return self.query not in (NO_QUERY, IGNORED_QUERY)
+
+    @property
+    def _passes_body(self) -> bool:
+        return self.body not in (None, EMPTY_BODY)
+
+
+class Resource:
+    """The routes whose paths begin with one prefix, and the metrics that belong to them."""
+
+    def __init__(
+        self, prefix: str, *, key: PathParameter | None = None, since: Feature = ANY_VERSION
+    ) -> None:
+        """*key* reads the parameter in the paths. The routes that write need *since*."""
+        self.prefix = prefix
+        self.key = key
+        self.since = since
+        self.routes: list[Route] = []
+        self.metrics_readers: list[MetricsReader] = []
+
+    def get(
+        self,
+        path: str,
+        *,
+        roles: Roles,
+        scope: QueueScope,
+        query: QueryParser[T] = NO_QUERY,
+        inner_key: PathParameter | None = None,
+        statuses: Sequence[int] = (200,),
+        problems: Sequence[str] = (),
+        events: StreamHandler | None = None,
+    ) -> Callable[[RouteHandler[T]], Route]:
+        """Declare a route that only reads, and is therefore safe to retry.
+
+        Its name is that of the handler, without `get_` or `list_`.
+        """
+        return lambda function: self._add(
+            Route(
+                resource=self,
+                name=re.sub(r"^(get|list)_", "", function.__name__),
+                method="GET",
+                path=self.prefix + path,
+                function=function,
+                roles=roles,
+                scope=scope,
+                retry=RetrySafety.ALWAYS,
+                query=query,
+                inner_key=inner_key,
+                statuses=statuses,
+                problems=problems,
+                events=events,
+            )
+        )
+
+    def route(
+        self,
+        method: str,
+        path: str,
+        *,
+        roles: Roles,
+        scope: QueueScope,
+        retry: RetrySafety,
+        body: BodyParser[T] | None = None,
+        query: QueryParser[T] = NO_QUERY,
+        inner_key: PathParameter | None = None,
+        since: Feature | None = None,
+        statuses: Sequence[int] = (200,),
+        problems: Sequence[str] = (),
+        request_headers: Sequence[Schema] = (),
+        response_headers: Schema | None = None,
+        wrapper: Callable[[Handler], Handler] | None = None,
+    ) -> Callable[[RouteHandler[T]], Route]:
+        """Declare a route that changes something. It has the name of its handler.
+
+        *since* replaces that of the resource. The headers are objects of OpenAPI, and only describe
+        what the handler does. *wrapper* runs around the handler and the parsing of its request.
+        """
+        since = since or self.since
+        return lambda function: self._add(
+            Route(
+                resource=self,
+                name=function.__name__,
+                method=method,
+                path=self.prefix + path,
+                function=function,
+                roles=roles,
+                scope=scope,
+                retry=retry,
+                query=query,
+                body=body,
+                inner_key=inner_key,
+                since=since,
+                statuses=statuses,
+                problems=(*problems, "upgrade_pending") if since.first_version else problems,
+                request_headers=request_headers,
+                response_headers=response_headers,
+                wrapper=wrapper,
+            )
+        )
+
+    def metrics(self, read: MetricsReader) -> MetricsReader:
+        """Declare a function that reads metrics from the state, for each scrape of `/metrics`."""
+        self.metrics_readers.append(read)
+        return read
+
+    def _add(self, route: Route) -> Route:
+        if route.path_names and self.key is None:
+            raise TypeError(f"{route.path} has a parameter, but its resource has no key")
+        self.routes.append(route)
+        return route
+
+
+class Stream(NamedTuple):
+    """A GET path whose handler writes the response itself. It is served over HTTP only."""
+
+    path: str
+    handler: StreamHandler
+    summary: str
+    media: str
+    roles: Roles
+    query: Shape
+    problems: Sequence[str]
+
+
+def stream(
+    path: str,
+    media: str,
+    *,
+    roles: Roles,
+    scope: QueueScope,
+    query: Shape = NO_QUERY.shape,
+    problems: Sequence[str] = (),
+) -> Callable[[StreamHandler], Stream]:
+    """Declare a `Stream`. If it has a *query*, the handler must read it."""
+
+    def declare(function: StreamHandler) -> Stream:
+        async def answer(request: web.Request, service: Service) -> web.StreamResponse:
+            if scope is ALL_QUEUES:
+                check_all_queues()
+            if not query.fields:
+                query.parse(HttpCall(service, request).query)
+            return await function(request, service)
+
+        return Stream(path, answer, _summary_of(function), media, roles, query, problems)
+
+    return declare
+
+
+def _summary_of(function: object) -> str:
+    return " ".join((inspect.getdoc(function) or "").partition("\n\n")[0].split())

@@ -1,0 +1,79 @@
+"""The retry settings from the node's environment, for tasks that are submitted without them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple, TypeVar
+
+from quorate.cluster.errors import ConfigurationError
+from quorate.cluster.state_machine.new_task import Backoff, Policy
+from quorate.gateway.validation.field_types import (
+    Check,
+    Invalid,
+    decimal_text,
+    integer,
+    integer_text,
+)
+from quorate.gateway.validation.task_options import ATTEMPTS_MAX, check_multiplier, check_seconds
+
+T = TypeVar("T")
+
+_POLICY = Policy()
+
+
+class SubmitDefaults(NamedTuple):
+    """Retry settings for tasks that are submitted without them.
+
+    Set the same variables on every node. Otherwise a submission that is repeated on another node is
+    refused, because the two nodes have filled in different values.
+    """
+
+    max_attempts: int = _POLICY.max_attempts
+    backoff: Backoff = _POLICY.backoff
+
+    @classmethod
+    def from_environment(cls, environment: Mapping[str, str]) -> SubmitDefaults:
+        """Read MAX_RETRIES, INITIAL_RETRY_DELAY, RETRY_BACKOFF_MULTIPLIER and MAX_RETRY_DELAY.
+
+        The delays are in seconds.
+
+        Raises:
+            ConfigurationError: a value is invalid. The message names the variable and its limits.
+        """
+        built_in = cls()
+        retries = _read(
+            environment,
+            "MAX_RETRIES",
+            integer_text(integer(0, ATTEMPTS_MAX - 1)),
+            built_in.max_attempts - 1,
+        )
+        backoff = Backoff(
+            initial_ms=_read(
+                environment,
+                "INITIAL_RETRY_DELAY",
+                decimal_text(check_seconds),
+                built_in.backoff.initial_ms,
+            ),
+            multiplier_thousandths=_read(
+                environment,
+                "RETRY_BACKOFF_MULTIPLIER",
+                decimal_text(check_multiplier),
+                built_in.backoff.multiplier_thousandths,
+            ),
+            max_ms=_read(
+                environment, "MAX_RETRY_DELAY", decimal_text(check_seconds), built_in.backoff.max_ms
+            ),
+            jitter_thousandths=built_in.backoff.jitter_thousandths,
+        )
+        return cls(max_attempts=retries + 1, backoff=backoff)
+
+
+def _read(environment: Mapping[str, str], variable: str, check: Check[T], default: T) -> T:
+    written = environment.get(variable, "").strip()
+    if not written:
+        return default
+    try:
+        return check(written)
+    except Invalid as error:
+        message = error.errors[0][1]
+        raise ConfigurationError(f"{variable} {message}") from None

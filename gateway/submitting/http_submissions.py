@@ -1,0 +1,204 @@
+"""Answers the `POST /tasks` requests of many connections together.
+
+It is a shortcut (`server/shortcuts.py`), so a request like each of these has passed the guards.
+Responses and metrics are those of `tasks.submit`, which gets the requests that need more work.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Iterable, Mapping
+from contextvars import Context
+from functools import partial
+
+from aiohttp import web
+from msgspec import Struct
+
+from quorate.cluster.state_machine.new_task import NewTask
+from quorate.cluster.state_machine.tasks.commands import SubmittedTask
+from quorate.gateway import time_slices
+from quorate.gateway.access.permits import Permit, acting_with
+from quorate.gateway.resources import tasks
+from quorate.gateway.responses.tasks import shown_task
+from quorate.gateway.routing.calls import formats_of
+from quorate.gateway.schema import problems
+from quorate.gateway.schema.outcomes import INDEX
+from quorate.gateway.schema.problems import Problem
+from quorate.gateway.server.admission import STARTS_MAX
+from quorate.gateway.server.service import Service
+from quorate.gateway.server.shortcuts import Response, ShortcutConnection, header_lines, respond
+from quorate.gateway.submitting import submit_groups
+from quorate.gateway.submitting.new_task_responses import NewTaskResponses
+from quorate.gateway.submitting.submit_groups import Grouped
+from quorate.gateway.wire.encoding import Format, Undecodable, decode, written
+from quorate.gateway.wire.headers import listed
+from quorate.gateway.wire.preferences import MINIMAL
+
+ROUTE = tasks.submit
+GROUP_BYTES_MAX = 128 << 10  # A group with more gets no further request.
+# A log entry costs the nodes as much as twenty submissions. So a group waits for up to this long
+# while others are being committed, or for the next requests of many callers just answered.
+GROWING_SECONDS = 0.005
+CALLERS_MANY = 8
+
+_log = logging.getLogger(__name__)
+
+
+class _Sender(Struct):
+    """A connection, and what its requests have in common."""
+
+    connection: ShortcutConnection
+    permit: Permit | None
+    token: str | None
+    written_in: Format
+    accepted: Format
+    is_minimal: bool
+    last_lines: str  # The last headers of a response with a task.
+
+
+class _Group(Struct):
+    """The requests with one token that are committed together."""
+
+    started: float
+    requests: list[tuple[_Sender, Mapping[str, str], bytes]]
+    is_due: asyncio.Event
+    size: int = 0
+
+
+class HttpSubmissions:
+    """The groups of one node."""
+
+    def __init__(self, service: Service) -> None:
+        self._service = service
+        self._growing: dict[str | None, _Group] = {}  # By token.
+        self._running: set[asyncio.Task[None]] = set()
+        self._committing = 0  # How many groups.
+        self._expected = 0  # How many more requests the callers of the last group may send.
+        self._expected_until = 0.0
+
+    def invite(self, request: web.Request, permit: Permit | None) -> None:
+        """Take the later submissions of the connection on which *request* has succeeded."""
+        connection, preferences = request.protocol, listed(request.headers, "prefer")
+        if preferences not in ("", MINIMAL) or not isinstance(connection, ShortcutConnection):
+            return
+        written_in, accepted = formats_of(request)
+        applied = {"Preference-Applied": MINIMAL} if preferences else {}
+        lines = header_lines({**applied, "Content-Type": accepted})
+        token = None if permit is None else request.headers["Authorization"]
+        sender = _Sender(connection, permit, token, written_in, accepted, bool(preferences), lines)
+        connection.open_shortcut(request, partial(self._take, sender))
+
+    async def answered(self) -> None:
+        """Wait until all requests are answered. A stopping node takes no new ones."""
+        await asyncio.gather(*self._running)
+
+    def _take(self, sender: _Sender, headers: Mapping[str, str], body: bytes) -> None:
+        if self._service.is_stopping:
+            sender.connection.decline()
+            return
+        group = self._growing.get(sender.token)
+        if group is None:
+            group = self._growing[sender.token] = _Group(self._service.now(), [], asyncio.Event())
+            if group.started > self._expected_until:
+                self._expected = 0
+            running = asyncio.create_task(self._run(group, sender), context=Context())
+            self._running.add(running)
+            running.add_done_callback(self._running.discard)
+        group.requests.append((sender, headers, body))
+        group.size += len(body)
+        self._expected -= 1
+        if len(group.requests) >= STARTS_MAX or group.size > GROUP_BYTES_MAX:
+            self._growing.pop(sender.token).is_due.set()
+        elif self._expected <= 0 and not self._committing:
+            group.is_due.set()
+
+    async def _run(self, group: _Group, first: _Sender) -> None:
+        if not group.is_due.is_set():
+            timer = asyncio.get_running_loop().call_later(GROWING_SECONDS, group.is_due.set)
+            await group.is_due.wait()
+            timer.cancel()
+        await time_slices.next_step()
+        if self._growing.get(first.token) is group:
+            del self._growing[first.token]
+        with acting_with(first.permit):
+            senders, submissions = _decoded(group)
+            self._committing += 1
+            headers = await submit_groups.commit(self._service, submissions, ROUTE.roles)
+            self._committing -= 1
+            await time_slices.next_step()
+            await self._answer(group, zip(senders, submissions, strict=True), headers)
+        self._expected = len(senders) if len(senders) >= CALLERS_MANY else 0
+        self._expected_until = self._service.now() + GROWING_SECONDS
+        if not self._expected and not self._committing:
+            for waiting in self._growing.values():
+                waiting.is_due.set()
+
+    async def _answer(
+        self, group: _Group, results: Iterable[tuple[_Sender, Grouped]], headers: Mapping[str, str]
+    ) -> None:
+        index, added = int(headers.get(INDEX, 0)), NewTaskResponses(self._service.replica.machine)
+        response_to = partial(self._response, index, header_lines(headers), added)
+        responses, duplicates = [], []
+        for sender, each in results:
+            if each.result is None:
+                sender.connection.decline()
+            elif isinstance(each.result, Problem):
+                responses.append(self._refusal(sender, each.result))
+            elif each.result.is_duplicate:  # Its task may have to be read from the disk.
+                duplicates.append(response_to(sender, each.result, None))
+            else:
+                responses.append(await response_to(sender, each.result, each.task))
+        # A system call after each response would empty the processor's caches each time.
+        self._send(group, responses)
+        if duplicates:
+            self._send(group, await asyncio.gather(*duplicates))
+
+    async def _response(
+        self,
+        index: int,
+        lines: str,
+        added: NewTaskResponses,
+        sender: _Sender,
+        submitted: SubmittedTask,
+        new: NewTask | None,
+    ) -> Response:
+        try:
+            shown = None if sender.is_minimal or new is None else added.shown(new)
+            if shown is None and not sender.is_minimal:
+                view = await tasks.task_after(self._service, index, submitted.task_id)
+                shown = shown_task(view) if view else None
+            body = await written(tasks.with_receipt(submitted, shown), sender.accepted)
+        except Exception as error:  # noqa: BLE001 - The client needs a response to every request.
+            return self._refusal(sender, problems.of_failure(error, "POST /tasks", _log))
+        lines = f"{lines}Location: /tasks/{submitted.task_id}\r\n{sender.last_lines}"
+        return sender.connection, 200 if submitted.is_duplicate else 201, lines, body
+
+    def _refusal(self, sender: _Sender, problem: Problem) -> Response:
+        self._service.measures.problem(problem.code)
+        response = problem.response()
+        assert isinstance(response.body, bytes), "a problem has a body"
+        return sender.connection, problem.status, header_lines(response.headers), response.body
+
+    def _send(self, group: _Group, responses: list[Response]) -> None:
+        service = self._service
+        seconds = service.now() - group.started
+        for _, status, _, _ in responses:
+            service.measures.request(ROUTE.method, ROUTE.path, status, seconds)
+        respond(responses, is_last=service.is_stopping)
+
+
+def _decoded(group: _Group) -> tuple[list[_Sender], list[Grouped]]:
+    """Decode the bodies. Requests with an invalid token or body are left to the usual handler."""
+    senders, submissions = [], []
+    for sender, headers, content in group.requests:
+        try:
+            if sender.permit is not None:
+                sender.permit.renew()
+            body = decode(content, sender.written_in, stored="data")
+        except (Problem, Undecodable):
+            sender.connection.decline()
+        else:
+            senders.append(sender)
+            submissions.append(Grouped(body, headers, sender.written_in))
+    return senders, submissions

@@ -1,0 +1,35 @@
+"""Shows the tasks that one command has added. Most are alike, so one is copied for the others."""
+
+from __future__ import annotations
+
+from quorate.cluster.state_machine.bodies import BodiesMissing
+from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.new_task import NewTask
+from quorate.cluster.state_machine.searches.queries import GetTask, TaskView, likeness
+from quorate.gateway.access.permits import current_caller
+from quorate.gateway.responses.tasks import TaskResponse, shown_like, shown_task
+
+
+class NewTaskResponses:
+    """Builds the responses to one command of the current caller."""
+
+    def __init__(self, machine: StateMachine) -> None:
+        self._machine = machine
+        self._models: dict[object, tuple[TaskView, TaskResponse]] = {}  # By likeness.
+
+    def shown(self, new: NewTask) -> TaskResponse | None:
+        """The task that was added for *new*, if it is in memory and visible to the caller."""
+        key = likeness(self._machine.state, new)
+        if (model := self._models.get(key)) is not None:
+            return shown_like(new, *model)
+        try:
+            view = self._machine.answer(GetTask(new.id))
+        except BodiesMissing:
+            return None
+        caller = current_caller()
+        if view is None or not (caller is None or caller.may_use(view.queue)):
+            return None
+        shown = shown_task(view)
+        if key is not None:
+            self._models[key] = view, shown.copy()
+        return shown

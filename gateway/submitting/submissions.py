@@ -1,0 +1,414 @@
+"""Turn submissions into new tasks. Invalid ones are refused, so they never get into the log.
+
+Most submissions differ only in their data and in the options that are not shared, such as `id`,
+`key` and `meta`. So the other fields are checked and converted only once, and the result is cached
+as a template for later submissions.
+
+For idempotency keys and unique tasks, the state machine compares only digests. Two bodies have the
+same digest if they are equal after defaults are filled in. The encoding (JSON or msgpack) and the
+order of the fields do not affect the digest.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from functools import cache, lru_cache
+from hashlib import blake2b
+from typing import Any
+
+from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
+from quorate.cluster.state_machine.new_task import (
+    EXTRAS_COMPARED_FROM,
+    NO_EXTRAS,
+    POLICY,
+    Extras,
+    Idempotency,
+    NewTask,
+    Policy,
+    TaskSpec,
+    TypeOptions,
+    Unique,
+    spec_as_submitted,
+    without_defaults,
+)
+from quorate.cluster.state_machine.payloads import LARGE_FROM, read_ticket
+from quorate.cluster.state_machine.scheduling.workers import OPTIONS_KEPT_FROM
+from quorate.gateway.schema.bulk import BATCH_TASKS_MAX
+from quorate.gateway.schema.problems import (
+    ERRORS_MAX,
+    FieldError,
+    Problem,
+    invalid,
+    upgrade_pending,
+)
+from quorate.gateway.server.submit_defaults import SubmitDefaults
+from quorate.gateway.validation import field_types
+from quorate.gateway.validation.field_types import Check, Invalid
+from quorate.gateway.validation.fields import Field, Members, Shape
+from quorate.gateway.validation.task_options import DATA, OF_TYPE, OPTIONS, SUBMISSION, TYPE, Option
+from quorate.gateway.validation.tickets import UPLOAD, check_null
+from quorate.gateway.wire import trace_context
+from quorate.gateway.wire.encoding import Format, canonical, encode, pack, plain
+from quorate.gateway.wire.ids import new_id
+
+TASKS = Field(
+    "tasks",
+    field_types.list_of(
+        Check(field_types.anything.read, SUBMISSION.reference),
+        items_min=1,
+        items_max=BATCH_TASKS_MAX,
+    ),
+    "The tasks; either all are accepted or none.",
+    is_required=True,
+)
+BATCH = Shape("Batch", TASKS)
+
+IDEMPOTENCY_KEY = OPTIONS["idempotency_key"]
+HEADER = "Idempotency-Key"
+# From this state machine version on, all nodes remove the quotes around an `Idempotency-Key`.
+UNQUOTED_FROM = 3
+_QUOTED = re.compile(r'"((?:[^"\\]|\\["\\])*)"')  # A string of RFC 8941, §3.3.3.
+_DIGEST_BYTES = 16  # Enough to rule out accidental collisions.
+
+REQUEST_DEPENDENCIES_MAX = 10_000  # Of all tasks, which one log entry has to add.
+
+TEMPLATES_MAX = 1_024
+TEMPLATE_BYTES_MAX = 1_024  # A template is not cached if its packed fields exceed this size.
+
+# The checks of the options that each submission validates for itself.
+_OWN_CHECKS = {name: each.check.read for name, each in OPTIONS.items() if not each.is_shared}
+_OWN_CHECKS[UPLOAD.name] = UPLOAD.check.read
+_FIELDS_MAX = len(SUBMISSION.fields)
+_LEFT_OUT = TaskSpec._fields.index("left_out")
+_TRACEPARENT = Extras._fields.index("traceparent")
+_SUBMITTED_BY = Extras._fields.index("submitted_by")
+
+_new = tuple.__new__  # Creates a NamedTuple three times as fast as its constructor.
+
+
+class _Template:
+    """What submissions have in common if they differ only in the values of unshared options."""
+
+    __slots__ = ("in_extras", "in_spec", "is_plain", "spec", "written_in")
+
+    def __init__(
+        self, members: Members, defaults: SubmitDefaults, written_in: Format, rules: int
+    ) -> None:
+        self.spec = _spec_of(members, defaults, written_in, rules)
+        if members.has(UPLOAD):
+            if rules < LARGE_FROM:
+                raise upgrade_pending("uploads")
+            self.spec = self.spec._replace(is_large=True)
+        self.written_in = written_in
+        own = [
+            OPTIONS[name]
+            for name in members.values
+            if name in _OWN_CHECKS and name not in ("id", UPLOAD.name)
+        ]
+        own = [each for each in own if _is_kept(each, rules)]
+        self.is_plain = not own
+        # The names of the unshared options that each record stores, with their indexes in it.
+        self.in_spec = [(each.name, each.place) for each in own if each.record is TaskSpec]
+        self.in_extras = [(each.name, each.place) for each in own if each.record is Extras]
+
+    def task(
+        self, own: dict[str, Any], data: object, key: str | None, trace: str | None, by: str | None
+    ) -> NewTask:
+        """Build a task. The caller must check the size of the payload.
+
+        *own* has the validated values of the unshared options. *key* and *trace* are from headers.
+        """
+        task_id = own.get("id") or new_id()
+        payload = encode(data, self.written_in)
+        spec = self.spec
+        if spec.is_large:
+            check_null(DATA.name, data)
+            payload = own[UPLOAD.name]
+            _, data = read_ticket(payload)  # Its digest stands for the data in comparisons.
+        if self.is_plain and key is None and trace is None and by is None:
+            return _new(NewTask, (task_id, payload, spec, 0, None, None, None))
+        for name, place in self.in_spec:
+            spec = _with_value(spec, place, own[name])
+        extras = None
+        if self.in_extras or trace is not None or by is not None:
+            if "unique" in own:
+                own = own | {"unique": _unique_of(own, spec.type, data)}
+            values: list[Any] = [*NO_EXTRAS]
+            values[_TRACEPARENT], values[_SUBMITTED_BY] = trace, by
+            for name, place in self.in_extras:
+                values[place] = own[name]
+            extras = _new(Extras, values)
+            if extras == NO_EXTRAS:
+                extras = None
+        delay_ms, run_at_ms = own.get("delay", 0), own.get("run_at")
+        new = _new(NewTask, (task_id, payload, spec, delay_ms, run_at_ms, extras, None))
+        key = own.get("idempotency_key", key)
+        return new if key is None else _keyed(new, key, data)
+
+
+# The cached templates. The cache key consists of the msgpack-encoded fields and all other inputs of
+# a template. The fields are encoded because a Python dict would treat `True` and 1 as the same key.
+_templates: dict[tuple[bytes, SubmitDefaults, Format, int], _Template] = {}
+
+
+def new_task(
+    body: object,
+    headers: Mapping[str, str],
+    defaults: SubmitDefaults,
+    written_in: Format,
+    *,
+    rules: int = 0,
+    trace: str | None = None,
+    by: str | None = None,
+) -> NewTask:
+    """The task that a submission describes, with defaults filled in.
+
+    *rules* is the state machine version that the cluster currently uses. *trace* replaces the trace
+    context in *headers*. With the token's name in *by*, signing need not copy the task.
+
+    Raises:
+        Problem: 422 naming each invalid field, or 413 if the data is too large.
+    """
+    key = _key_of(body, headers[HEADER], rules) if HEADER in headers else None
+    if trace is None and "traceparent" in headers:
+        trace = trace_context.read(headers, rules)
+    new = _read(body, key, trace, by, defaults, written_in, rules)
+    if new is None:
+        raise invalid([FieldError(*error) for error in SUBMISSION.read(body).errors])
+    bounded(new.payload, "data")
+    return new
+
+
+def new_tasks(
+    body: object,
+    headers: Mapping[str, str],
+    defaults: SubmitDefaults,
+    written_in: Format,
+    *,
+    rules: int = 0,
+) -> tuple[NewTask, ...]:
+    """The tasks of a batch, in order. Each task has its own idempotency key.
+
+    Raises:
+        Problem: 422 naming each invalid field with its task's index, or 413 for too much data.
+    """
+    batch = BATCH.read(body)
+    if HEADER in headers:
+        batch.refuse(HEADER, "cannot be used with a batch: give each task its own idempotency_key")
+    batch.close()
+    items = enumerate(batch[TASKS])
+    return listed_tasks(items, headers, defaults, written_in, rules=rules, path="tasks[{}]")
+
+
+def listed_tasks(
+    items: Iterable[tuple[int, object]],
+    headers: Mapping[str, str],
+    defaults: SubmitDefaults,
+    written_in: Format,
+    *,
+    rules: int,
+    path: str,
+) -> tuple[NewTask, ...]:
+    """The tasks of one request. Errors name an item by *path*, with the item's index in it.
+
+    Raises:
+        Problem: as `new_tasks`.
+    """
+    trace = trace_context.read(headers, rules)
+    tasks: list[NewTask] = []
+    errors: list[FieldError] = []
+    for place, item in items:
+        new = _read(item, None, trace, None, defaults, written_in, rules)
+        if new is None:
+            for name, message in SUBMISSION.read(item).errors:
+                errors.append(
+                    FieldError(f"{path.format(place)}{'.' if name else ''}{name}", message)
+                )
+            if len(errors) >= ERRORS_MAX:
+                break
+        elif len(new.payload) > PAYLOAD_BYTES_MAX:
+            raise _too_large(new.payload, f"{path.format(place)}.data", PAYLOAD_BYTES_MAX)
+        else:
+            tasks.append(new)
+    count = sum([len(new.extras.depends_on) for new in tasks if new.extras is not None])
+    if count > REQUEST_DEPENDENCIES_MAX:
+        said = f"has {count:,} ids in all tasks, the limit is {REQUEST_DEPENDENCIES_MAX:,}"
+        errors.append(FieldError("depends_on", said))
+    if errors:
+        raise invalid(errors)
+    return tuple(tasks)
+
+
+def scheduled_task(
+    members: Members, defaults: SubmitDefaults, written_in: Format, rules: int, *, where: str
+) -> NewTask:
+    """Build a schedule's task from the fields in *members*. *where* is their path in the body."""
+    template = _Template(members, defaults, written_in, rules)
+    new = template.task(members.values, members[DATA], None, None, None)
+    bounded(new.payload, where + "data")
+    return new
+
+
+def bounded(payload: bytes, field: str, *, bytes_max: int = PAYLOAD_BYTES_MAX) -> bytes:
+    """Return *payload* if it is within the size limit.
+
+    Raises:
+        Problem: 413 naming the field, its size and the limit.
+    """
+    if len(payload) > bytes_max:
+        raise _too_large(payload, field, bytes_max)
+    return payload
+
+
+def type_options_of(type_: str, members: Members, defaults: SubmitDefaults) -> TypeOptions:
+    """Build the default options for tasks of one type. The caller checks the cluster's version."""
+    values = {
+        OPTIONS[name].attribute: _completed(name, value, defaults)
+        for name, value in members.values.items()
+    }
+    return TypeOptions(type_, **values)
+
+
+def _too_large(payload: bytes, field: str, bytes_max: int) -> Problem:
+    detail = f"{field} has {len(payload):,} bytes, the limit is {bytes_max:,}"
+    return Problem("too_large", detail, errors=[FieldError(field, detail)])
+
+
+def _read(
+    body: object,
+    key: str | None,
+    trace: str | None,
+    by: str | None,
+    defaults: SubmitDefaults,
+    written_in: Format,
+    rules: int,
+) -> NewTask | None:
+    """Return the task of a submission, or None if the submission is invalid.
+
+    If the result is None, the caller gets the list of errors by validating the body with
+    `SUBMISSION`.
+    """
+    if not isinstance(body, dict) or "data" not in body or len(body) > _FIELDS_MAX:
+        return None
+    # The cache key keeps the names of the unshared options, because some depend on each other.
+    shared = body.copy()
+    shared["data"] = None
+    own = {}
+    try:
+        for name in body:
+            if name in _OWN_CHECKS:
+                own[name] = _OWN_CHECKS[name](body[name])
+                shared[name] = None
+    except Invalid:
+        return None
+    packed = pack(shared)
+    template = _templates.get((packed, defaults, written_in, rules))
+    if template is None:
+        members = SUBMISSION.read(body)
+        if members.errors:
+            return None
+        template = _Template(members, defaults, written_in, rules)
+        if len(_templates) >= TEMPLATES_MAX:
+            _templates.clear()
+        if len(packed) <= TEMPLATE_BYTES_MAX:
+            _templates[packed, defaults, written_in, rules] = template
+    return template.task(own, body["data"], key, trace, by)
+
+
+def _spec_of(
+    members: Members, defaults: SubmitDefaults, written_in: Format, rules: int
+) -> TaskSpec:
+    """The record of the shared options in *members*, with defaults filled in."""
+    values: list[Any] = [*TaskSpec(members[TYPE], written_in.value)]
+    policy: list[Any] = [*Policy(defaults.max_attempts, defaults.backoff)]
+    left_out = _type_bits(rules)
+    for name, value in members.values.items():
+        if option := OPTIONS.get(name):
+            left_out &= ~option.bit
+            if option.is_shared and _is_kept(option, rules):
+                record = policy if option.record is Policy else values
+                record[option.place] = _completed(name, value, defaults)
+    values[POLICY], values[_LEFT_OUT] = _new(Policy, policy), left_out
+    return _new(TaskSpec, values)
+
+
+def _is_kept(option: Option[Any], rules: int) -> bool:
+    """False for a hint that the cluster's state machine version does not have yet."""
+    return rules >= option.since or not option.is_hint
+
+
+@cache
+def _type_bits(rules: int) -> int:
+    """The bits of all options that a task type can set under this state machine version."""
+    return sum(each.bit for each in OF_TYPE if rules >= max(each.since, OPTIONS_KEPT_FROM))
+
+
+def _completed(name: str, value: Any, defaults: SubmitDefaults) -> Any:
+    """An option's value, with the node's defaults for the members that it omits."""
+    return defaults.backoff._replace(**value) if name == "backoff" else value
+
+
+# Equal records are reused, because packing a command is faster if its tasks have the same one.
+@lru_cache(maxsize=4 * TEMPLATES_MAX)
+def _with_value(spec: TaskSpec, place: int, value: object) -> TaskSpec:
+    return _new(TaskSpec, (*spec[:place], value, *spec[place + 1 :]))
+
+
+def _key_of(body: object, header: str, rules: int) -> str:
+    """The idempotency key in the header. If the body has a key too, both must be equal.
+
+    Raises:
+        Problem: 422 with the errors of the body and of the header.
+    """
+    members = SUBMISSION.read(body)
+    try:
+        key = _check_header(header, rules)
+        if members.get(IDEMPOTENCY_KEY, key) != key:
+            message = f"differs from {IDEMPOTENCY_KEY.name} in the body: send only one of them"
+            members.refuse(HEADER, message)
+    except Invalid as error:
+        members.refuse(HEADER, error.errors[0][1])
+    members.close()
+    return key
+
+
+def _keyed(new: NewTask, key: str, data: object) -> NewTask:
+    """Add *key* and a digest of the task to *new*. The digest ignores its id and its source."""
+    extras = new.extras or NO_EXTRAS
+    type_, _content_type, *rest = spec_as_submitted(new.spec)
+    described = [type_, "", *rest]
+    body = [plain(data), described, new.delay_ms, new.run_at_ms, extras.meta]
+    newer = without_defaults(extras, NO_EXTRAS, keep=EXTRAS_COMPARED_FROM)[EXTRAS_COMPARED_FROM:]
+    if extras.key is not None or extras.unique is not None or newer:
+        # Add these fields only if they are set, so that other digests stay equal to those of
+        # earlier versions, which lack the fields.
+        body += (extras.key, extras.unique, *newer)
+    return _new(NewTask, (*new[:-1], Idempotency(key, _digest(body))))
+
+
+def _unique_of(own: Mapping[str, Any], type_: str, data: object) -> Unique:
+    """Complete the option `unique` of a submission. Equal tasks get the same digest."""
+    among, period_ms = own["unique"]
+    if "unique_key" in own:
+        return Unique(_digest(own["unique_key"]), among, period_ms, in_queue=False)
+    # The digest leaves out the queue, because the default options of the task's type may still
+    # change it. The state machine compares the queues itself.
+    return Unique(_digest([type_, plain(data)]), among, period_ms)
+
+
+def _digest(value: object) -> bytes:
+    return blake2b(canonical(value).encode(), digest_size=_DIGEST_BYTES).digest()
+
+
+def _check_header(value: str, rules: int) -> str:
+    """Validate the `Idempotency-Key` header. HTTP itself does not limit its length or content.
+
+    The value may be in quotes, because draft-ietf-httpapi-idempotency-key-header requires them.
+    """
+    if not value.isprintable():
+        raise field_types.refused("must be printable UTF-8 text")
+    if rules >= UNQUOTED_FROM and (quoted := _QUOTED.fullmatch(value)):
+        value = re.sub(r"\\(.)", r"\1", quoted[1])
+    key: str = IDEMPOTENCY_KEY.check(value)
+    return key

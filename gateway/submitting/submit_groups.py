@@ -1,0 +1,147 @@
+"""Commits independent submissions as one command, such as the calls of one WebSocket message.
+
+They then share an asyncio task, a check of the token, a proposal and a step of the state machine.
+Each is still accepted or refused separately, and gets the reply that `tasks.submit` would give.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+from msgspec import Struct
+
+from quorate.cluster.state_machine.commands import Refusal, Refused
+from quorate.cluster.state_machine.new_task import NewTask
+from quorate.cluster.state_machine.tasks.commands import SubmitEach, SubmittedTask
+from quorate.cluster.state_machine.tasks.submissions import SUBMIT_EACH_FROM
+from quorate.gateway.access.permits import current_caller
+from quorate.gateway.access.roles import Roles
+from quorate.gateway.resources.tasks import with_receipt
+from quorate.gateway.routing.calls import Handler, headers_of
+from quorate.gateway.schema import problems
+from quorate.gateway.schema.outcomes import INDEX, write_headers
+from quorate.gateway.schema.problems import Problem
+from quorate.gateway.server.service import Service
+from quorate.gateway.submitting import submissions
+from quorate.gateway.tracing.active import active
+from quorate.gateway.validation.task_options import ALL_OPTIONS_FROM, rules_needed
+from quorate.gateway.wire import trace_context
+from quorate.gateway.wire.encoding import Format, pack
+from quorate.gateway.wire.frames import HEADERS, Called, packed_reply
+from quorate.gateway.wire.preferences import MINIMAL
+
+if TYPE_CHECKING:
+    from quorate.gateway.tracing.spans import Commit
+
+# The outcome of one call: its encoded reply, or an error. None means that the call must be run
+# again on its own, outside the group. A handler finishes the call there.
+Outcome = bytes | Problem | Handler | None
+
+_MSGPACK = Format.MSGPACK
+
+_log = logging.getLogger(__name__)
+
+
+class Grouped(Struct):
+    """One submission of a group."""
+
+    body: object
+    headers: Mapping[str, str]
+    written_in: Format
+    # If it stays None, the submission has had no effect, and must be run on its own.
+    result: SubmittedTask | Problem | None = None
+    task: NewTask | None = None  # What the body describes, if it is valid.
+
+
+def fits(call: Called) -> bool:
+    """Whether this `submit` call has no options but `prefer: return=minimal` and its trace."""
+    return call.extras.get("prefer") == MINIMAL and HEADERS.issuperset(call.extras)
+
+
+async def submit(service: Service, calls: Sequence[Called], roles: Roles) -> dict[int, Outcome]:
+    """Submit the tasks of *calls*, and return the outcome for each call number."""
+    group = [Grouped(call.members, _headers_of(call.extras), _MSGPACK) for call in calls]
+    index = int((await commit(service, group, roles)).get(INDEX, 0))
+    outcomes: dict[int, Outcome] = {}
+    for call, each in zip(calls, group, strict=True):
+        if isinstance(result := each.result, SubmittedTask):
+            status, value = 200 if result.is_duplicate else 201, pack(with_receipt(result))
+            outcomes[call.number] = packed_reply(call.number, status, value, index)
+        else:
+            outcomes[call.number] = result
+    return outcomes
+
+
+async def commit(service: Service, group: Sequence[Grouped], roles: Roles) -> dict[str, str]:
+    """Set the results of one caller's submissions. Returns the headers of the write, if any."""
+    headers: dict[str, str] = {}
+    recorded: list[tuple[Grouped, Commit]] = []
+    try:
+        if (caller := current_caller()) is not None:
+            caller.check_roles(roles)
+        if not service.knows_rules:
+            await service.learn_rules()
+        if service.rules >= SUBMIT_EACH_FROM:
+            headers = await _propose(service, *_read(service, group, recorded))
+    except Problem:
+        pass  # The refusal may concern only one task, such as one for a forbidden queue.
+    except Exception as error:  # noqa: BLE001 - The caller needs a reply to every call.
+        failure = problems.of_failure(error, "call 'submit'", _log).with_traceback(None)
+        for each in group:
+            each.result = each.result or failure
+    for each, span in recorded:
+        if isinstance(each.result, SubmittedTask):
+            span.describe(with_receipt(each.result), headers[INDEX])
+            span.end(None)
+        elif each.result is not None:
+            span.end(each.result)
+    return headers
+
+
+def _headers_of(extras: Mapping[str, Any]) -> Mapping[str, str]:
+    """`headers_of` for a call that fits. Usually it has nothing to drop or shorten."""
+    is_usual = "tracestate" not in extras and type(extras.get("traceparent", "")) is str
+    return extras if is_usual else headers_of(extras)
+
+
+def _read(
+    service: Service, group: Sequence[Grouped], recorded: list[tuple[Grouped, Commit]]
+) -> tuple[list[Grouped], list[NewTask]]:
+    """Return the valid submissions and their tasks. Their spans are added to *recorded*."""
+    defaults, rules, spans, caller = service.defaults, service.rules, active(), current_caller()
+    by = None if caller is None else caller.name
+    valid, tasks = [], []
+    for each in group:
+        headers = each.headers
+        trace = trace_context.read(headers, rules) if "traceparent" in headers else None
+        if spans is not None:
+            trace, span = spans.begin_commit(trace, service.node_id)
+            if span is not None:
+                recorded.append((each, span))
+        try:
+            new = each.task = submissions.new_task(
+                each.body, headers, defaults, each.written_in, rules=rules, trace=trace, by=by
+            )
+        except Problem as problem:
+            each.result = problem.with_traceback(None)
+            continue
+        if rules >= ALL_OPTIONS_FROM or not rules_needed((new,), rules):
+            valid.append(each)
+            tasks.append(new)
+    return valid, tasks
+
+
+async def _propose(service: Service, valid: list[Grouped], tasks: list[NewTask]) -> dict[str, str]:
+    if not tasks:
+        return {}
+    committed = await service.propose(SubmitEach(tuple(tasks)))
+    headers = write_headers(committed)
+    for each, reply in zip(valid, committed.reply, strict=True):
+        if not isinstance(reply, Refused):
+            each.result = reply
+        # `tasks.submit` checks whether the task with this id has the same data in another encoding.
+        elif reply.refusal is not Refusal.ID_CONFLICT:
+            each.result = problems.of_refusal(reply, headers)
+    return headers

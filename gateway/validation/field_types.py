@@ -1,0 +1,310 @@
+"""Validate request fields, and describe the same rules as JSON Schema.
+
+A `Check` is the rule for one value. It takes a plain value and returns what the state machine
+needs, or raises Invalid with a message that says what is allowed. Floats are converted here:
+seconds to integer milliseconds, fractions to thousandths.
+
+`fields.py` combines checks into fields and objects.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Generic, TypeVar, overload
+
+from quorate.gateway.wire import timestamps
+from quorate.gateway.wire.ids import normalized
+
+T = TypeVar("T")
+T_co = TypeVar("T_co", covariant=True)
+Schema = Mapping[str, object]
+
+_SHOWN_CHARACTERS_MAX = 64
+_DECIMAL = re.compile(r"\d{1,12}(?:\.\d{1,9})?", re.ASCII)
+_WHOLE = re.compile(r"\d{1,19}", re.ASCII)
+
+
+class Invalid(Exception):
+    """A value is invalid. Each error is a `(path, message)` pair.
+
+    The path locates the invalid part within the value.
+    """
+
+    def __init__(self, *errors: tuple[str, str]) -> None:
+        super().__init__(errors)
+        self.errors = errors
+
+
+@dataclass(frozen=True, slots=True)
+class Check(Generic[T_co]):
+    """The rule for one value: a validating function, and a JSON Schema (2020-12) for clients."""
+
+    read: Callable[[object], T_co]
+    schema: Schema
+
+    def __call__(self, value: object) -> T_co:
+        """Validate *value*, and convert it to the form that the state machine needs.
+
+        Raises:
+            Invalid: *value* breaks the rule.
+        """
+        return self.read(value)
+
+
+def refused(message: str) -> Invalid:
+    """Return an error that applies to the whole value, rather than to one of its parts."""
+    return Invalid(("", message))
+
+
+def shown(value: object) -> str:
+    """The beginning of `repr(value)`, for an error message. It is quick even for a huge value."""
+    written = ""
+    for piece in _pieces(value):
+        written += piece
+        if len(written) >= _SHOWN_CHARACTERS_MAX:
+            break
+    return written[:_SHOWN_CHARACTERS_MAX]
+
+
+def _pieces(value: object) -> Iterator[str]:
+    if not isinstance(value, list | dict):
+        yield repr(value[:_SHOWN_CHARACTERS_MAX] if isinstance(value, str | bytes) else value)
+        return
+    yield "[" if isinstance(value, list) else "{"
+    for place, item in enumerate(value):
+        yield ", " if place else ""
+        yield from _pieces(item)
+        if isinstance(value, dict):
+            yield ": "
+            yield from _pieces(value[item])
+    yield "]" if isinstance(value, list) else "}"
+
+
+def text(*, characters_max: int, characters_min: int = 1) -> Check[str]:
+    """A string of any characters, within the length limits."""
+
+    def read(value: object) -> str:
+        if not isinstance(value, str):
+            raise refused("must be a string")
+        if not characters_min <= len(value) <= characters_max:
+            limits = f"{characters_min} to {characters_max} characters"
+            raise refused(f"must have {limits}, has {len(value)}")
+        return value
+
+    limits = {"minLength": characters_min, "maxLength": characters_max}
+    return Check(read, {"type": "string", **limits})
+
+
+def name(*, characters_max: int = 128) -> Check[str]:
+    """A name that is safe in a URL path: a letter or digit, then letters, digits and . _ : -"""
+    written = rf"[A-Za-z0-9][A-Za-z0-9._:-]{{0,{characters_max - 1}}}"
+    pattern = re.compile(written)
+
+    def read(value: object) -> str:
+        if isinstance(value, str) and pattern.fullmatch(value):
+            return value
+        raise refused(
+            f"must be 1 to {characters_max} letters, digits, '.', '_', ':' or '-', "
+            f"and begin with a letter or digit, not {shown(value)}"
+        )
+
+    return Check(read, {"type": "string", "pattern": f"^{written}$"})
+
+
+def integer(least: int, most: int) -> Check[int]:
+    """An integer within the limits. As in JSON Schema, 4.0 is an integer and true is not."""
+
+    def read(value: object) -> int:
+        if type(value) is float and value.is_integer():  # Some languages have only floats.
+            value = int(value)
+        if type(value) is int and least <= value <= most:
+            return value
+        raise refused(f"must be an integer from {least} to {most}, not {shown(value)}")
+
+    return Check(read, {"type": "integer", "minimum": least, "maximum": most})
+
+
+def thousandths(least: float, most: float) -> Check[int]:
+    """A number within the limits, times 1,000 and rounded, so that seconds become milliseconds."""
+
+    def read(value: object) -> int:
+        if (
+            isinstance(value, int | float)
+            and not isinstance(value, bool)
+            and least <= value <= most
+        ):
+            return round(value * 1000)
+        raise refused(f"must be a number from {least:,g} to {most:,.12g}, not {shown(value)}")
+
+    return Check(read, {"type": "number", "minimum": least, "maximum": most})
+
+
+@overload
+def number(stored: int) -> float: ...
+@overload
+def number(stored: None) -> None: ...
+def number(stored: int | None) -> float | None:
+    """The inverse of `thousandths`: an integer if the number is whole, else a float."""
+    if stored is None:
+        return None
+    return stored // 1000 if stored % 1000 == 0 else stored / 1000
+
+
+wait_seconds = thousandths(0, 1e12)  # The routes cap the wait at one minute.
+
+
+def one_of(choices: Mapping[str, T]) -> Check[T]:
+    """A string that is a key of *choices*. The check returns the value for that key."""
+
+    def read(value: object) -> T:
+        if isinstance(value, str) and value in choices:
+            return choices[value]
+        raise refused(f"must be one of {', '.join(choices)}, not {shown(value)}")
+
+    return Check(read, {"type": "string", "enum": list(choices)})
+
+
+def list_of(check: Check[T], *, items_max: int, items_min: int = 0) -> Check[tuple[T, ...]]:
+    """A list within the length limits, whose items all pass *check*."""
+
+    def read(value: object) -> tuple[T, ...]:
+        if not isinstance(value, list):
+            raise refused("must be a list")
+        if not items_min <= len(value) <= items_max:
+            raise refused(f"must have {items_min} to {items_max} items, has {len(value)}")
+        if check.read is _anything:
+            return tuple(value)
+        return tuple(each(f"[{place}]", check, item) for place, item in enumerate(value))
+
+    limits = {"minItems": items_min, "maxItems": items_max}
+    return Check(read, {"type": "array", "items": check.schema, **limits})
+
+
+def string_map(
+    *, entries_max: int, name_characters_max: int, characters_max: int
+) -> Check[tuple[tuple[str, str], ...]]:
+    """An object of strings, as pairs sorted by name."""
+    check_name = text(characters_max=name_characters_max, characters_min=0)
+    check_text = text(characters_max=characters_max, characters_min=0)
+
+    def read(value: object) -> tuple[tuple[str, str], ...]:
+        if not isinstance(value, dict):
+            raise refused("must be an object of strings")
+        if len(value) > entries_max:
+            raise refused(f"must have at most {entries_max} members, has {len(value)}")
+        pairs = sorted(value.items())
+        for member, content in pairs:
+            is_text = type(member) is str and type(content) is str
+            # The checks are slower than these conditions, but their errors say what is wrong.
+            if not is_text or len(member) > name_characters_max or len(content) > characters_max:
+                each("", check_name, member)
+                each(f".{member[:64]}", check_text, content)
+        return tuple(pairs)
+
+    names = {"propertyNames": check_name.schema, "maxProperties": entries_max}
+    return Check(read, {"type": "object", "additionalProperties": check_text.schema, **names})
+
+
+def object_of(
+    check_name: Check[str], check_member: Check[T], *, entries_max: int
+) -> Check[Mapping[str, T]]:
+    """An object whose names pass *check_name* and whose values pass *check_member*."""
+
+    def read(value: object) -> Mapping[str, T]:
+        if not isinstance(value, dict):
+            raise refused("must be an object")
+        if len(value) > entries_max:
+            raise refused(f"must have at most {entries_max:,} members, has {len(value):,}")
+        return {
+            each("", check_name, name): each(f".{name[:64]}", check_member, member)
+            for name, member in value.items()
+        }
+
+    names = {"propertyNames": check_name.schema, "maxProperties": entries_max}
+    return Check(read, {"type": "object", "additionalProperties": check_member.schema, **names})
+
+
+def each(suffix: str, check: Callable[[object], T], value: object) -> T:
+    """Apply *check* to a part of a value. *suffix* is the path of that part, for error messages."""
+    try:
+        return check(value)
+    except Invalid as error:
+        raise Invalid(*((suffix + path, message) for path, message in error.errors)) from None
+
+
+def or_null(check: Check[T]) -> Check[T | None]:
+    """Wrap *check* so that it also accepts null."""
+
+    def read(value: object) -> T | None:
+        return None if value is None else check.read(value)
+
+    return Check(read, {"anyOf": [check.schema, {"type": "null"}]})
+
+
+def decimal_text(check: Check[T]) -> Check[T]:
+    """Wrap *check* to also accept a number as text, as in URLs and environment variables."""
+
+    def read(value: object) -> T:
+        if isinstance(value, str):
+            if not _DECIMAL.fullmatch(value):
+                raise refused(f"must be a number such as 5 or 0.25, not {shown(value)}")
+            value = float(value)
+        return check.read(value)
+
+    return Check(read, check.schema)
+
+
+def integer_text(check: Check[T]) -> Check[T]:
+    """Wrap *check* to also accept an integer as text, as in URLs and environment variables."""
+
+    def read(value: object) -> T:
+        if isinstance(value, str):
+            if not _WHOLE.fullmatch(value):
+                raise refused(f"must be a whole number such as 50, not {shown(value)}")
+            value = int(value)
+        return check.read(value)
+
+    return Check(read, check.schema)
+
+
+def _anything(value: object) -> object:
+    return value
+
+
+def _boolean(value: object) -> bool:
+    if isinstance(value, bool):
+        return value
+    raise refused(f"must be true or false, not {shown(value)}")
+
+
+def _string(value: object) -> str:
+    if isinstance(value, str):
+        return value
+    raise refused("must be a string")
+
+
+def _uuid(value: object) -> str:
+    if isinstance(value, str) and (canonical := normalized(value)):
+        return canonical
+    raise refused(f"must be a UUID like 01890a5d-ac96-774b-bcce-b302099a8057, not {shown(value)}")
+
+
+def _instant(value: object) -> int:
+    unix_ms = timestamps.parse(value) if isinstance(value, str) else None
+    if unix_ms is not None:
+        return unix_ms
+    said = f"must be an RFC 3339 time like 2030-01-31T12:00:00Z, not {shown(value)}"
+    missing = timestamps.missing_part(value) if isinstance(value, str) else None
+    raise refused(f"{said}: there is no {missing}" if missing else said)
+
+
+anything = Check(_anything, {})
+boolean = Check(_boolean, {"type": "boolean"})
+# Accepts a string of any length. Its size in bytes is checked later.
+string = Check(_string, {"type": "string"})
+# A UUID of any version in canonical form, converted to lower case.
+uuid = Check(_uuid, {"type": "string", "format": "uuid"})
+# An RFC 3339 time with its offset, as Unix milliseconds.
+instant = Check(_instant, {"type": "string", "format": "date-time"})

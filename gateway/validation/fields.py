@@ -1,0 +1,221 @@
+"""Read the fields of bodies and queries, and describe them in `/openapi.json`.
+
+A `Shape` lists the fields of one object. It refuses unknown fields and reports all errors at once.
+`field_types.py` has the rules for single values.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from types import MappingProxyType
+from typing import Any, Generic, TypeVar
+
+from quorate.gateway.schema.problems import ERRORS_MAX, FieldError, invalid
+from quorate.gateway.validation.field_types import Check, Invalid, Schema
+
+T = TypeVar("T")
+T_co = TypeVar("T_co", covariant=True)
+D = TypeVar("D")
+
+_NAME_SHOWN_MAX = 64  # Error messages truncate unknown field names to this length.
+
+
+class Field(Generic[T_co]):
+    """One field of an object: its name, rule, description and default."""
+
+    __slots__ = (
+        "check",
+        "default",
+        "default_value",
+        "description",
+        "has_default",
+        "is_required",
+        "name",
+    )
+
+    def __init__(
+        self,
+        name: str,
+        check: Check[T_co],
+        description: str,
+        *,
+        is_required: bool = False,
+        default: object = None,
+    ) -> None:
+        """*default* is written as a client would write it; None means that there is no default."""
+        self.name = name
+        self.check = check
+        self.description = description
+        self.is_required = is_required
+        self.default = default
+        self.has_default = default is not None
+        # The value of an omitted field; None if there is no default.
+        self.default_value: Any = check(default) if self.has_default else None
+
+
+class Shape:
+    """The fields of one object, with its name in `/openapi.json`."""
+
+    def __init__(
+        self,
+        name: str,
+        *fields: Field[Any],
+        what: str = "the body",
+        never_together: tuple[Field[Any], ...] = (),
+        only_with: Mapping[str, str] = MappingProxyType({}),
+        rule: Schema | None = None,
+    ) -> None:
+        """Declare the fields. Error messages call the object *what*.
+
+        At most one of the fields *never_together* may be given. *only_with* maps a field to the
+        field that must be given with it. *rule* is extra JSON Schema for other constraints between
+        fields. It only documents them, so the caller must check them.
+        """
+        self.name = name
+        self.fields = fields
+        self.what = what
+        self._never_together = never_together
+        self._only_with = only_with
+        self._rule = rule or {}
+        self._by_name = {field.name: field for field in fields}
+        self._required = tuple(field.name for field in fields if field.is_required)
+
+    @property
+    def allows_empty(self) -> bool:
+        """Whether an object without fields is valid."""
+        return not self._required and not self._rule
+
+    @property
+    def schema(self) -> Schema:
+        """The shape as JSON Schema."""
+        properties = {field.name: _described(field) for field in self.fields}
+        schema: dict[str, object] = {"type": "object", "properties": properties}
+        schema["additionalProperties"] = False
+        if self._required:
+            schema["required"] = list(self._required)
+        if self._never_together:
+            schema["not"] = {"required": [field.name for field in self._never_together]}
+        if self._only_with:
+            schema["dependentRequired"] = {name: [other] for name, other in self._only_with.items()}
+        return {**schema, **self._rule}
+
+    @property
+    def reference(self) -> Schema:
+        """A reference to the shape in `/openapi.json`."""
+        return {"$ref": f"#/components/schemas/{self.name}"}
+
+    def read(self, value: object) -> Members:
+        """Read *value*. Errors are not raised until `close` or `end` is called on the result."""
+        members = Members()
+        if type(value) is not dict and not isinstance(value, Mapping):  # `isinstance` is slow.
+            members.refuse("", f"{self.what} must be an object")
+            return members
+        for name, member in value.items():
+            if len(members.errors) >= ERRORS_MAX:  # Further errors are not reported.
+                return members
+            field = self._by_name.get(name)
+            if field is None:
+                members.refuse(name[:_NAME_SHOWN_MAX], "unknown field")
+                continue
+            try:
+                members.values[name] = field.check.read(member)
+            except Invalid as error:
+                for path, message in error.errors:
+                    members.refuse(name + path, message)
+        for name in self._required:
+            if name not in value:
+                members.refuse(name, "is required")
+        if self._never_together or self._only_with:
+            self._check_combinations(value, members)
+        return members
+
+    def parse(self, value: object) -> Members:
+        """Read a whole body or query.
+
+        Raises:
+            Problem: 422, with every error.
+        """
+        members = self.read(value)
+        if members.errors:
+            members.close()
+        return members
+
+    def nested(self) -> Check[Members]:
+        """The check for a field that contains this object."""
+
+        def read(value: object) -> Members:
+            members = self.read(value)
+            members.end()
+            return members
+
+        return Check(read, self.schema)
+
+    def _check_combinations(self, value: Mapping[str, object], members: Members) -> None:
+        given = [field.name for field in self._never_together if field.name in value]
+        for name in given[1:]:
+            members.refuse(name, f"cannot be combined with {given[0]}")
+        for name, other in self._only_with.items():
+            if name in value and other not in value:
+                members.refuse(name, f"can only be given together with {other}")
+
+
+class Members:
+    """The field values and validation errors that `Shape.read` returns.
+
+    Call `close` or `end` to raise any errors before using the values.
+    """
+
+    __slots__ = ("errors", "values")
+
+    def __init__(self) -> None:
+        self.values: dict[str, Any] = {}
+        self.errors: list[tuple[str, str]] = []
+
+    def __getitem__(self, field: Field[T]) -> T:
+        """The field's value. An omitted field gives its default, or None if it has no default."""
+        value: T = self.values.get(field.name, field.default_value)
+        return value
+
+    def get(self, field: Field[T], default: D) -> T | D:
+        """The field's value, or *default* if it was omitted.
+
+        A field that is explicitly null counts as given, so *default* does not apply to it.
+        """
+        value: T | D = self.values.get(field.name, default)
+        return value
+
+    def has(self, field: Field[T]) -> bool:
+        """Whether the field was given with a valid value."""
+        return field.name in self.values
+
+    def refuse(self, name: str, message: str) -> None:
+        """Add an error, for example about a combination of fields."""
+        self.errors.append((name, message))
+
+    @property
+    def has_errors(self) -> bool:
+        """Whether there is any error."""
+        return bool(self.errors)
+
+    def end(self) -> None:
+        """Finish validating a nested object, and raise any errors that were collected.
+
+        Raises:
+            Invalid: there are errors; each has its path within this object.
+        """
+        if self.errors:
+            raise Invalid(*((f".{name}" if name else "", said) for name, said in self.errors))
+
+    def close(self) -> None:
+        """Finish validating a request body or query, and raise any errors that were collected.
+
+        Raises:
+            Problem: 422, with every error.
+        """
+        if self.errors:
+            raise invalid([FieldError(name, message) for name, message in self.errors])
+
+
+def _described(field: Field[Any]) -> Schema:
+    described = {**field.check.schema, "description": field.description}
+    return described | ({"default": field.default} if field.has_default else {})

@@ -1,0 +1,429 @@
+"""The table of task options, and all that follows from it: shapes, responses and first versions.
+
+The command line and clients import this module, so it must not import the server.
+
+Three classes repeat the table for type checkers: `SubmitOptions`, `TaskOptions` and Django's
+`QuorateTask`. A test compares each with the table.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from functools import lru_cache
+from typing import Any, Protocol, TypeVar
+
+from quorate.cluster.state_machine.new_task import (
+    DEFAULT_QUEUE,
+    LEFT_OUT_BITS,
+    NO_EXTRAS,
+    PRIORITY_MAX,
+    PRIORITY_NORMAL,
+    Backoff,
+    Extras,
+    Notify,
+    Policy,
+    TaskSpec,
+    Unique,
+    UniqueAmong,
+)
+from quorate.cluster.state_machine.step_values import DEPENDENCIES_MAX, STEPS_FROM
+from quorate.gateway.access.permits import may_name
+from quorate.gateway.validation import field_types
+from quorate.gateway.validation.field_types import (
+    Check,
+    Invalid,
+    integer,
+    number,
+    text,
+    thousandths,
+)
+from quorate.gateway.validation.fields import Field, Shape
+from quorate.gateway.validation.tickets import UPLOAD, replacing
+
+T = TypeVar("T")
+
+ATTEMPTS_MAX = 1_000
+SECONDS_MAX = 315_360_000  # Ten years.
+MULTIPLIER_MAX = 1_000
+LIMIT_UNITS_MAX = 1_000
+LIMITS_OF_TASK_MAX = 8
+
+ENDINGS = Notify("").on
+PRIORITIES: Mapping[str, int] = {"low": 1, "normal": PRIORITY_NORMAL, "high": 7, "critical": 9}
+
+# The records that store options, by their paths in a task.
+_RECORDS: Mapping[str, Any] = {"spec": TaskSpec, "spec.policy": Policy, "extras": Extras}
+
+
+class Option(Field[T]):
+    """One option of a task: its field in a submission, and where the state machine stores it.
+
+    A task type may set the option if `TypeOptions` has an attribute of the same name.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        check: Check[T],
+        path: str | None,
+        *,
+        description: str,
+        default: object = None,
+        since: int = 1,
+        needs: str | None = None,
+        show: Callable[[Any], object] = lambda value: value,
+        is_shared: bool = True,
+        is_returned: bool = True,
+        is_hint: bool = False,
+    ) -> None:
+        """Declare an option.
+
+        Args:
+            name: the field in requests and responses.
+            check: validates a value, and converts it to the stored form.
+            path: the attribute of a task that stores the value. None if the option only controls
+                the submission: `submissions.py` must then handle it, and schedules refuse it.
+            description: for `/openapi.json` and `quorate submit --help`.
+            default: as a client would write it. It must equal the attribute's default.
+            since: the first state machine version that has the option.
+            needs: the option without which this one must not be given.
+            show: converts a stored value back to the form that clients use.
+            is_shared: False for an attribute of `TaskSpec` that has too many values to be cached.
+            is_returned: whether responses show the option with its task.
+            is_hint: True if clients set the option by themselves. A cluster with an earlier
+                version than *since* then drops it, instead of refusing the submission.
+        """
+        super().__init__(name, check, description, default=default)
+        self.since = since
+        self.is_hint = is_hint
+        self.needs = needs
+        self.show = show
+        owner, _, self.attribute = (path or "").rpartition(".")
+        self.record = None if path is None else _RECORDS[owner]
+        self.place = -1 if self.record is None else self.record._fields.index(self.attribute)
+        self.unset = None if self.record is None else self.record._field_defaults[self.attribute]
+        self.is_shared = is_shared and self.record in (TaskSpec, Policy)
+        self.is_returned = is_returned and self.record is not None
+        self.bit = LEFT_OUT_BITS.get(self.attribute, 0)  # 0 if a task type cannot set the option.
+
+    def stored_in(self, spec: TaskSpec, extras: Extras) -> Any:
+        """The stored value of a task with these records."""
+        record = (
+            extras if self.record is Extras else spec if self.record is TaskSpec else spec.policy
+        )
+        return record[self.place]
+
+
+class StoredOptions(Protocol):
+    """A record with the options of a task: a new task, its view, or a schedule's definition."""
+
+    @property
+    def spec(self) -> TaskSpec: ...
+
+    @property
+    def extras(self) -> Extras | None: ...
+
+
+check_type = text(characters_max=255)
+check_name = field_types.name()
+check_tags = field_types.list_of(text(characters_max=128), items_max=32)
+check_tenant = text(characters_max=128)
+check_seconds = thousandths(0, SECONDS_MAX)
+check_multiplier = thousandths(1, MULTIPLIER_MAX)
+_check_some_seconds = thousandths(0.001, SECONDS_MAX)
+_check_key = text(characters_max=255)
+_check_requires = Check(lambda value: tuple(sorted(set(check_tags(value)))), check_tags.schema)
+_check_meta = field_types.string_map(entries_max=64, name_characters_max=256, characters_max=1_024)
+_check_holds_key = field_types.one_of({"continue": False, "hold": True})
+_check_dependencies = field_types.list_of(field_types.uuid, items_max=DEPENDENCIES_MAX)
+_check_runs_anyway = field_types.one_of({"cancel": False, "run": True})
+
+# The members of `backoff`, by the attributes that store them.
+_BACKOFF_FIELDS = {
+    "initial_ms": Field("initial", check_seconds, "Seconds before the first retry."),
+    "multiplier_thousandths": Field(
+        "multiplier", check_multiplier, "Factor by which each delay is longer than the one before."
+    ),
+    "max_ms": Field("max", check_seconds, "Longest delay, in seconds."),
+    "jitter_thousandths": Field(
+        "jitter", thousandths(0, 1), "Fraction by which each delay varies at random."
+    ),
+}
+
+
+def _check_backoff() -> Check[dict[str, int]]:
+    """Read `backoff` as changes to the node's default `Backoff`."""
+    nested = Shape("Backoff", *_BACKOFF_FIELDS.values(), what="backoff").nested()
+
+    def read(value: object) -> dict[str, int]:
+        members = nested(value)
+        return {name: members[each] for name, each in _BACKOFF_FIELDS.items() if members.has(each)}
+
+    return Check(read, nested.schema)
+
+
+check_backoff = _check_backoff()
+
+
+def _check_priority() -> Check[int]:
+    words = ", ".join(PRIORITIES)
+    level = integer(0, PRIORITY_MAX)
+
+    def read(value: object) -> int:
+        if isinstance(value, str) and value in PRIORITIES:
+            return PRIORITIES[value]
+        try:
+            return level(value)
+        except Invalid:
+            known = f"must be one of {words}, or an integer from 0 to {PRIORITY_MAX}"
+            raise field_types.refused(known) from None
+
+    return Check(read, {"anyOf": [{"type": "string", "enum": list(PRIORITIES)}, level.schema]})
+
+
+def _check_limits() -> Check[tuple[tuple[str, int], ...]]:
+    units = field_types.object_of(
+        check_name, integer(1, LIMIT_UNITS_MAX), entries_max=LIMITS_OF_TASK_MAX
+    )
+    return Check(lambda value: tuple(sorted(units(value).items())), units.schema)
+
+
+def _check_unique() -> Check[tuple[UniqueAmong, int]]:
+    """Read `unique`: which earlier tasks to compare, and how old they may be, in milliseconds."""
+    words = {each.value: each for each in (UniqueAmong.WAITING, UniqueAmong.UNFINISHED)}
+    seconds = thousandths(1, SECONDS_MAX)
+
+    def read(value: object) -> tuple[UniqueAmong, int]:
+        if isinstance(value, str) and value in words:
+            return words[value], 0
+        try:
+            return UniqueAmong.RECENT, seconds(value)
+        except Invalid:
+            known = f"must be {', '.join(words)}, or a number of seconds from 1 to {SECONDS_MAX:,}"
+            raise field_types.refused(f"{known}, not {field_types.shown(value)}") from None
+
+    return Check(read, {"anyOf": [{"type": "string", "enum": list(words)}, seconds.schema]})
+
+
+def _check_notify() -> Check[Notify]:
+    ending = field_types.one_of({each: each for each in ENDINGS})
+    type_ = Field("type", check_type, "Type of the task to submit.", is_required=True)
+    on = Field(
+        "on",
+        field_types.list_of(ending, items_max=len(ENDINGS)),
+        "The statuses that cause it. `[]` turns off the default of the task's type.",
+        default=list(ENDINGS),
+    )
+    queue = Field("queue", check_name, "Its queue, instead of that of its type.")
+    nested = Shape("Notify", type_, on, queue, what="notify").nested()
+
+    def read(value: object) -> Notify:
+        members = nested(value)
+        endings = tuple(each for each in ENDINGS if each in members[on])
+        return Notify(members[type_], endings, members.get(queue, None))
+
+    return Check(read, nested.schema)
+
+
+def _show_notify(notify: Notify | None) -> dict[str, object] | None:
+    if notify is None:
+        return None
+    queue = {"queue": notify.queue} if notify.queue and may_name(notify.queue) else {}
+    return {"type": notify.type, "on": list(notify.on), **queue}
+
+
+def _show_backoff(backoff: Backoff) -> dict[str, object]:
+    return {each.name: number(getattr(backoff, name)) for name, each in _BACKOFF_FIELDS.items()}
+
+
+def _show_unique(unique: Unique | None) -> str | float | None:
+    if unique is None:
+        return None
+    return number(unique.period_ms) if unique.among is UniqueAmong.RECENT else unique.among.value
+
+
+_TABLE: tuple[Option[Any], ...] = (
+    Option("id", field_types.uuid, None,
+        description="A UUID of your choice. Resubmitting the same id and body returns the existing "
+        "task."),
+    Option("queue", check_name, "spec.queue", default=DEFAULT_QUEUE,
+        description="Queue of the task."),
+    Option("priority", _check_priority(), "spec.priority", default="normal",
+        description="Tasks with a higher priority start first: 9 before 0."),
+    Option("delay", check_seconds, None, default=0,
+        description="Seconds to wait before the first run; cannot be combined with `run_at`."),
+    Option("run_at", field_types.instant, None,
+        description="Time before which the task does not start; cannot be combined with `delay`."),
+    Option("max_attempts", integer(1, ATTEMPTS_MAX), "spec.policy.max_attempts",
+        description="Number of attempts before the task fails; 4 by default. If the node's "
+        "environment sets `MAX_RETRIES`, the default is that value plus 1."),
+    Option("backoff", check_backoff, "spec.policy.backoff", show=_show_backoff,
+        description="Delays between attempts."),
+    Option("timeout", _check_some_seconds, "spec.policy.timeout_ms", show=number,
+        description="Time limit for one attempt, in seconds."),
+    Option("ttl", _check_some_seconds, "spec.policy.ttl_ms", show=number,
+        description="Seconds that the task may wait before it expires."),
+    Option("retention", check_seconds, "spec.policy.retention_ms", default=86_400, show=number,
+        description="Seconds to keep the task after it has ended."),
+    Option("requires", _check_requires, "spec.requires", default=[], show=list,
+        description="Tags that the worker must have."),
+    Option("meta", _check_meta, "extras.meta", default={}, show=dict,
+        description="Your own key-value pairs of strings, stored with the task and sent to its "
+        "worker."),
+    Option("idempotency_key", _check_key, None,
+        description="Resubmitting the same key and body returns the existing task. By default, a "
+        "key is remembered for 24 hours. It matches only in the queues that the token may see."),
+    Option("argument", text(characters_max=255), "spec.argument", since=3, is_returned=False,
+        is_hint=True,
+        description="Name of the handler's parameter that gets `data`. If the value is `*`, `data` "
+        "must be an object that maps parameter names to values. If omitted, the handler's "
+        "signature determines how `data` is passed."),
+    Option("key", _check_key, "extras.key", since=3,
+        description="Tasks of a queue with the same key run one at a time, in the order in which "
+        "they become due."),
+    Option("key_on_failure", _check_holds_key, "spec.holds_key", default="continue", since=3,
+        needs="key", show=lambda holds_key: "hold" if holds_key else "continue",
+        description="What happens to later tasks with the same `key` if all attempts of this task "
+        "fail. With `continue`, they run. With `hold`, they wait until this task is retried or "
+        "deleted."),
+    Option("tenant", check_tenant, "spec.tenant", since=3, is_shared=False,
+        description="The tenant that the task belongs to, for example a customer. A queue starts "
+        "its tenants' tasks in rotation."),
+    Option("limits", _check_limits(), "spec.limits", default={}, since=3, show=dict,
+        description="Maps the name of each limit that applies to the task to the number of units "
+        "that the task uses while it runs."),
+    Option("unique", _check_unique(), "extras.unique", since=3, show=_show_unique,
+        description="Skip the submission if an equal task exists. The value says which tasks "
+        "count: `waiting` ones, `unfinished` ones, or those submitted within the given number of "
+        "seconds. If the submission is skipped, the response shows the existing task. Tasks are "
+        "equal if they have the same type, queue, tenant and data. A period ends when its task is "
+        "cancelled or deleted."),
+    Option("unique_key", _check_key, None, since=3, needs="unique",
+        description="For `unique`, tasks with the same `unique_key` are equal, even if their type, "
+        "queue, tenant or data differ. It matches only in the queues that the token may see."),
+    Option("origin", field_types.uuid, "extras.origin", since=4, is_hint=True,
+        description="Id of the task whose handler submits this task. A repeated submission may "
+        "have another origin; the task keeps the first."),
+    Option("depends_on", _check_dependencies, "extras.depends_on", default=[], since=STEPS_FROM,
+        show=list,
+        description="The task is blocked until the tasks with these ids have completed. They must "
+        "exist, or come earlier in the same batch."),
+    Option("on_dependency", _check_runs_anyway, "extras.runs_anyway", default="cancel",
+        since=STEPS_FROM, needs="depends_on", show=lambda runs: "run" if runs else "cancel",
+        description="What happens if a task in `depends_on` does not complete. With `cancel`, this "
+        "task is cancelled. With `run`, it runs when all of them have ended."),
+    Option("notify", _check_notify(), "spec.notify", since=STEPS_FROM, show=_show_notify,
+        description="Each time the task ends, the cluster submits a task of the given type, whose "
+        "data describes the outcome."),
+)  # fmt: skip
+
+OPTIONS: Mapping[str, Option[Any]] = {option.name: option for option in _TABLE}
+STORED = tuple(option for option in _TABLE if option.record is not None)
+OF_TYPE = tuple(option for option in _TABLE if option.bit)
+# The options that people set. Clients set `argument` themselves.
+OF_USERS = tuple(option for option in _TABLE if option.name != "argument")
+# The first state machine version that refuses no option.
+ALL_OPTIONS_FROM = max(option.since for option in _TABLE if not option.is_hint)
+
+TYPE = Field("type", check_type, "Type of the task; it selects the handler.", is_required=True)
+DATA = Field(
+    "data",
+    field_types.anything,
+    "Input for the handler; 64 MiB at most in `POST /tasks`, otherwise 1 MiB.",
+    is_required=True,
+)
+SUBMISSION = Shape(
+    "Submission",
+    TYPE,
+    DATA,
+    UPLOAD,
+    *_TABLE,
+    rule=replacing(DATA.name),
+    never_together=(OPTIONS["delay"], OPTIONS["run_at"]),
+    only_with={option.name: option.needs for option in _TABLE if option.needs},
+)
+NOT_OF_CHILD = frozenset({"id", "idempotency_key", "unique", "unique_key", "key_on_failure"})
+_OF_CHILD = [option for option in _TABLE if option.name not in NOT_OF_CHILD]
+CHILD_TASK = Shape(
+    "ChildTask",
+    *(TYPE, DATA, UPLOAD, *_OF_CHILD),
+    rule=replacing(DATA.name),
+    never_together=(OPTIONS["delay"], OPTIONS["run_at"]),
+    only_with={option.name: option.needs for option in _OF_CHILD if option.needs},
+)
+_OF_SCHEDULE = [
+    option for option in STORED if option.name not in ("origin", "depends_on", "on_dependency")
+]
+SCHEDULED_TASK = Shape(
+    "ScheduledTask",
+    TYPE,
+    DATA,
+    *_OF_SCHEDULE,
+    what="the task",
+    only_with={option.name: option.needs for option in _OF_SCHEDULE if option.needs},
+)
+OPTIONS_OF_TYPE = Shape(
+    "TypeOptions",
+    *(Field(option.name, option.check, option.description) for option in OF_TYPE),
+    what="the options of a type",
+)
+
+_RETURNED = tuple(option for option in _TABLE if option.is_returned)
+_RETURNED_EXTRAS = tuple(option for option in _RETURNED if option.record is Extras)
+_DEPENDENT = tuple((option.name, option.needs) for option in _RETURNED if option.needs)
+
+
+def returned(task: StoredOptions) -> dict[str, object]:
+    """The options of a task as responses show them. One that does not apply is None."""
+    shown = _returned_of_spec(task.spec).copy()
+    if task.spec.notify is not None:  # It depends on the caller, so it must not come from a cache.
+        shown["notify"] = _show_notify(task.spec.notify)
+    if task.extras is not None:
+        for option in _RETURNED_EXTRAS:
+            if (value := task.extras[option.place]) != option.unset:
+                shown[option.name] = option.show(value)
+    for name, needed in _DEPENDENT:
+        if not shown[needed]:
+            shown[name] = None
+    return shown
+
+
+@lru_cache(maxsize=1_024)
+def _returned_of_spec(spec: TaskSpec) -> dict[str, object]:
+    extras = Extras(meta=spec.meta)
+    return {option.name: option.show(option.stored_in(spec, extras)) for option in _RETURNED}
+
+
+def given(task: StoredOptions) -> dict[str, object]:
+    """The options of a task as a submission gives them, without those that it omitted."""
+    spec, extras = task.spec, task.extras or NO_EXTRAS
+    values = ((option, option.stored_in(spec, extras)) for option in STORED)
+    return {
+        option.name: option.show(value)
+        for option, value in values
+        # A record from before an option existed has no bit to say that the option was omitted.
+        if value is not None
+        and (not spec.left_out & option.bit if option.bit else value != option.unset)
+    }
+
+
+def rules_needed(tasks: Iterable[StoredOptions], rules: int) -> tuple[int, str] | None:
+    """The state machine version that the options of *tasks* need, if it is later than *rules*.
+
+    The result also says what needs this version: these are the arguments of `Service.check_rules`.
+    """
+    if rules >= ALL_OPTIONS_FROM:
+        return None
+    later = [option for option in STORED if option.since > rules]
+    used = [
+        (option.since, option.name)
+        for task in tasks
+        for option in later
+        if option.stored_in(task.spec, task.extras or NO_EXTRAS) != option.unset
+    ]
+    if not used:
+        return None
+    version, name = max(used)
+    is_flow_control = version == OPTIONS["key"].since
+    what = "keys, tenants, limits and unique tasks" if is_flow_control else f"tasks with {name}"
+    return version, what

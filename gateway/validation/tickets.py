@@ -1,0 +1,43 @@
+"""The field `upload`, by which a submission or a result names its large value."""
+
+from __future__ import annotations
+
+import re
+
+from quorate.cluster.state_machine import payloads
+from quorate.gateway.schema.problems import FieldError, invalid
+from quorate.gateway.validation import field_types
+from quorate.gateway.validation.fields import Field
+from quorate.gateway.wire.encoding import plain
+
+_PATTERN = rf"([0-9a-f-]{{36}})\.([0-9a-f]{{{2 * payloads.DIGEST_BYTES}}})"
+
+
+def written(upload_id: str, digest: bytes) -> str:
+    """A ticket as clients get it."""
+    return f"{upload_id}.{digest.hex()}"
+
+
+def _read(value: object) -> bytes:
+    if isinstance(value, str) and (parts := re.fullmatch(_PATTERN, value)):
+        return payloads.ticket(parts[1], bytes.fromhex(parts[2]))
+    given = field_types.shown(value)
+    raise field_types.refused(f"must be the `upload` that add_chunk has returned, not {given}")
+
+
+UPLOAD = Field(
+    "upload",
+    field_types.Check(_read, {"type": "string", "pattern": f"^{_PATTERN}$"}),
+    "Names a value that was sent in chunks over `/connect`. The value's own field must be null.",
+)
+
+
+def replacing(member: str) -> field_types.Schema:
+    """The rule that `check_null` checks."""
+    return {"dependentSchemas": {UPLOAD.name: {"properties": {member: {"type": "null"}}}}}
+
+
+def check_null(member: str, value: object) -> None:
+    """Raise a 422 problem if a body with `upload` has the *value* as well."""
+    if plain(value) is not None:
+        raise invalid([FieldError(member, f"must be null if {UPLOAD.name} is given")])

@@ -1,0 +1,64 @@
+"""The W3C trace context of a submission: the headers `traceparent` and `tracestate`.
+
+Both are stored in one string, with a space between them.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+
+from quorate.gateway.wire.headers import listed
+
+# The first state machine version in which all nodes can split a stored trace context into
+# `traceparent` and `tracestate`.
+TRACESTATE_FROM = 3
+# The W3C standard says that at least 512 characters should be propagated (§3.3.1.5).
+_TRACESTATE_CHARACTERS_MAX = 512
+_MEMBERS_MAX = 32
+_LONG_MEMBER_CHARACTERS = 128  # Longer members are the first to be dropped.
+_MEMBER = re.compile(r"[!-<>-~]+=[ -~]+")
+_NO_TRACE, _NO_SPAN = "0" * 32, "0" * 16
+_SHAPE = f"00-{_NO_TRACE}-{_NO_SPAN}-00".encode()
+_DIGITS_TO_ZERO = bytes.maketrans(b"123456789abcdef", b"0" * 15)
+
+
+def read(headers: Mapping[str, str], rules: int) -> str | None:
+    """Return the request's trace context in the form that is stored with the task.
+
+    *rules* is the state machine version that the cluster currently uses.
+
+    A malformed header is ignored, as the standard demands (§3.2, §3.3).
+    """
+    parent = headers.get("traceparent", "")
+    # A regular expression takes twice as long.
+    if not parent.isascii() or parent.encode().translate(_DIGITS_TO_ZERO) != _SHAPE:
+        return None
+    if parent >= "ff" or _NO_TRACE in parent or parent[36:52] == _NO_SPAN:
+        return None
+    if "tracestate" not in headers or rules < TRACESTATE_FROM:
+        return parent
+    state = _state(listed(headers, "tracestate"))
+    return f"{parent} {state}" if state else parent
+
+
+def carrier(stored: str) -> dict[str, str]:
+    """Return a stored trace context as headers."""
+    parent, state = parts(stored)
+    return {"traceparent": parent, "tracestate": state or ""}
+
+
+def parts(stored: str) -> tuple[str, str | None]:
+    """The `traceparent` and the `tracestate` of a stored trace context."""
+    parent, _, state = stored.partition(" ")
+    return parent, state or None
+
+
+def _state(header: str) -> str:
+    """Return the valid members of a `tracestate`, as many as fit (§3.3.1.5)."""
+    stripped = (each.strip(" \t") for each in header.split(","))
+    members = [each for each in stripped if _MEMBER.fullmatch(each)][:_MEMBERS_MAX]
+    while len(state := ",".join(members)) > _TRACESTATE_CHARACTERS_MAX:
+        long = [n for n, each in enumerate(members) if len(each) > _LONG_MEMBER_CHARACTERS]
+        del members[long[-1] if long else -1]
+    return state

@@ -1,0 +1,44 @@
+"""A long batch is parsed on the thread, even if its body is small."""
+
+import threading
+
+import pytest
+from aiohttp import web
+from aiohttp.test_utils import TestClient, TestServer
+
+from quorate.gateway.resources.catalogue import CALLS
+from quorate.gateway.routing.calls import INLINE_TASKS_MAX, BodyParser, FrameCall, HttpCall
+from quorate.gateway.validation.fields import Shape
+from quorate.gateway.wire.frames import Called
+
+COUNTS = pytest.mark.parametrize(
+    ("count", "expected"), [(INLINE_TASKS_MAX, False), (INLINE_TASKS_MAX + 1, True)]
+)
+
+
+async def is_parsed_on_the_thread(call):
+    parser = BodyParser(Shape("Batch"), lambda _body: threading.current_thread(), many="tasks")
+    thread = await call.parse(parser)
+    return thread is not threading.current_thread()
+
+
+@COUNTS
+async def test_only_a_long_batch_in_a_request_is_parsed_on_the_thread(count, expected):
+    async def handle(request):
+        return web.json_response(await is_parsed_on_the_thread(HttpCall(None, request)))
+
+    app = web.Application()
+    app.router.add_post("/", handle)
+
+    async with TestClient(TestServer(app)) as client:
+        response = await client.post("/", json={"tasks": [{}] * count})
+
+        assert await response.json() is expected
+
+
+@COUNTS
+async def test_only_a_long_batch_in_a_frame_is_parsed_on_the_thread(count, expected):
+    called = Called(1, "batch", {"tasks": [{}] * count}, {})
+    call = FrameCall(None, CALLS["submit_batch"], called, None, False)
+
+    assert await is_parsed_on_the_thread(call) is expected
