@@ -43,6 +43,25 @@ UPWARD = {
     ("tasks.submissions", "scheduling.scheduler"): "the reply says whether a task was leased",
 }
 
+# The same for `node/worker/`. A module belongs to its closest entry.
+WORKER_LAYERS = {
+    "what handlers import": (
+        "steps.errors", "steps.compensation", "steps.step", "resources", "retry", "context",
+        "signatures", "tasks", "schedules", "middleware", "webhooks", "builtin_tasks",
+    ),
+    "finding handlers": ("loading",),
+    "outcomes": ("exceptions", "outcomes"),
+    "the session": ("session",),
+    "running handlers": ("steps", "runs", "processes", "executor"),
+    "the worker": ("worker",),
+}  # fmt: skip
+# The only imports in the other direction, all for type checking alone.
+WORKER_UPWARD = {
+    ("context", "steps.workflow"): "a context passes its steps to the run's workflow",
+    ("steps.step", "steps.workflow"): "a step belongs to a workflow",
+    ("tasks", "schedules"): "a handler holds its schedules",
+}
+
 # Libraries that only these modules may import.
 SEAMS = {
     "pysyncobj": {"cluster/raft/pysyncobj_adapter.py"},
@@ -280,6 +299,28 @@ def test_the_state_machine_has_layers() -> None:
 
     assert upward == set(UPWARD)
     assert set(order) - {NEW_FEATURES} <= modules.keys()
+
+
+def test_the_worker_has_layers() -> None:
+    prefix = "node.worker."
+    order = [name for layer in WORKER_LAYERS.values() for name in layer]
+    modules = {
+        _name_of(module).removeprefix(prefix): module
+        for module in source()
+        if module.path.startswith("node/worker/") and not module.path.endswith("/__init__.py")
+    }
+
+    def rank(name: str) -> int:
+        return order.index(name if name in order else name.partition(".")[0])
+
+    upward = {
+        (name, imported)
+        for name, module in modules.items()
+        for imported in (each.removeprefix(prefix) for each, _line in module.imports)
+        if imported in modules and rank(imported) > rank(name)
+    }
+
+    assert upward == set(WORKER_UPWARD)
 
 
 @pytest.mark.parametrize(("library", "allowed"), SEAMS.items())

@@ -12,7 +12,8 @@ from quorate.gateway.client.failover import Object
 from quorate.node.commands.calls import ListGroup, hand_down, with_client
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import print_object, print_table
-from quorate.node.worker.schedules import Stated, load_schedules
+from quorate.node.worker.loading.declared import load_schedules
+from quorate.node.worker.schedules import Stated
 
 COLUMNS = (
     "name",

@@ -5,7 +5,6 @@ It only records the schedules. `quorate apply` and `quorate up --app` create the
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple, TypeVar, Unpack
 
@@ -14,7 +13,6 @@ from quorate.cluster.schedule_times import check_cron, zone_of
 from quorate.gateway.client.schedules import ScheduleOptions
 from quorate.gateway.client.submissions import Submission
 from quorate.node.worker.context import NotStarted
-from quorate.node.worker.loading.handlers import load_handlers
 from quorate.node.worker.tasks import Handler
 
 H = TypeVar("H", bound=Handler[..., Any])
@@ -83,19 +81,6 @@ class Stated(NamedTuple):
 
     task: Submission[Any]
     options: ScheduleOptions
-
-
-def load_schedules(module_names: Iterable[str]) -> dict[str, Stated]:
-    """Import the modules and collect the schedules of their handlers, by name.
-
-    Raises:
-        ConfigurationError: a module was not found or has no handler, or two schedules have the same
-            name.
-    """
-    names = tuple(module_names)
-    load_handlers(names)
-    values = (value for name in names for value in list(vars(sys.modules[name]).values()))
-    return schedules_of(value for value in values if issubclass(type(value), Handler))
 
 
 def schedules_of(handlers: Iterable[Handler[..., Any]]) -> dict[str, Stated]:

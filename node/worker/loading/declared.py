@@ -9,7 +9,7 @@ from typing import Any, Literal, NamedTuple
 
 from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.client.declarations import Declaration, Limit
-from quorate.node.worker.loading.handlers import by_type, load_modules
+from quorate.node.worker.loading.handlers import by_type, load_handlers, load_modules
 from quorate.node.worker.schedules import Stated, schedules_of
 from quorate.node.worker.tasks import Handler, options_of
 
@@ -31,6 +31,19 @@ class Declared(NamedTuple):
 
 
 Modules = Mapping[str, Iterable[object]]  # The objects in each module, by the module's name.
+
+
+def load_schedules(module_names: Iterable[str]) -> dict[str, Stated]:
+    """Import the modules and collect the schedules of their handlers, by name.
+
+    Raises:
+        ConfigurationError: a module was not found or has no handler, or two schedules have the same
+            name.
+    """
+    names = tuple(module_names)
+    load_handlers(names)
+    values = (value for name in names for value in list(vars(sys.modules[name]).values()))
+    return schedules_of(value for value in values if issubclass(type(value), Handler))
 
 
 def load_objects(module_names: Iterable[str]) -> Modules:
