@@ -1,50 +1,32 @@
 """Quorate's programs: the node, the worker, the command line, and the QueueSync request queue.
 
-Names are imported when they are first used, so that the command line starts fast.
+Programs written for earlier releases import the names in `__all__` from here. New names go only
+into `quorate`. Here, `Worker` is that of QueueSync, and `TaskWorker` is `quorate.Worker`.
 """
 
-from __future__ import annotations
+from typing import TYPE_CHECKING
 
-import importlib
-from typing import TYPE_CHECKING, Any
-
-if TYPE_CHECKING:
-    from quorate.node.queuesync import Coordinator, Worker
-    from quorate.node.worker.context import Context, GiveUp
-    from quorate.node.worker.schedules import schedule
-    from quorate.node.worker.tasks import Handler, task
-    from quorate.node.worker.worker import TaskWorker, WorkerSettings
+from quorate import exports
 
 __all__ = [
-    "Context",
-    "Coordinator",
-    "GiveUp",
-    "Handler",
-    "TaskWorker",
-    "Worker",
-    "WorkerSettings",
-    "schedule",
-    "task",
-]
+    "Context", "Coordinator", "GiveUp", "Handler", "TaskWorker", "Worker", "WorkerSettings",
+    "schedule", "task",
+]  # fmt: skip
 
-_HOMES = {
-    "Context": "quorate.node.worker.context",
-    "Coordinator": "quorate.node.queuesync",
-    "GiveUp": "quorate.node.worker.context",
-    "Handler": "quorate.node.worker.tasks",
-    "TaskWorker": "quorate.node.worker.worker",
-    "Worker": "quorate.node.queuesync",
-    "WorkerSettings": "quorate.node.worker.worker",
-    "schedule": "quorate.node.worker.schedules",
-    "task": "quorate.node.worker.tasks",
-}
+if TYPE_CHECKING:
+    from quorate import Context, GiveUp, Handler, WorkerSettings, schedule, task
+    from quorate.node.queuesync import Coordinator, Worker
+    from quorate.node.worker.worker import TaskWorker
+else:
+    _OWN = {
+        "Coordinator": "node.queuesync",
+        "TaskWorker": "node.worker.worker",
+        "Worker": "node.queuesync",
+    }
+    _HOMES = {name: _OWN.get(name) or exports.HOMES[name] for name in __all__}
 
-
-def __getattr__(name: str) -> Any:
-    home = _HOMES.get(name)
-    if home is None:
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    return getattr(importlib.import_module(home), name)
+    def __getattr__(name: str) -> object:
+        return exports.load(__name__, _HOMES, name)
 
 
 if __name__ == "node":  # Programs written for Quorate 0.1.0 import this package as `node`.

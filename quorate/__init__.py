@@ -1,140 +1,99 @@
-"""Quorate: a durable task queue, replicated with Raft.
+"""A durable task queue, replicated with Raft.
 
-Names are imported when they are first used, so that the command line starts fast.
+Save this as my_tasks.py:
+
+    from quorate import task
+
+    @task
+    def greet(name: str) -> str:
+        return f"Hello {name}"
+
+    if __name__ == "__main__":
+        print(greet.submit("World").result(timeout=60))
+
+Start a local cluster with workers, and run the program in a second terminal:
+
+    quorate up --app my_tasks
+    python my_tasks.py
+
+Where to read on, for example with help(quorate.task):
+
+    task, schedule, Limit, Queue      declare handlers, and when they may run
+    Context, Step                     progress, cancellation and workflows, inside a handler
+    resource, middleware              what handlers share, and code that runs around them
+    configure                         the cluster that `submit` uses; by default QUORATE_URL
+    Client, BlockingClient, Handle    submit, find, cancel and retry tasks
+    Worker                            run handlers inside your own program
 """
 
-from __future__ import annotations
+import typing as _typing
 
-import importlib
-from typing import TYPE_CHECKING, Any
-
+from quorate import exports as _exports
 from quorate.cluster import compiled as _compiled
 
-if TYPE_CHECKING:
-    from quorate.cluster.errors import (
-        NoQuorum,
-        NotCommitted,
-        OutcomeUnknown,
-        Overloaded,
-        QuorateError,
-        ResourceFailed,
-    )
-    from quorate.gateway.client.blocking import BlockingClient, BlockingHandle
-    from quorate.gateway.client.client import Client
-    from quorate.gateway.client.declarations import Limit
+if _typing.TYPE_CHECKING:
+    from quorate.cluster.errors import NoQuorum as NoQuorum
+    from quorate.cluster.errors import NotCommitted as NotCommitted
+    from quorate.cluster.errors import OutcomeUnknown as OutcomeUnknown
+    from quorate.cluster.errors import Overloaded as Overloaded
+    from quorate.cluster.errors import QuorateError as QuorateError
+    from quorate.cluster.errors import ResourceFailed as ResourceFailed
+    from quorate.gateway.client.blocking import BlockingClient as BlockingClient
+    from quorate.gateway.client.blocking import BlockingHandle as BlockingHandle
+    from quorate.gateway.client.client import Client as Client
+    from quorate.gateway.client.declarations import Limit as Limit
     from quorate.gateway.client.declarations import Queue as Queue
-    from quorate.gateway.client.defaults import configure
-    from quorate.gateway.client.errors import (
-        ClusterFull,
-        EventsGone,
-        InvalidRequest,
-        LimitUnknown,
-        NoResult,
-        OutputGone,
-        QueueFull,
-        RequestRefused,
-        Restarted,
-        StepsFull,
-        TaskCancelled,
-        TaskEnded,
-        TaskExpired,
-        TaskFailed,
-        TaskUnknown,
-    )
-    from quorate.gateway.client.handles import Handle
+    from quorate.gateway.client.defaults import configure as configure
+    from quorate.gateway.client.errors import ClusterFull as ClusterFull
+    from quorate.gateway.client.errors import EventsGone as EventsGone
+    from quorate.gateway.client.errors import InvalidRequest as InvalidRequest
+    from quorate.gateway.client.errors import LimitUnknown as LimitUnknown
+    from quorate.gateway.client.errors import NoResult as NoResult
+    from quorate.gateway.client.errors import OutputGone as OutputGone
+    from quorate.gateway.client.errors import QueueFull as QueueFull
+    from quorate.gateway.client.errors import RequestRefused as RequestRefused
+    from quorate.gateway.client.errors import Restarted as Restarted
+    from quorate.gateway.client.errors import StepsFull as StepsFull
+    from quorate.gateway.client.errors import TaskCancelled as TaskCancelled
+    from quorate.gateway.client.errors import TaskEnded as TaskEnded
+    from quorate.gateway.client.errors import TaskExpired as TaskExpired
+    from quorate.gateway.client.errors import TaskFailed as TaskFailed
+    from quorate.gateway.client.errors import TaskUnknown as TaskUnknown
+    from quorate.gateway.client.handles import Handle as Handle
     from quorate.gateway.client.store import BlockingBucket as BlockingBucket
     from quorate.gateway.client.store import Bucket as Bucket
     from quorate.gateway.client.store import Entry as Entry
     from quorate.gateway.client.store import Written as Written
-    from quorate.gateway.client.submissions import Submission
-    from quorate.node.worker.context import Context, GiveUp
+    from quorate.gateway.client.submissions import Submission as Submission
+    from quorate.node.worker.context import Context as Context
+    from quorate.node.worker.context import GiveUp as GiveUp
     from quorate.node.worker.middleware import middleware as middleware
-    from quorate.node.worker.resources import Resource
+    from quorate.node.worker.resources import Resource as Resource
     from quorate.node.worker.resources import resource as resource
-    from quorate.node.worker.retry import Retry
-    from quorate.node.worker.schedules import schedule
-    from quorate.node.worker.steps.errors import StepFailed
-    from quorate.node.worker.steps.step import Step
-    from quorate.node.worker.tasks import Handler, task
-    from quorate.node.worker.webhooks import webhook
-    from quorate.node.worker.worker import TaskWorker as Worker
-    from quorate.node.worker.worker import WorkerSettings
+    from quorate.node.worker.retry import Retry as Retry
+    from quorate.node.worker.schedules import schedule as schedule
+    from quorate.node.worker.steps.errors import StepFailed as StepFailed
+    from quorate.node.worker.steps.step import Step as Step
+    from quorate.node.worker.tasks import Handler as Handler
+    from quorate.node.worker.tasks import task as task
+    from quorate.node.worker.webhooks import webhook as webhook
+    from quorate.node.worker.worker import Worker as Worker
+    from quorate.node.worker.worker import WorkerSettings as WorkerSettings
 
-__all__ = [
-    "BlockingClient",
-    "BlockingHandle",
-    "Client",
-    "ClusterFull",
-    "Context",
-    "EventsGone",
-    "GiveUp",
-    "Handle",
-    "Handler",
-    "InvalidRequest",
-    "Limit",
-    "LimitUnknown",
-    "NoQuorum",
-    "NoResult",
-    "NotCommitted",
-    "OutcomeUnknown",
-    "OutputGone",
-    "Overloaded",
-    "QueueFull",
-    "QuorateError",
-    "RequestRefused",
-    "Resource",
-    "ResourceFailed",
-    "Restarted",
-    "Retry",
-    "Step",
-    "StepFailed",
-    "StepsFull",
-    "Submission",
-    "TaskCancelled",
-    "TaskEnded",
-    "TaskExpired",
-    "TaskFailed",
-    "TaskUnknown",
-    "Worker",
-    "WorkerSettings",
-    "configure",
-    "schedule",
-    "task",
-    "webhook",
-]
+    __version__: str
+else:  # Type checkers would take any name for granted if they saw `__getattr__`.
+    __all__ = _exports.starred(_exports.HOMES)  # noqa: PLE0605 - It is a list.
 
-_NODE = frozenset({"Context", "GiveUp", "Handler", "WorkerSettings", "schedule", "task"})
-# Names that neither `quorate.node` nor `quorate.gateway` lists. `__all__` leaves out `resource`,
-# `middleware`, `Queue` and those of the store, because `from quorate import *` would replace what a
-# program has imported under these names, such as `queue.Queue`.
-_HOMES = {
-    **dict.fromkeys(
-        ("BlockingBucket", "Bucket", "Entry", "Written"), "quorate.gateway.client.store"
-    ),
-    "Queue": "quorate.gateway.client.declarations",
-    "Resource": "quorate.node.worker.resources",
-    "ResourceFailed": "quorate.cluster.errors",
-    "Retry": "quorate.node.worker.retry",
-    "Step": "quorate.node.worker.steps.step",
-    "StepFailed": "quorate.node.worker.steps.errors",
-    "middleware": "quorate.node.worker.middleware",
-    "resource": "quorate.node.worker.resources",
-    "webhook": "quorate.node.worker.webhooks",
-}
+    def __getattr__(name: str) -> object:
+        if name == "__version__":
+            from importlib.metadata import version  # noqa: PLC0415 - It is slow to import.
+
+            return version("quorate")
+        return _exports.load(__name__, _exports.HOMES, name)
+
+    def __dir__() -> list[str]:
+        special = (name for name in globals() if name.startswith("__"))
+        return [*special, "__version__", *_exports.HOMES]
+
 
 _compiled.prefer()
-
-
-def __getattr__(name: str) -> Any:
-    if name in _HOMES:
-        return getattr(importlib.import_module(_HOMES[name]), name)
-    if name not in __all__:
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    if name == "Worker":
-        return importlib.import_module("quorate.node.worker.worker").TaskWorker
-    home = "quorate.node" if name in _NODE else "quorate.gateway"
-    return getattr(importlib.import_module(home), name)
-
-
-def __dir__() -> list[str]:
-    return sorted({*globals(), *__all__, *_HOMES})

@@ -80,6 +80,35 @@ COMMANDS = {
     "cluster": Home("cluster", "cluster", "Show the nodes; add, remove, restart or upgrade them"),
     "doctor": Home("doctor", "doctor", "Check the cluster, and say what to do"),
 }
+# The headings of `quorate --help`, with their commands.
+GROUPS = {
+    "Run Quorate": ("up", "node", "worker", "gateway"),
+    "Submit and change tasks": (
+        "submit",
+        "signal",
+        "cancel",
+        "retry",
+        "delete",
+        "dlq",
+        "operations",
+    ),
+    "Inspect tasks": ("tasks", "task", "output", "failures", "types", "tenants", "events"),
+    "Control when tasks run": ("apply", "queues", "limits", "schedules", "workers"),
+    "Store and topics": ("store", "publish", "subscribe"),
+    "Operate the cluster": (
+        "cluster",
+        "doctor",
+        "token",
+        "maintenance",
+        "backup",
+        "restore",
+        "resubmit",
+        "monitor",
+        "keys",
+    ),
+    "Test with faults": tuple(SUMMARIES),
+}
+OTHERS = "Other commands"  # The heading for the commands of other packages.
 # Commands that people expect, and what to say instead.
 HINTS = {
     "logs": "`quorate task ID` shows a task with its logs, if its worker has --keep-logs.",
@@ -113,12 +142,15 @@ class LazyGroup(click.Group):
         return super().resolve_command(context, arguments)
 
     def format_commands(self, _context: click.Context, formatter: click.HelpFormatter) -> None:
-        rows = [(name, home.summary) for name, home in COMMANDS.items()]
+        summaries = {name: home.summary for name, home in COMMANDS.items()}
         for name, entry in sorted(_offered_elsewhere().items()):
-            summary = SUMMARIES.get(name) or _as_command(entry.load()).get_short_help_str()
-            rows.append((name, summary))
-        with formatter.section("Commands"):
-            formatter.write_dl(rows)
+            summaries[name] = SUMMARIES.get(name) or _as_command(entry.load()).get_short_help_str()
+        width = max(map(len, summaries))  # The summaries of all groups begin in the same column.
+        for heading, names in {**GROUPS, OTHERS: tuple(summaries)}.items():
+            rows = [(name.ljust(width), summaries.pop(name)) for name in names if name in summaries]
+            if rows:
+                with formatter.section(heading):
+                    formatter.write_dl(rows)
 
 
 class _Verbatim(io.StringIO):
@@ -139,7 +171,7 @@ class _WarningFormatter(logging.Formatter):
 def quorate() -> None:
     """Quorate is a durable, replicated task queue.
 
-    Try it with `quorate up --demo`.
+    Try it with `quorate up --demo`. `quorate COMMAND --help` describes a command.
     """
 
 

@@ -36,7 +36,7 @@ from quorate.node.worker.processes.process_exit import (
 )
 from quorate.node.worker.runs.run_logs import log_thread, mark_records
 from quorate.node.worker.tasks import Handler
-from quorate.node.worker.worker import TaskWorker, WorkerSettings, default_name
+from quorate.node.worker.worker import Worker, WorkerSettings, default_name
 
 RUNS_MAX = 1_000_000_000
 BUILT_IN = "quorate.node.worker.builtin_tasks"
@@ -202,7 +202,7 @@ def serve(
     handlers = list(handlers)
     resources, middleware, declared = surroundings or Surroundings([], [])
     limits = limits_in((*declared, *handlers))
-    task_worker = TaskWorker(
+    task_worker = Worker(
         handlers, settings, resources=resources, middleware=middleware, limits=limits
     )
     mark_records(also_outside_runs=True)
@@ -212,7 +212,7 @@ def serve(
     return status
 
 
-async def _work(task_worker: TaskWorker) -> int:
+async def _work(task_worker: Worker) -> int:
     status = 1
     try:
         with log_thread():

@@ -41,7 +41,7 @@ from quorate.node.worker.loading.handlers import by_type, handlers_in, on_thread
 from quorate.node.worker.middleware import RunMiddleware
 from quorate.node.worker.runs.open_resources import Resources
 from quorate.node.worker.tasks import Handler
-from quorate.node.worker.worker import TaskWorker, WorkerSettings
+from quorate.node.worker.worker import Worker, WorkerSettings
 
 R = TypeVar("R")
 
@@ -63,7 +63,7 @@ class MemoryCluster:
         self._node_portal = Portal("quorate-cluster")
         # The workers have a thread of their own, so that a handler cannot block the node.
         self._workers_portal = Portal("quorate-workers")
-        self._workers: list[tuple[TaskWorker, asyncio.Task[None]]] = []
+        self._workers: list[tuple[Worker, asyncio.Task[None]]] = []
         self._names: list[str] = []
         self._unscheduled: list[Handler[..., Any]] = []  # Their schedules may not exist yet.
 
@@ -216,10 +216,10 @@ class MemoryCluster:
         settings: WorkerSettings,
         declared: Sequence[Declaration],
         **around: Any,
-    ) -> tuple[TaskWorker, asyncio.Task[None]]:
+    ) -> tuple[Worker, asyncio.Task[None]]:
         raised.set(self._history.raised)
         await create_queues(self.url, declared)
-        worker = TaskWorker(handlers, settings, limits=limits_in(declared), **around)
+        worker = Worker(handlers, settings, limits=limits_in(declared), **around)
         running = asyncio.create_task(worker.run())
         joining = asyncio.create_task(worker.joined())
         await asyncio.wait((running, joining), return_when=asyncio.FIRST_COMPLETED)

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import builtins
 import importlib
+import inspect
 import logging
 import threading
 from collections.abc import Awaitable, Callable, Iterable, Mapping, MutableMapping, Sequence
@@ -163,16 +164,13 @@ class Cancellation:
 
 
 class _Dependencies:
-    """A step for each task in `depends_on`, in that order.
-
-    A test passes their results, or an exception for a failed one: `Context(dependencies=[3, 4])`.
-    """
+    """A step for each task in `depends_on`. A test sets their results instead."""
 
     def __get__(self, context: Context | None, _owner: object = None) -> Sequence[Step[Any]]:
         return () if context is None else context._open_workflow().dependencies
 
     def __set__(self, context: Context, results: Sequence[Any]) -> None:
-        context.workflow = _bare_workflow(context, results)
+        context._workflow = _bare_workflow(context, results)
 
 
 @dataclass(slots=True, kw_only=True)
@@ -180,6 +178,25 @@ class Context:
     """The task that a handler is running. To test a handler, create a `Context` without arguments.
 
     All methods can be called from any thread, and only `emit` and steps may wait for the cluster.
+
+    Attributes:
+        task_id, type, queue, meta, tenant, key: those of the task.
+        parent: the id of the workflow whose child this task is, or None.
+        scheduled_for: when the task was due, if a schedule submitted it.
+        attempt, max_attempts: attempts count from 1. In a step's function, those of the step.
+        deliveries: how often the task was leased. Unlike `attempt`, it counts every run.
+        lease_token: increases with each lease, so your storage can use it as a fencing token.
+        last_checkpoint: the last checkpoint that an earlier attempt saved, or None.
+        cancelled: its `wait(seconds)` sleeps, but returns True as soon as the handler should stop.
+        dependencies: a step for each task in `depends_on`, in that order.
+        traceparent, tracestate, waited_seconds: the trace context, and how long the task waited
+            to start. They are None without a trace.
+
+    A test can also pass these:
+        resources: the value of each resource, as in `Context(resources={http: fake})`.
+        signals: the data of the signals of each name, oldest first.
+        dependencies: the result of each dependency, or the exception of a failed one.
+        on_progress, on_checkpoint, on_emit: functions that get what the handler reports.
     """
 
     # A worker sets each field itself, without the constructor: see `_context_of` in `executor.py`.
@@ -188,35 +205,33 @@ class Context:
     queue: str = "default"
     attempt: int = 1
     max_attempts: int = 4
-    deliveries: int = 1  # How often the task was leased. Unlike `attempt`, it counts every run.
+    deliveries: int = 1
     tenant: str | None = None
     key: str | None = None
-    parent: str | None = None  # The id of the workflow whose child this task is.
-    # Increases with each lease, so your own storage can use it as a fencing token.
+    parent: str | None = None
     lease_token: int = 0
     meta: Mapping[str, str] = field(default_factory=dict)
     traceparent: str | None = None
     tracestate: str | None = None
-    waited_seconds: float | None = None  # How long a task with a trace context waited to start.
-    scheduled_for: datetime | None = None  # When the task was due, if a schedule submitted it.
-    last_checkpoint: Any = None  # The last checkpoint that an earlier attempt saved, or None.
+    waited_seconds: float | None = None
+    scheduled_for: datetime | None = None
+    last_checkpoint: Any = None
     cancelled: Cancellation = field(default_factory=Cancellation)
-    # The value of each resource. A test can pass its own: `Context(resources={http: fake})`.
     resources: Mapping[Resource[Any], Any] = field(default_factory=dict, repr=False)
     on_progress: Callable[[Any], None] = ignore
     on_checkpoint: Callable[[Any], None] = ignore
     on_emit: Callable[[Any], None] = ignore
-    # For a test: the data of the signals of each name, oldest first.
     signals: Mapping[str, Sequence[Any]] = field(default_factory=dict, repr=False)
-    source: WorkflowSource | None = field(default=None, repr=False, compare=False)
-    workflow: Workflow | None = field(default=None, repr=False, compare=False)
+    # Only the worker uses these two. They are fields so that `dataclasses.replace` copies them.
+    _source: WorkflowSource | None = field(default=None, repr=False, compare=False)
+    _workflow: Workflow | None = field(default=None, repr=False, compare=False)
     if TYPE_CHECKING:
         dependencies: _Dependencies = field(default=_Dependencies())
     else:  # The slot of a field would replace the descriptor.
         dependencies: InitVar[Sequence[Any]] = _Dependencies()
 
         def __post_init__(self, dependencies: Sequence[Any]) -> None:
-            if dependencies and self.source is None and self.workflow is None:
+            if dependencies and self._source is None and self._workflow is None:
                 self.dependencies = dependencies
 
     @property
@@ -237,7 +252,7 @@ class Context:
 
         Between steps, it leaves a request to cancel the task to the next step, as a replay does.
         """
-        if self.workflow is not None and self.workflow.defers_cancel:
+        if self._workflow is not None and self._workflow.defers_cancel:
             return
         if self.is_cancelled:
             raise asyncio.CancelledError
@@ -252,9 +267,9 @@ class Context:
     @property
     def is_replaying(self) -> bool:
         """Whether an earlier run has run the caller's code. Use it only for logs and metrics."""
-        if self.workflow is not None:
-            return self.workflow.is_replaying
-        return self.source is not None and self.source.is_resumed
+        if self._workflow is not None:
+            return self._workflow.is_replaying
+        return self._source is not None and self._source.is_resumed
 
     def get(self, resource: Resource[T]) -> T:
         """Return the value of a `@resource`. In a handler's process, the first call opens it.
@@ -276,8 +291,8 @@ class Context:
 
     def progress(self, value: Any) -> None:
         """Report the task's progress to users. *value* replaces the previous one."""
-        if self.workflow is not None:
-            self.workflow.progress(value)
+        if self._workflow is not None:
+            self._workflow.progress(value)
         elif not self.is_replaying:
             self.on_progress(value)
 
@@ -291,7 +306,7 @@ class Context:
         Raises:
             TypeError, ValueError, OverflowError: the value cannot be serialized, or exceeds 1 MiB.
         """
-        (self.on_emit if self.workflow is None else self.workflow.emit)(value)
+        (self.on_emit if self._workflow is None else self._workflow.emit)(value)
 
     def checkpoint(self, value: Any) -> None:
         """Save *value* for the task's next attempt, in case this one does not finish.
@@ -323,7 +338,7 @@ class Context:
         When the handler runs again, the step returns that result at once. Its wait raises
         `StepFailed` after the last attempt has failed.
         """
-        return (self.workflow or self._open_workflow()).step(name, work, args, kwargs)
+        return (self._workflow or self._open_workflow()).step(name, work, args, kwargs)
 
     def sleep(self, name: str, duration: SleepTime, /) -> Step[None]:
         """Wait for some seconds, or until a time, without holding a worker."""
@@ -375,11 +390,25 @@ class Context:
 
     def _open_workflow(self) -> Workflow:
         with _WORKFLOW_LOCK:
-            if self.workflow is None and self.source is not None:
-                self.workflow = self.source.open_workflow(self)
-            elif self.workflow is None:
-                self.workflow = _bare_workflow(self, ())
-            return self.workflow
+            if self._workflow is None and self._source is not None:
+                self._workflow = self._source.open_workflow(self)
+            elif self._workflow is None:
+                self._workflow = _bare_workflow(self, ())
+            return self._workflow
+
+
+def _show_public_arguments() -> None:
+    """Leave the worker's fields, and the long annotations, out of `help(Context)`."""
+    parameters = inspect.signature(Context.__init__).parameters
+    public = [
+        each.replace(annotation=each.empty)
+        for name, each in parameters.items()
+        if not name.startswith("_")
+    ]
+    Context.__init__.__signature__ = inspect.Signature(public)  # type: ignore[attr-defined]
+
+
+_show_public_arguments()
 
 
 def _bare_workflow(context: Context, dependencies: Sequence[Any]) -> Workflow:

@@ -124,7 +124,7 @@ class HandlerRun:
         reporter = _Reporter(self._loop, listener, lease)
         self._work: asyncio.Future[Any] | None = None
         self.context = _context_of(lease, reporter, resources, output)
-        self.context.source = self
+        self.context._source = self
         self._variables.run(current_run.set, self.context)
         if output is not None and output.keeps_logs:
             self._variables.run(keep_logs, output.keep_line)
@@ -338,7 +338,7 @@ class HandlerRun:
 
     def _end_with(self, outcome: Outcome) -> None:
         # Break the reference cycles, which would keep the task's data in memory.
-        self.context.source = _ENDED
+        self.context._source = _ENDED
         if self._activity is not None and self._steps is not None:
             self._activity.close()
             if isinstance(outcome, Completed):
@@ -349,7 +349,7 @@ class HandlerRun:
                 outcome = Failed(STOPPED.error, is_returned=True)
         if self._link is not None:
             self._link.close()
-            self.context.workflow = None
+            self.context._workflow = None
             if outcome is STOPPED and self.context.cancelled.reason and not self._is_stopped:
                 outcome = CANCELLED
         if self._output is not None and (storing := self._output.close()) is not None:
@@ -462,7 +462,7 @@ def _context_of(
     context.on_checkpoint = reporter.on_checkpoint
     context.on_emit = ignore if output is None else output.emit
     context.signals = _NO_SIGNALS
-    context.workflow = None
+    context._workflow = None
     # Older nodes do not send the remaining fields.
     context.max_attempts = lease.get("max_attempts", _ATTEMPTS_MAX)
     context.deliveries = lease.get("deliveries") or context.attempt

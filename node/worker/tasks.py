@@ -257,7 +257,7 @@ class Handler(Generic[P, R]):
         converted = self.read(arguments)
         if not self.has_context:
             return self.function(**converted)
-        if self._has_sets and (context.source is None or context.source.sorts_sets):
+        if self._has_sets and (context._source is None or context._source.sorts_sets):
             with_sorted_sets(converted)
         return self.function(context, **converted)
 

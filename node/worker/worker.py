@@ -91,8 +91,14 @@ class WorkerSettings:
     client_key: str | Path | None = None
 
 
-class TaskWorker(SessionDriver):
-    """Runs the tasks for which it has handlers, at most one per slot at a time."""
+class Worker:
+    """Runs the tasks for which it has handlers, at most one per slot at a time.
+
+    The command `quorate worker` runs one. To run one inside your own program:
+
+        worker = Worker([greet], WorkerSettings(urls="http://127.0.0.1:5000"))
+        asyncio.run(worker.run_until_signal())
+    """
 
     def __init__(
         self,
@@ -112,6 +118,59 @@ class TaskWorker(SessionDriver):
         Raises:
             ConfigurationError: a URL or a limit is invalid, or two handlers have the same type.
         """
+        self._runner = _Runner(handlers, settings, resources, middleware, limits)
+
+    @property
+    def wants_restart(self) -> bool:
+        """Whether `run` has ended because `restart_when_blocked` slots are blocked."""
+        return self._runner.wants_restart
+
+    async def run(self) -> None:
+        """Run tasks until `stop`, or until the cluster asks this worker to drain.
+
+        If cancelled, it stops the running tasks and deregisters. The cluster requeues these tasks.
+
+        Raises:
+            RequestRefused: the cluster rejected the worker's registration.
+            ResourceFailed: a resource could not be opened, or failed later.
+        """
+        await self._runner.run()
+
+    async def run_until_signal(self) -> int:
+        """Run until SIGTERM or SIGINT, and return the exit status."""
+        asked = asyncio.create_task(stop_signal().wait())
+        asked.add_done_callback(lambda _asked: self.stop())
+        try:
+            await self.run()
+        finally:
+            if asked.done():
+                self._runner.wants_restart = False
+            asked.cancel()
+        return 0
+
+    async def joined(self) -> None:
+        """Wait until the worker is registered. If registration is rejected, `run` raises."""
+        await self._runner.joined()
+
+    def stop(self) -> None:
+        """Accept no new tasks, let running ones finish within the drain time, and deregister."""
+        self._runner.stop()
+
+
+TaskWorker = Worker  # Its name in Quorate 0.1.0.
+
+
+class _Runner(SessionDriver):
+    """The inside of a `Worker`. The connection, the heartbeats and the runs call its methods."""
+
+    def __init__(
+        self,
+        handlers: Iterable[Handler[..., Any]],
+        settings: WorkerSettings,
+        resources: Resources,
+        middleware: Iterable[RunMiddleware],
+        limits: Iterable[Limit] | None,
+    ) -> None:
         self._handlers = by_type(handlers if settings.uses_processes else map(on_thread, handlers))
         self._limits = limits_in(self._handlers.values() if limits is None else limits)
         self._settings = settings
@@ -145,31 +204,13 @@ class TaskWorker(SessionDriver):
         }
 
     def stop(self) -> None:
-        """Accept no new tasks, let running ones finish within the drain time, and deregister."""
+        """Begin to drain."""
         self._is_stopping.set()
         self._session.drain()
         self._act()
 
-    async def run_until_signal(self) -> int:
-        """Run until SIGTERM or SIGINT, and return the exit status."""
-        asked = asyncio.create_task(stop_signal().wait())
-        asked.add_done_callback(lambda _asked: self.stop())
-        try:
-            await self.run()
-        finally:
-            self.wants_restart = self.wants_restart and not asked.done()
-            asked.cancel()
-        return 0
-
     async def run(self) -> None:
-        """Run tasks until `stop`, or until the cluster asks this worker to drain.
-
-        If cancelled, it stops the running tasks and deregisters. The cluster requeues these tasks.
-
-        Raises:
-            RequestRefused: the cluster rejected the worker's registration.
-            ResourceFailed: a resource could not be opened, or failed later.
-        """
+        """Open the resources, create the limits, and work until the session has drained."""
         self._loop = asyncio.get_running_loop()
         mark_records()
         self._log_contents()

@@ -19,7 +19,7 @@ from quorate.gateway.validation.task_options import SECONDS_MAX
 from quorate.node.worker.loading.handlers import Surroundings
 from quorate.node.worker.resources import Resource
 from quorate.node.worker.tasks import Handler
-from quorate.node.worker.worker import TaskWorker, WorkerSettings
+from quorate.node.worker.worker import Worker, WorkerSettings
 
 LOOK_SECONDS = 1.0
 QUEUES_MAX = 64  # A worker cannot register more. The queues that were found first are left.
@@ -44,7 +44,7 @@ class FurtherQueues:
         self._surroundings = surroundings
         self._served = set(settings.queues or ())
         self._found: list[str] = []
-        self._worker: TaskWorker | None = None
+        self._worker: Worker | None = None
         self._running: set[asyncio.Task[None]] = set()  # Replaced workers finish their tasks.
 
     def __quorate_resource__(self) -> Resource[None]:
@@ -101,7 +101,7 @@ class FurtherQueues:
             restart_when_blocked=None,
         )
         around = self._surroundings
-        self._worker = TaskWorker(
+        self._worker = Worker(
             self._handlers, settings, resources=around.resources, middleware=around.middleware
         )
         running = group.create_task(self._worker.run())

@@ -143,7 +143,7 @@ class Run:
         return self._context.cancelled.reason not in {None, "cancelled"}
 
     def _fail(self, error: BaseException | None) -> None:
-        reason, workflow = self._context.cancelled.reason, self._context.workflow
+        reason, workflow = self._context.cancelled.reason, self._context._workflow
         if reason == "suspended":  # The attempt goes on in a later run.
             return
         if workflow is not None and reason == "failed" and workflow.replay.failure is not None:

@@ -12,8 +12,6 @@ SECTIONS = {
     section.partition("\n")[0]: spans(" ".join(re.findall(r"^\|(.*?)\|", section, re.MULTILINE)))
     for section in prose("docs/reference/python-api.md").split("\n## ")[1:]
 }
-# Only a worker or a test passes these to a context.
-WIRING = {"on_checkpoint", "on_emit", "on_progress", "resources", "signals", "source", "workflow"}
 
 
 def name_in(entry):
@@ -40,11 +38,14 @@ def test_the_signatures_are_those_of_the_code(heading):
 
 @pytest.mark.parametrize(
     "name",
-    ["Context", "Handle", "Client", "Bucket", "BlockingHandle", "BlockingClient", "BlockingBucket"],
-)
+    [
+        "Context", "Worker", "Handle", "Client", "Bucket",
+        "BlockingHandle", "BlockingClient", "BlockingBucket",
+    ],
+)  # fmt: skip
 def test_every_member_is_listed(name):
     heading = name.removeprefix("Blocking")
 
     public = {member for member in dir(getattr(quorate, name)) if not member.startswith("_")}
 
-    assert public - WIRING == set(map(name_in, SECTIONS[heading])) - {heading}
+    assert public == set(map(name_in, SECTIONS[heading])) - {heading}

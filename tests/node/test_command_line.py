@@ -9,11 +9,14 @@ import shlex
 import socket
 import subprocess
 import sys
+import textwrap
 from importlib.metadata import version
 from pathlib import Path
 
 import pytest
 
+import quorate
+from quorate.node import commands
 from tests.conftest import CommandLine
 
 MEMBERS = "node1=127.0.0.1:{raft}"
@@ -415,6 +418,24 @@ def test_lists_are_tables_for_people_and_lines_for_machines(
     assert lines
 
 
+def test_the_example_in_the_help_of_the_package_runs(
+    command_line: CommandLine, small_cluster: list[str], tmp_path: Path
+) -> None:
+    example = re.search(r"my_tasks.py:\n(.*?)\n\S", quorate.__doc__, re.DOTALL)[1]
+    (tmp_path / "my_tasks.py").write_text(textwrap.dedent(example))
+
+    with command_line.running("worker", "my_tasks", "--url", small_cluster[0]):
+        printed = subprocess.check_output(
+            [sys.executable, "my_tasks.py"],
+            cwd=tmp_path,
+            env={**os.environ, "QUORATE_URL": small_cluster[0]},
+            text=True,
+            timeout=90,
+        )
+
+    assert printed == "Hello World\n"
+
+
 def test_a_worker_serves_a_module_of_the_working_directory(
     command_line: CommandLine, small_cluster: list[str], tmp_path: Path
 ) -> None:
@@ -438,4 +459,13 @@ def test_a_worker_serves_a_module_of_the_working_directory(
 def test_no_command_is_told_with_its_end_cut_off(
     command_line: CommandLine, group: tuple[str, ...]
 ) -> None:
-    assert "..." not in command_line.run(*group, "--help").stdout.partition("Commands:")[2]
+    assert "..." not in command_line.run(*group, "--help").stdout.partition("Options:")[2]
+
+
+def test_every_command_stands_in_one_group_of_the_help(command_line: CommandLine) -> None:
+    shown = command_line.run("--help").stdout
+
+    listed = re.findall(r"^  (\w+)  ", shown, re.MULTILINE)
+    assert sorted(listed) == sorted([*commands.COMMANDS, "chaos", "lab"])
+    assert listed == [name for names in commands.GROUPS.values() for name in names]
+    assert re.findall(r"^(\w.*):$", shown, re.MULTILINE) == ["Options", *commands.GROUPS]

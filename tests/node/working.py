@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from quorate.node.worker.tasks import Handler
-from quorate.node.worker.worker import TaskWorker, WorkerSettings
+from quorate.node.worker.worker import Worker, WorkerSettings
 
 
 @contextlib.asynccontextmanager
@@ -20,10 +20,10 @@ async def working(
     resources: Any = (),
     middleware: Any = (),
     **settings: Any,
-) -> AsyncIterator[TaskWorker]:
+) -> AsyncIterator[Worker]:
     """Run a worker, and stop it at the end. *url* may be a comma-separated list of URLs."""
     chosen = WorkerSettings(urls=url, name=name, **settings)
-    worker = TaskWorker(handlers, chosen, resources=resources, middleware=middleware)
+    worker = Worker(handlers, chosen, resources=resources, middleware=middleware)
     running = asyncio.create_task(worker.run())
     try:
         yield worker

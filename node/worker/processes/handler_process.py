@@ -134,7 +134,7 @@ class _Reporter:
         link = ProcessLink(answers, fields.pop("lease", {}), partial(self._send, "steps"))
         return Context(
             **fields,
-            source=link,
+            _source=link,
             scheduled_for=scheduled_for,
             resources=resources,
             on_progress=lambda value: self._send("progress", value),
@@ -220,7 +220,7 @@ def _call(
 ) -> Returned:
     current_run.set(context)
     with entered(middleware, context):
-        cast("ProcessLink", context.source).has_called = True
+        cast("ProcessLink", context._source).has_called = True
         try:
             result = with_steps(partial(handler.call, context, arguments), context)
         except SystemExit as error:

@@ -69,12 +69,12 @@ async def on_loop(enter: Enter, call: Callable[[], Awaitable[Any]], context: Con
                     while isinstance(result, CoroutineType):
                         result = await result
                 except BaseException as error:
-                    if context.workflow is None or isinstance(error, GeneratorExit):
+                    if context._workflow is None or isinstance(error, GeneratorExit):
                         raise
                     raised = error
-                if context.workflow is not None:
+                if context._workflow is not None:
                     _forget_cancels()
-                    workflow = cast("LeasedWorkflow", context.workflow)
+                    workflow = cast("LeasedWorkflow", context._workflow)
                     if (finishing := workflow.close(raised)) is not None:
                         await asyncio.wrap_future(finishing)
                     result = workflow.outcome(result, raised)
@@ -127,12 +127,12 @@ def with_steps(call: Callable[[], Any], context: Context) -> Any:
     try:
         result = call()
     except BaseException as error:
-        if context.workflow is None:
+        if context._workflow is None:
             raise
         raised = error
-    if context.workflow is None or isinstance(result, CoroutineType):
+    if context._workflow is None or isinstance(result, CoroutineType):
         return result
-    workflow = cast("LeasedWorkflow", context.workflow)
+    workflow = cast("LeasedWorkflow", context._workflow)
     if (finishing := workflow.close(raised)) is not None:
         finishing.result()
     return workflow.outcome(result, raised)

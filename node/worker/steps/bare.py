@@ -65,8 +65,8 @@ class BareWorkflow(Workflow):
         context.signals = {
             name: each[read.get(name, 0) :] for name, each in context.signals.items()
         }
-        context.workflow = BareWorkflow(context, self._results)
-        context.workflow.replay.journal.restarts = self.replay.journal.restarts + 1
+        context._workflow = BareWorkflow(context, self._results)
+        context._workflow.replay.journal.restarts = self.replay.journal.restarts + 1
         raise asyncio.CancelledError
 
     def _reject(self, mistake: GiveUp) -> NoReturn:

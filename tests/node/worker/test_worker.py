@@ -19,7 +19,7 @@ from quorate.node.local.cluster import wait_until
 from quorate.node.testing.cluster import MemoryCluster
 from quorate.node.worker.context import Context
 from quorate.node.worker.tasks import Handler, task
-from quorate.node.worker.worker import TaskWorker, WorkerSettings
+from quorate.node.worker.worker import Worker, WorkerSettings
 from tests.node.worker import process_handlers
 from tests.node.working import working
 
@@ -219,7 +219,7 @@ async def test_a_drain_is_bounded_and_hands_the_rest_back(
 
 
 async def test_a_worker_waits_for_a_cluster_that_is_not_there_yet() -> None:
-    worker = TaskWorker([], WorkerSettings(urls="http://127.0.0.1:1"))
+    worker = Worker([], WorkerSettings(urls="http://127.0.0.1:1"))
     running = asyncio.create_task(worker.run())
     await asyncio.sleep(0)
 
@@ -356,7 +356,7 @@ async def test_a_worker_that_the_cluster_drains_ends_what_it_runs_and_leaves(
         await may_end.wait()
         return "finished"
 
-    worker = TaskWorker([long], WorkerSettings(urls=url))
+    worker = Worker([long], WorkerSettings(urls=url))
     running = asyncio.create_task(worker.run())
     submitted = await client.submit("long")
     await begun.wait()
@@ -399,7 +399,7 @@ async def test_a_worker_that_is_cancelled_hands_back_what_it_runs_and_leaves(
         begun.set()
         await asyncio.Event().wait()
 
-    running = asyncio.create_task(TaskWorker([endless], WorkerSettings(urls=url)).run())
+    running = asyncio.create_task(Worker([endless], WorkerSettings(urls=url)).run())
     submitted = await client.submit(endless, None)
     await begun.wait()
     running.cancel()
@@ -411,7 +411,7 @@ async def test_a_worker_that_is_cancelled_hands_back_what_it_runs_and_leaves(
 
 
 async def test_a_worker_that_the_cluster_does_not_take_says_why(url: str) -> None:
-    worker = TaskWorker([], WorkerSettings(urls=url, queues=[""]))
+    worker = Worker([], WorkerSettings(urls=url, queues=[""]))
 
     async with asyncio.timeout(END_SECONDS):
         with pytest.raises(InvalidRequest, match="queues"):

@@ -1,0 +1,57 @@
+"""The table of the names that programs import from `quorate`.
+
+It imports a name only when it is first used, so that the command line starts fast, and a program
+that only submits tasks loads no worker. Type checkers read the imports in `__init__.py` instead,
+and `tests/test_exports.py` compares the two.
+"""
+
+from __future__ import annotations
+
+import importlib
+from collections.abc import Mapping
+from typing import Any
+
+_TABLE = {
+    "cluster.errors": (
+        "NoQuorum", "NotCommitted", "OutcomeUnknown", "Overloaded", "QuorateError",
+        "ResourceFailed",
+    ),
+    "gateway.client.blocking": ("BlockingClient", "BlockingHandle"),
+    "gateway.client.client": ("Client",),
+    "gateway.client.declarations": ("Limit", "Queue"),
+    "gateway.client.defaults": ("configure",),
+    "gateway.client.errors": (
+        "ClusterFull", "EventsGone", "InvalidRequest", "LimitUnknown", "NoResult", "OutputGone",
+        "QueueFull", "RequestRefused", "Restarted", "StepsFull", "TaskCancelled", "TaskEnded",
+        "TaskExpired", "TaskFailed", "TaskUnknown",
+    ),
+    "gateway.client.handles": ("Handle",),
+    "gateway.client.store": ("BlockingBucket", "Bucket", "Entry", "Written"),
+    "gateway.client.submissions": ("Submission",),
+    "node.worker.context": ("Context", "GiveUp"),
+    "node.worker.middleware": ("middleware",),
+    "node.worker.resources": ("Resource", "resource"),
+    "node.worker.retry": ("Retry",),
+    "node.worker.schedules": ("schedule",),
+    "node.worker.steps.errors": ("StepFailed",),
+    "node.worker.steps.step": ("Step",),
+    "node.worker.tasks": ("Handler", "task"),
+    "node.worker.webhooks": ("webhook",),
+    "node.worker.worker": ("Worker", "WorkerSettings"),
+}  # fmt: skip
+# The module of each name, without `quorate.`.
+HOMES = {name: home for home, names in _TABLE.items() for name in names}
+# With these, `import *` would replace what a program has imported before, such as `queue.Queue`.
+_COMMON = {"BlockingBucket", "Bucket", "Entry", "Queue", "Written", "middleware", "resource"}
+
+
+def starred(homes: Mapping[str, str]) -> list[str]:
+    """Return `__all__` for a package that offers the names in *homes*."""
+    return sorted(homes.keys() - _COMMON)
+
+
+def load(package: str, homes: Mapping[str, str], name: str) -> Any:
+    """Import *name* from its home, for the `__getattr__` of *package*."""
+    if name not in homes:
+        raise AttributeError(f"module {package!r} has no attribute {name!r}")
+    return getattr(importlib.import_module(f"quorate.{homes[name]}"), name)
