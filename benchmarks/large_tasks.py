@@ -29,7 +29,7 @@ import uvloop
 from benchmarks.backlog import NODES, PATIENCE_SECONDS, Processes
 from benchmarks.host import scratch_directory
 from benchmarks.results import Result, Results, say
-from quorate.cluster.state_machine.payloads import LARGE_BYTES_MAX
+from quorate.cluster.constants import LARGE_BYTES_MAX
 from quorate.gateway.client.client import Client
 from quorate.node.local.child_process import Child
 

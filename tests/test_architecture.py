@@ -266,13 +266,14 @@ def test_no_function_is_too_long() -> None:
     assert not wrong
 
 
-def test_the_state_machine_imports_nothing_of_ours_but_itself() -> None:
+def test_the_state_machine_imports_nothing_of_ours_but_itself_and_the_constants() -> None:
     wrong = [
         f"{module.path}:{line} imports {name}"
         for module in state_machine()
         for name, line in module.imports
         if any(is_within(name, package) for package in PACKAGES)
         and not is_within(name, "cluster.state_machine")
+        and not is_within(name, "cluster.constants")
     ]
 
     assert not wrong

@@ -18,7 +18,6 @@ from quorate.cluster.state_machine.step_values import FIRST_REPLAY, StepPage
 # of a worker's tasks.
 SLOTS_MAX: Final = 1_000
 AHEAD_TYPES_MAX: Final = 100  # How many task types a worker may prefetch.
-PAYLOAD_BYTES_MAX: Final = 1 << 20  # Limit for a payload, a result, an error or a progress report.
 # A task becomes a dead letter when it is blamed for this many lost workers in a row.
 DELIVERIES_KILLED_MAX = 3
 

@@ -11,12 +11,11 @@ from collections.abc import Iterable
 from enum import StrEnum
 from typing import Any, Final, NamedTuple
 
+from quorate.cluster.constants import DEFAULT_QUEUE
 from quorate.cluster.state_machine.step_values import FIRST_REPLAY
 
 DEFAULT_NAMESPACE = "default"
-DEFAULT_QUEUE = "default"
 UNKNOWN_CONTENT_TYPE = "application/octet-stream"
-PRIORITY_MAX = 9
 PRIORITY_NORMAL = 4
 
 _new: Final = tuple.__new__  # Creates a NamedTuple three times as fast as its constructor.

@@ -21,9 +21,6 @@ INLINE_BYTES_MAX: Final = 512  # A larger body is `Stored`.
 DIGEST_BYTES: Final = 16
 
 LARGE_FROM: Final = 4  # The first state machine version with uploads.
-CHUNK_BYTES: Final = 256 << 10  # The most that one command adds to an upload.
-CHUNKS_MAX: Final = 256
-LARGE_BYTES_MAX: Final = CHUNKS_MAX * CHUNK_BYTES
 
 JSON = "application/json"
 MSGPACK = "application/msgpack"

@@ -10,12 +10,7 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Literal, Required, TypedDict, Unpack
 
-from quorate.cluster.state_machine.records.settings import (
-    COUNT_MAX,
-    LENGTH_MAX,
-    TENANTS_WEIGHTED_MAX,
-    WEIGHT_MAX,
-)
+from quorate.cluster.constants import COUNT_MAX, LENGTH_MAX, TENANTS_WEIGHTED_MAX, WEIGHT_MAX
 from quorate.gateway.validation import field_types
 from quorate.gateway.wire.timestamps import Duration, in_seconds
 

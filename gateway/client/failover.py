@@ -15,9 +15,9 @@ from typing import Any
 
 from msgspec import Struct
 
+from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.errors import NoQuorum, OutcomeUnknown, Overloaded, QuorateError
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS
-from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
 from quorate.gateway.client import large_values
 from quorate.gateway.client.connection import Answer, AnswerLost, Connection, Oversized, Unreachable
 from quorate.gateway.client.credentials import Credentials

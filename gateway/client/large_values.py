@@ -9,9 +9,8 @@ from typing import TYPE_CHECKING, Any, Literal
 
 import msgpack
 
+from quorate.cluster.constants import CHUNK_BYTES, LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
 from quorate.cluster.errors import QuorateError
-from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
-from quorate.cluster.state_machine.payloads import CHUNK_BYTES, LARGE_BYTES_MAX
 from quorate.gateway.client.errors import RequestRefused, refusal
 from quorate.gateway.conversion.values import simplified
 from quorate.gateway.wire.encoding import Format, decode, decode_stored

@@ -9,8 +9,9 @@ from typing import Annotated, Literal, NotRequired, TypedDict
 
 from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily, Metric
 
+from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.results import Committed
-from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX, SLOTS_MAX
+from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.state_machine.payloads import LARGE_FROM
 from quorate.cluster.state_machine.records.durations import BOUNDS_MS, Plain
 from quorate.cluster.state_machine.step_values import REPLAY_FROM, STEPS_FROM

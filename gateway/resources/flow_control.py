@@ -7,7 +7,8 @@ from __future__ import annotations
 
 from typing import TypedDict
 
-from quorate.cluster.state_machine.records.settings import COUNT_MAX, Rate
+from quorate.cluster.constants import COUNT_MAX
+from quorate.cluster.state_machine.records.settings import Rate
 from quorate.gateway.schema.responses import Count, Seconds
 from quorate.gateway.validation import field_types
 from quorate.gateway.validation.field_types import Check, number

@@ -6,10 +6,10 @@ from typing import Annotated, Literal, TypedDict
 
 from prometheus_client.core import Metric
 
+from quorate.cluster.constants import PAUSED_TENANTS_MAX
 from quorate.cluster.state_machine.flow_control.changes import FLOW_CONTROL_FROM
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, ResumeLimit, SetLimit
 from quorate.cluster.state_machine.flow_control.queries import (
-    PAUSED_TENANTS_MAX,
     GetLimit,
     LimitView,
     ListLimits,

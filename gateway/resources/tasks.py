@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal, NamedTuple, NotRequir
 from multidict import CIMultiDict
 from prometheus_client.core import Metric
 
+from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.errors import EntriesGone, QuorateError
 from quorate.cluster.results import Answered, Committed, Consistency
 from quorate.cluster.state_machine.commands import Command, Refusal, Refused
 from quorate.cluster.state_machine.events import EVENT_KINDS
-from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
 from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.records.archive import Archive
 from quorate.cluster.state_machine.records.idempotency import KEYS_MAX, Keys

@@ -6,8 +6,8 @@ from typing import Annotated, NamedTuple, NotRequired, TypedDict, TypeVar
 
 from prometheus_client.core import Metric
 
+from quorate.cluster.constants import DEFAULT_QUEUE
 from quorate.cluster.state_machine.model import AHEAD_TYPES_MAX, SLOTS_MAX, WorkerStatus
-from quorate.cluster.state_machine.new_task import DEFAULT_QUEUE
 from quorate.cluster.state_machine.payloads import LARGE_FROM
 from quorate.cluster.state_machine.scheduling.commands import (
     Drain,

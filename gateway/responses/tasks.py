@@ -10,8 +10,9 @@ from typing import Annotated, Any, Literal, NotRequired, TypedDict, cast
 
 import msgspec
 
+from quorate.cluster.constants import PRIORITY_MAX
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import NO_EXTRAS, PRIORITY_MAX, NewTask, UniqueAmong
+from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask, UniqueAmong
 from quorate.cluster.state_machine.searches.queries import TaskView
 from quorate.gateway.schema.response_sizes import AROUND_BYTES_MAX, fitting_count, stored_bytes
 from quorate.gateway.schema.responses import (

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from importlib.metadata import version
 from typing import Any
 
-from quorate.cluster.state_machine.payloads import LARGE_BYTES_MAX
+from quorate.cluster.constants import LARGE_BYTES_MAX
 from quorate.gateway.access.roles import ALL, Roles
 from quorate.gateway.routing.calls import CONTENT_BYTES_MAX, BodyParser
 from quorate.gateway.routing.resource import Route, Stream

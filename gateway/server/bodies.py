@@ -13,8 +13,7 @@ from typing import TypeVar
 
 from aiohttp import web
 
-from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
-from quorate.cluster.state_machine.payloads import LARGE_BYTES_MAX
+from quorate.cluster.constants import LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
 from quorate.gateway.schema.problems import Problem, too_large
 from quorate.gateway.wire.offload import INLINE_BYTES_MAX
 

@@ -17,7 +17,7 @@ from functools import cache, lru_cache
 from hashlib import blake2b
 from typing import Any
 
-from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
+from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.state_machine.new_task import (
     EXTRAS_COMPARED_FROM,
     NO_EXTRAS,

@@ -12,11 +12,10 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import lru_cache
 from typing import Any, Protocol, TypeVar
 
+from quorate.cluster.constants import DEFAULT_QUEUE, PRIORITY_MAX
 from quorate.cluster.state_machine.new_task import (
-    DEFAULT_QUEUE,
     LEFT_OUT_BITS,
     NO_EXTRAS,
-    PRIORITY_MAX,
     PRIORITY_NORMAL,
     Backoff,
     Extras,

@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from quorate.cluster.state_machine.records.settings import COUNT_MAX
+from quorate.cluster.constants import COUNT_MAX
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.failover import Object
 from quorate.node.commands.calls import ListGroup, hand_down, with_client

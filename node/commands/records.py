@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator
 from itertools import chain
 from typing import Any, NamedTuple
 
-from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
+from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.gateway.wire.encoding import Format, Undecodable, decode
 
 SEPARATORS = ",;\t|"  # Spreadsheets use semicolons in locales with a decimal comma.

@@ -16,7 +16,7 @@ from functools import partial
 from types import MappingProxyType
 from typing import Any, NoReturn, Protocol
 
-from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
+from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.state_machine.step_values import FIRST_REPLAY
 from quorate.gateway.client.current_run import current_run
 from quorate.gateway.client.middleware import Middleware, entered

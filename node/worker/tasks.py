@@ -29,8 +29,7 @@ from typing import (
 
 import msgpack
 
-from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
-from quorate.cluster.state_machine.new_task import DEFAULT_QUEUE
+from quorate.cluster.constants import DEFAULT_QUEUE, PAYLOAD_BYTES_MAX
 from quorate.gateway.client.declarations import name_of
 from quorate.gateway.client.submissions import (
     ALL_ARGUMENTS,

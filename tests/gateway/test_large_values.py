@@ -8,7 +8,7 @@ import aiohttp
 import msgpack
 import pytest
 
-from quorate.cluster.state_machine.payloads import LARGE_BYTES_MAX
+from quorate.cluster.constants import LARGE_BYTES_MAX
 from quorate.cluster.state_machine.records.uploads import Uploads
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import RequestRefused

@@ -9,6 +9,7 @@ import asyncio
 from typing import Any
 
 from quorate.chaos.simulation.clients.clients import LIMITS, QUEUES, TENANTS, Client
+from quorate.cluster.constants import DEFAULT_QUEUE
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.flow_control.changes import FLOW_CONTROL_FROM
 from quorate.cluster.state_machine.flow_control.commands import (
@@ -18,13 +19,7 @@ from quorate.cluster.state_machine.flow_control.commands import (
     SetQueue,
 )
 from quorate.cluster.state_machine.flow_control.pauses import PAUSES_FROM
-from quorate.cluster.state_machine.new_task import (
-    DEFAULT_QUEUE,
-    Idempotency,
-    NewTask,
-    Unique,
-    UniqueAmong,
-)
+from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Unique, UniqueAmong
 from quorate.cluster.state_machine.records.settings import (
     NO_SETTINGS,
     LimitSettings,

@@ -10,6 +10,7 @@ from heapq import nsmallest
 from itertools import islice
 from typing import NamedTuple
 
+from quorate.cluster.constants import PAUSED_TENANTS_MAX
 from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.queries import Query, Sees
@@ -24,7 +25,6 @@ from quorate.cluster.state_machine.state import State
 
 UNKNOWN_SHOWN_MS = 600_000  # How long an unknown limit is listed after its last task has started.
 LANES_MAX = 20_000  # How many lists of waiting tasks one query counts, for all its limits together.
-PAUSED_TENANTS_MAX = 20  # How many paused tenants the view of a limit names.
 
 
 class LimitView(NamedTuple):

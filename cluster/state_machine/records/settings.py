@@ -4,11 +4,6 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-COUNT_MAX = 1_000_000  # The largest concurrency, and the largest count and burst of a rate.
-LENGTH_MAX = 1_000_000_000
-WEIGHT_MAX = 1_000
-TENANTS_WEIGHTED_MAX = 1_000
-
 
 class Rate(NamedTuple):
     """A rate limit of *count* task starts per period, spaced `period_ms / count` ms apart.

@@ -7,13 +7,14 @@ from __future__ import annotations
 
 from typing import Final
 
+from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.flow_control import pauses
 from quorate.cluster.state_machine.memory import quota
-from quorate.cluster.state_machine.model import COMPLETED, PAYLOAD_BYTES_MAX, PROCESSING, TaskStatus
+from quorate.cluster.state_machine.model import COMPLETED, PROCESSING, TaskStatus
 from quorate.cluster.state_machine.new_task import Backoff
 from quorate.cluster.state_machine.payloads import Payload
 from quorate.cluster.state_machine.records import sizes

@@ -5,13 +5,14 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import ClassVar, Final, NamedTuple
 
+from quorate.cluster.constants import CHUNK_BYTES, CHUNKS_MAX
 from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.commands import Command, Noted, Refusal, Refused, too_early
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import PROCESSING
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
-from quorate.cluster.state_machine.payloads import CHUNK_BYTES, CHUNKS_MAX, LARGE_FROM
+from quorate.cluster.state_machine.payloads import LARGE_FROM
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.uploads import Upload, Uploads
 from quorate.cluster.state_machine.registry import SUBMISSION, UPKEEP, handles

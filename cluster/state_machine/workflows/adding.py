@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.descriptions import task_fields
 from quorate.cluster.state_machine.memory import quota
-from quorate.cluster.state_machine.model import FAILED, PAYLOAD_BYTES_MAX, due_key
+from quorate.cluster.state_machine.model import FAILED, due_key
 from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.steps import (

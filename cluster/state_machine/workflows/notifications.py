@@ -5,10 +5,10 @@ from __future__ import annotations
 from hashlib import blake2b
 from typing import Any, Final
 
+from quorate.cluster.constants import DEFAULT_QUEUE
 from quorate.cluster.state_machine import calendar, payloads
 from quorate.cluster.state_machine.memory import notification_room
 from quorate.cluster.state_machine.new_task import (
-    DEFAULT_QUEUE,
     LEFT_OUT_BITS,
     NO_EXTRAS,
     Extras,

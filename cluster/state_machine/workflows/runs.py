@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.memory import quota
-from quorate.cluster.state_machine.model import BLOCKED, PAYLOAD_BYTES_MAX, PENDING, TaskStatus
+from quorate.cluster.state_machine.model import BLOCKED, PENDING, TaskStatus
 from quorate.cluster.state_machine.new_task import with_steps
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.steps import Steps, children_of

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Final
 
+from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.memory import quota
-from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.steps import Step, StepOutcome, Steps
 from quorate.cluster.state_machine.records.tasks import Task, steps_of

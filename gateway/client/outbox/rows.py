@@ -9,7 +9,7 @@ import json
 from collections.abc import Sequence
 from typing import Any, NamedTuple, Protocol
 
-from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
+from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.gateway.client.client import Client, many_tasks
 from quorate.gateway.client.submissions import Submission, check_data
 from quorate.gateway.conversion.values import plain, to_text

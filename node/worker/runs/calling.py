@@ -16,8 +16,7 @@ from dataclasses import dataclass
 from types import CoroutineType
 from typing import Any, cast
 
-from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
-from quorate.cluster.state_machine.payloads import LARGE_BYTES_MAX
+from quorate.cluster.constants import LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
 from quorate.node.worker.context import Context
 from quorate.node.worker.outcomes import (
     Completed,

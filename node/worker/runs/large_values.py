@@ -7,8 +7,8 @@ import contextvars
 from collections.abc import Coroutine
 from typing import Any
 
+from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.errors import NotCommitted, OutcomeUnknown, QuorateError
-from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.errors import RequestRefused
 from quorate.gateway.client.failover import PATIENCE_SECONDS, Caller

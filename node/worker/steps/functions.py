@@ -11,8 +11,7 @@ from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from typing import Any
 
-from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
-from quorate.cluster.state_machine.payloads import LARGE_BYTES_MAX
+from quorate.cluster.constants import LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
 from quorate.node.worker.context import Cancellation, StopReason
 from quorate.node.worker.outcomes import Completed, UnreportableError, exited, failure
 from quorate.node.worker.session.actions import Object

@@ -17,7 +17,7 @@ from typing import Any
 
 import msgpack
 
-from quorate.cluster.state_machine.payloads import LARGE_BYTES_MAX
+from quorate.cluster.constants import LARGE_BYTES_MAX
 from quorate.cluster.state_machine.step_values import FIRST_REPLAY
 from quorate.node.worker.context import Context
 from quorate.node.worker.session.actions import Object, OnAnswer

@@ -12,7 +12,7 @@ from functools import cached_property
 from types import FunctionType
 from typing import Any, NoReturn
 
-from quorate.cluster.state_machine.payloads import LARGE_BYTES_MAX
+from quorate.cluster.constants import LARGE_BYTES_MAX
 from quorate.cluster.state_machine.step_values import (
     AFTER_EXCEPTION,
     AFTER_FAILURE,

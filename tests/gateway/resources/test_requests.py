@@ -7,8 +7,9 @@ from typing import Any
 
 import pytest
 
+from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.results import Consistency
-from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX, TaskStatus
+from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import Backoff, Extras, Policy, TypeOptions, UniqueAmong
 from quorate.gateway.resources import searches, workers
 from quorate.gateway.resources.catalogue import CALLS

@@ -16,7 +16,7 @@ from typing import Any
 import msgpack
 import pytest
 
-from quorate.cluster.state_machine.payloads import LARGE_BYTES_MAX
+from quorate.cluster.constants import LARGE_BYTES_MAX
 from quorate.node.worker import executor
 from quorate.node.worker.context import Context, GiveUp, NotStarted
 from quorate.node.worker.executor import HandlerRun

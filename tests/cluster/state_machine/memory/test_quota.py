@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.state_machine.commands import Refusal, Tick
 from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
-from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
 from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Policy
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
