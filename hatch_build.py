@@ -30,7 +30,7 @@ COMPILER = ("mypy[mypyc]==1.20.2", "setuptools>=75")  # The tests use this versi
 # Only the modules that process every task. The others gain little from compilation.
 STATE_MACHINE = (
     "event_history", "events", "hashing", "machine", "model", "new_task", "payloads",
-    "sharded_dict", "sorted_records", "state", "timers", "versions",
+    "rule_versions", "sharded_dict", "sorted_records", "state", "timers", "versions",
     "archive.blocks", "archive.lookups", "archive.rows", "archive.terms", "archiving.sealing",
     "records.archive_index", "records.store", "store.receipts", "store.space", "store.writes",
     "flow_control.lines", "flow_control.savings", "flow_control.usage", "records.turn_order",

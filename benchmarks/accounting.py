@@ -27,11 +27,11 @@ from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.output.commands import KeepLogs
 from quorate.cluster.state_machine.payloads import JSON, Stored
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import Offer, Register
 from quorate.cluster.state_machine.scheduling.queries import WorkerLeases
 from quorate.cluster.state_machine.store.commands import PutKey
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Submit
-from quorate.cluster.state_machine.versions import NEWEST_VERSION
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep, Signal, Suspend
 
 BATCH_TASKS = 1_000

@@ -18,9 +18,9 @@ from collections.abc import Callable, Iterator
 
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.raft.peer_clock import Bounds, Measured
-from quorate.cluster.state_machine.calendar import DATES_FROM, SET_BACKS_FROM
 from quorate.cluster.state_machine.commands import SetCalendar
 from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.rule_versions import DATES_FROM, SET_BACKS_FROM
 from quorate.cluster.stopwatch import Stopwatch
 from quorate.cluster.transport.connection import PeerConnection
 

@@ -6,7 +6,7 @@ from quorate.cluster import codec
 from quorate.cluster.codec import LogEntry
 from quorate.cluster.replication.upgrade import check_version
 from quorate.cluster.state_machine.machine import Applied, StateMachine
-from quorate.cluster.state_machine.versions import NEWEST_VERSION
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 
 
 def apply_entry(

@@ -9,7 +9,7 @@ from pathlib import Path
 from quorate.cluster.raft.log import SEGMENT_BYTES
 from quorate.cluster.state_machine.records.archive import DEFAULT_SETTINGS, ArchiveSettings
 from quorate.cluster.state_machine.records.idempotency import REMEMBERED_MS
-from quorate.cluster.state_machine.versions import NEWEST_VERSION
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.transport.auth import TlsFiles
 
 LOG_BYTES = 64 * 1024 * 1024

@@ -10,7 +10,7 @@ import logging
 from collections.abc import Iterable, Iterator
 from itertools import groupby
 
-from quorate.cluster.state_machine.tasks.submissions import SUBMIT_EACH_FROM
+from quorate.cluster.state_machine.rule_versions import SUBMIT_EACH_FROM
 from quorate.gateway.access.permits import current_caller
 from quorate.gateway.resources import step_groups
 from quorate.gateway.resources.catalogue import CALLS

@@ -22,8 +22,8 @@ FUNCTION_LINES_MAX = 50
 NEW_FEATURES = "*"  # All that are not listed. They may not import each other.
 LAYERS = {
     "values": (
-        "sharded_dict", "sorted_records", "queue_patterns", "payloads", "step_values", "model",
-        "new_task", "bodies", "packing",
+        "rule_versions", "sharded_dict", "sorted_records", "queue_patterns", "payloads",
+        "step_values", "model", "new_task", "bodies", "packing",
         "events", "event_history", "commands", "queries", "paging", "scope", "descriptions",
     ),
     "records": ("records",),

@@ -20,9 +20,9 @@ from quorate.cluster.state_machine.machine import Applied, StateMachine
 from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask, Policy
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm, Offer, Register
 from quorate.cluster.state_machine.tasks.commands import Complete, Submit
-from quorate.cluster.state_machine.versions import NEWEST_VERSION
 from quorate.node.runtime import Tidier
 
 ENTRY_COMMANDS = 100

@@ -12,7 +12,8 @@ from quorate.cluster.errors import WireError
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.packing import REFERENCE, pack_reference
-from quorate.cluster.state_machine.payloads import STORED_FROM, Stored
+from quorate.cluster.state_machine.payloads import Stored
+from quorate.cluster.state_machine.rule_versions import STORED_FROM
 from quorate.cluster.transport.wire import FRAME_BYTES_MAX, Channel
 
 # Heartbeats share the connection, so little is requested at a time.

@@ -24,7 +24,8 @@ from quorate.cluster.state_machine.commands import Command, Tick
 from quorate.cluster.state_machine.disk.part import SetDiskQuota
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.memory import disk_quota
-from quorate.cluster.state_machine.records.disk_use import DISK_QUOTA_FROM, RESERVED_BYTES, room_of
+from quorate.cluster.state_machine.records.disk_use import RESERVED_BYTES, room_of
+from quorate.cluster.state_machine.rule_versions import DISK_QUOTA_FROM
 from quorate.cluster.state_machine.state import State
 
 logger = logging.getLogger(__name__)

@@ -14,8 +14,8 @@ from dataclasses import replace
 from quorate.cluster.replication.status import View
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.records.workers import Worker
+from quorate.cluster.state_machine.rule_versions import WHOLE_LEASES_FROM
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat
-from quorate.cluster.state_machine.tasks.leases import WHOLE_LEASES_FROM
 
 ROUNDS_PER_INTERVAL = 20  # Of the workers' heartbeats.
 ROUND_SECONDS_MAX = 0.25

@@ -15,7 +15,7 @@ from quorate.cluster.errors import ChangeRefused, UnsupportedVersion
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.versions import NEWEST_VERSION
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 
 _LOOK_SECONDS = 0.1
 FIRST_VERSION = 1  # The state machine version of a new cluster, before the first leader raises it.

@@ -22,8 +22,8 @@ from quorate.cluster.state_machine.archiving.part import SetArchive
 from quorate.cluster.state_machine.commands import Command, Tick
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.records.archive import ARCHIVE_FROM, ArchiveSettings
-from quorate.cluster.state_machine.records.idempotency import KEY_RETENTION_FROM
+from quorate.cluster.state_machine.records.archive import ArchiveSettings
+from quorate.cluster.state_machine.rule_versions import ARCHIVE_FROM, KEY_RETENTION_FROM
 from quorate.cluster.state_machine.scheduling.commands import ResumeNode, SuspendNode
 from quorate.cluster.state_machine.tasks.commands import SetKeyRetention
 from quorate.cluster.state_machine.tasks.queries import GetCounts

@@ -38,7 +38,7 @@ from quorate.cluster.snapshots.sender import SnapshotSender
 from quorate.cluster.snapshots.turns import IDLE, WAITING, WRITING, SnapshotTurns
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.memory.disk_quota import stored_bytes
-from quorate.cluster.state_machine.payloads import STORED_FROM
+from quorate.cluster.state_machine.rule_versions import STORED_FROM
 
 logger = logging.getLogger(__name__)
 

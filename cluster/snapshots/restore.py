@@ -29,7 +29,7 @@ from quorate.cluster.snapshots.targets import write_errors
 from quorate.cluster.state_machine import new_cluster
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.payloads import Stored
-from quorate.cluster.state_machine.versions import NEWEST_VERSION
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 
 # A directory with only these entries counts as empty. These entries can exist on a new disk, or in
 # the directory of a node that never ran.

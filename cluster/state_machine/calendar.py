@@ -18,16 +18,12 @@ from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.parts import Correction
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.registry import UPKEEP, handles
+from quorate.cluster.state_machine.rule_versions import DATES_FROM, SET_BACKS_FROM
 from quorate.cluster.state_machine.scope import (
     all_queues,
 )
 from quorate.cluster.state_machine.state import State
 
-# The first state machine version in which `run_at` dates use calendar time, not wall time.
-DATES_FROM = 3
-SET_BACKS_FROM = 4  # The first version that remembers from where the clocks were set back.
-# The first version that marks past dates. With a positive offset, they can be ahead of wall time.
-PAST_DATES_FROM = 4
 SET_BACKS_MAX = 8
 SET_BACK_MS_MIN = 1_000  # A smaller difference is not remembered.
 

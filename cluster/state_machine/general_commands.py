@@ -8,10 +8,9 @@ from quorate.cluster.state_machine import timers
 from quorate.cluster.state_machine.commands import NoteChange, Noted, Signed, Tick, Ticked
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.registry import REGISTRY, UPKEEP, handles
+from quorate.cluster.state_machine.rule_versions import SIGNED_FROM
 from quorate.cluster.state_machine.scope import all_queues
 from quorate.cluster.state_machine.state import State
-
-SIGNED_FROM = 3  # The first state machine version whose events say who caused them.
 
 
 @handles(Tick, code=12, since=1, traffic=UPKEEP, scope=all_queues, describe=all_fields)

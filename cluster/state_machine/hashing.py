@@ -18,6 +18,7 @@ from quorate.cluster.state_machine.commands import Noted, Refused, Ticked
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.flow_control.commands import SettingsChanged
 from quorate.cluster.state_machine.operations.commands import Started
+from quorate.cluster.state_machine.rule_versions import HASHED_CODES_FROM
 from quorate.cluster.state_machine.schedules.commands import ScheduleChanged
 from quorate.cluster.state_machine.scheduling.commands import (
     Draining,
@@ -35,12 +36,10 @@ from quorate.cluster.state_machine.tasks.commands import (
     SubmittedTask,
 )
 
-CODES_FROM: Final = 4  # The first state machine version whose hash covers no messages.
-
 
 def hashed_values(version: int, replies: Sequence[Any], events: Sequence[Event]) -> list[Any]:
     """The plain values to hash for an entry, after which the state has this *version*."""
-    if version >= CODES_FROM:
+    if version >= HASHED_CODES_FROM:
         return [[_code(reply) for reply in replies], list(map(_event_codes, events))]
     return [_released_replies(replies), [_released_event(event) for event in events]]
 

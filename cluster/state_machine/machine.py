@@ -36,6 +36,7 @@ from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.sizes import UNBOUNDED_BYTES
 from quorate.cluster.state_machine.records.tasks import EntryStamp
+from quorate.cluster.state_machine.rule_versions import TERMS_FROM
 from quorate.cluster.state_machine.scheduling import scheduler
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.statistics import sampling
@@ -44,7 +45,6 @@ A = TypeVar("A")
 
 NOTHING_LOADED: Mapping[Stored, bytes] = MappingProxyType({})
 HASH_BYTES = 16
-TERMS_FROM = 4  # The first state machine version that records where terms start.
 TERMS_MAX = 256  # For how many terms it does so.
 
 

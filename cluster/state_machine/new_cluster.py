@@ -9,8 +9,9 @@ from __future__ import annotations
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance
-from quorate.cluster.state_machine.records.maintenance import MAINTENANCE_FROM, Stop
+from quorate.cluster.state_machine.records.maintenance import Stop
 from quorate.cluster.state_machine.records.tasks import EntryStamp
+from quorate.cluster.state_machine.rule_versions import MAINTENANCE_FROM
 
 # The new log index and lease token are at least this much higher than those in the backup.
 LEAP = 1_000_000_000

@@ -16,11 +16,9 @@ from typing import Any, Final, NamedTuple, TypeAlias
 import msgpack
 from mypy_extensions import mypyc_attr
 
-STORED_FROM: Final = 4  # The first state machine version that keeps bodies outside the state.
 INLINE_BYTES_MAX: Final = 512  # A larger body is `Stored`.
 DIGEST_BYTES: Final = 16
 
-LARGE_FROM: Final = 4  # The first state machine version with uploads.
 
 JSON = "application/json"
 MSGPACK = "application/msgpack"

@@ -18,13 +18,7 @@ from quorate.cluster.state_machine.event_history import Ring
 from quorate.cluster.state_machine.events import EVENT_ERROR_MAX, Event
 from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.parts import Parts
-from quorate.cluster.state_machine.payloads import (
-    INLINE_BYTES_MAX,
-    STORED_FROM,
-    Body,
-    Payload,
-    Stored,
-)
+from quorate.cluster.state_machine.payloads import INLINE_BYTES_MAX, Body, Payload, Stored
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.archive import Archive, Found, TaskClass
 from quorate.cluster.state_machine.records.disk_use import DiskUse
@@ -41,6 +35,7 @@ from quorate.cluster.state_machine.records.unique_tasks import UniqueTasks
 from quorate.cluster.state_machine.records.worker_groups import WorkerGroups
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.records.workflows import Workflows
+from quorate.cluster.state_machine.rule_versions import STORED_FROM
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 Q = TypeVar("Q")
@@ -128,7 +123,7 @@ class State:
         # that receives a snapshot can tell whether the snapshot continues its own history.
         self.term_starts: tuple[tuple[int, int], ...] = ()
         self.set_backs: tuple[tuple[int, int, bool], ...] = ()  # See `calendar.SetBack`.
-        self.machine_version = 1  # The state machine version in use: see `versions.py`.
+        self.machine_version = 1  # The state machine version in use: see `rule_versions.py`.
         self.namespaces: dict[str, Namespace] = {}
         self.specs = SharedSpecs()
         self.flow = FlowControl()

@@ -8,7 +8,6 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import Final, NamedTuple
 
-STEPS_FROM: Final = 4  # The first state machine version with steps, dependencies and notifications.
 STEPS_MAX: Final = 20_000  # For each task.
 STEPS_BYTES_MAX: Final = 16 << 20  # The names and outcomes of a task's steps.
 # A stored body counts with this part of its size, so a worker loads at most 1 GiB for a task.
@@ -23,7 +22,6 @@ WARNING_CHARACTERS_MAX: Final = 1_000
 # The versions of the rules by which workers replay. A workflow keeps its version until it restarts.
 FIRST_REPLAY: Final = 1  # That of Quorate 0.3.0.
 NEWEST_REPLAY: Final = 2
-REPLAY_FROM: Final = 5  # The first state machine version that has `NEWEST_REPLAY`.
 
 # Only the cluster adds steps with this name or these prefixes.
 CANCEL: Final = "cancel"

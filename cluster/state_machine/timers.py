@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from quorate.cluster.state_machine.flow_control import usage
+from quorate.cluster.state_machine.rule_versions import HALVING_FROM
 from quorate.cluster.state_machine.scheduling import former_isolation, isolation, scheduler
 from quorate.cluster.state_machine.state import State, by_timer
-from quorate.cluster.state_machine.tasks import suspects
 
 UNITS_MAX = 1_000
 
@@ -42,7 +42,7 @@ def next_cluster_ms(state: State) -> int | None:
         return _earliest(state, deadlines, None)
     # A scheduler pass that the last entry has not finished is due now.
     next_ms = state.now.cluster_ms if state.groups.fresh else None
-    if state.groups.reserved and state.machine_version >= suspects.HALVING_FROM:
+    if state.groups.reserved and state.machine_version >= HALVING_FROM:
         next_ms = _earlier(next_ms, isolation.next_ms(state))
     limiter = state.flow.timers.first
     if limiter is not None and limiter.timer is not None:
@@ -106,7 +106,7 @@ def _open_limiters(state: State) -> None:
 
 def _lease(state: State) -> None:
     """Lease the tasks that can start now, also those that may have crashed a worker."""
-    is_halving = state.machine_version >= suspects.HALVING_FROM
+    is_halving = state.machine_version >= HALVING_FROM
     if state.groups.reserved and is_halving:
         isolation.end_reservations(state)
     scheduler.match(state)

@@ -54,7 +54,7 @@ class Greeting(NamedTuple):
     http: str
     # A value that is unique for each connection. It begins with a random id of the sending process.
     nonce: str
-    # The newest state machine version that the sender supports: see `state_machine/versions.py`.
+    # The newest state machine version that the sender supports: see `rule_versions.py`.
     machine_version: int
 
     @property

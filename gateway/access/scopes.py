@@ -32,13 +32,13 @@ from quorate.cluster.state_machine.new_task import (
 )
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.type_options import (
-    HIDDEN_OPTIONS_FROM,
     META_LEFT_OUT,
     NOTIFY_LEFT_OUT,
     QUEUE_LEFT_OUT,
     OptionsByType,
     hidden_option_error,
 )
+from quorate.cluster.state_machine.rule_versions import HIDDEN_OPTIONS_FROM
 from quorate.cluster.state_machine.scheduling.queries import GetWorker
 from quorate.cluster.state_machine.scope import (
     AddsTasks,

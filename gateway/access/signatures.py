@@ -6,12 +6,11 @@ from dataclasses import replace
 from typing import Any, TypeVar
 
 from quorate.cluster.state_machine.commands import Command, Signed
-from quorate.cluster.state_machine.general_commands import SIGNED_FROM
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, Extras, NewTask
 from quorate.cluster.state_machine.queue_patterns import Patterns
+from quorate.cluster.state_machine.rule_versions import DUPLICATE_SCOPES_FROM, SIGNED_FROM
 from quorate.cluster.state_machine.scope import new_tasks
-from quorate.cluster.state_machine.tasks.duplicates import SCOPES_FROM
 from quorate.cluster.state_machine.workflows.commands import AddSteps
 from quorate.gateway.access.callers import Caller
 
@@ -31,7 +30,9 @@ def signed(command: Command[R], caller: Caller, *, rules: int) -> Command[R]:
     """
     declared = COMMANDS[type(command)]
     if declared.scope is new_tasks or (isinstance(command, AddSteps) and command.tasks):
-        return _signed_tasks(command, caller.name, caller.queues if rules >= SCOPES_FROM else None)
+        return _signed_tasks(
+            command, caller.name, caller.queues if rules >= DUPLICATE_SCOPES_FROM else None
+        )
     return Signed(command, caller.name) if declared.is_signed and rules >= SIGNED_FROM else command
 
 

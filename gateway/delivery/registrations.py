@@ -19,10 +19,10 @@ from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.model import WorkerStatus
 from quorate.cluster.state_machine.new_task import TypeOptions
+from quorate.cluster.state_machine.rule_versions import OPTIONS_KEPT_FROM, REPLAY_FROM, STEPS_FROM
 from quorate.cluster.state_machine.scheduling.commands import Register, SetTypeOptions
 from quorate.cluster.state_machine.scheduling.queries import GetTypeOptions, GetWorker, WorkerView
-from quorate.cluster.state_machine.scheduling.workers import OPTIONS_KEPT_FROM
-from quorate.cluster.state_machine.step_values import FIRST_REPLAY, REPLAY_FROM, STEPS_FROM
+from quorate.cluster.state_machine.step_values import FIRST_REPLAY
 from quorate.gateway.schema.outcomes import after_step
 
 LOOK_SECONDS = 0.25

@@ -28,9 +28,9 @@ from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Consistency
 from quorate.cluster.state_machine.commands import Command, Refusal, Refused
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.model import Lease, WorkerStatus
+from quorate.cluster.state_machine.rule_versions import AHEAD_FROM
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Offer
 from quorate.cluster.state_machine.scheduling.queries import GetWorker, HeldLeases, WorkerLeases
-from quorate.cluster.state_machine.scheduling.workers import AHEAD_FROM
 from quorate.gateway import time_slices
 from quorate.gateway.delivery.cleanups import Cleanups, until_committed
 from quorate.gateway.delivery.lease_reads import read_leases

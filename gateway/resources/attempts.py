@@ -12,9 +12,16 @@ from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily, M
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.results import Committed
 from quorate.cluster.state_machine.model import SLOTS_MAX
-from quorate.cluster.state_machine.payloads import LARGE_FROM
 from quorate.cluster.state_machine.records.durations import BOUNDS_MS, Plain
-from quorate.cluster.state_machine.step_values import REPLAY_FROM, STEPS_FROM
+from quorate.cluster.state_machine.rule_versions import (
+    BATCHES_FROM,
+    CHOSEN_RETRIES_FROM,
+    EXCEPTIONS_KEPT_FROM,
+    LARGE_FROM,
+    REPLAY_FROM,
+    STEPS_FROM,
+    UNSTARTED_RETRIED_FROM,
+)
 from quorate.cluster.state_machine.tasks.commands import (
     Accepted,
     Complete,
@@ -22,12 +29,6 @@ from quorate.cluster.state_machine.tasks.commands import (
     Fail,
     Release,
     Report,
-)
-from quorate.cluster.state_machine.tasks.exceptions import KEPT_FROM as EXCEPTIONS_KEPT_FROM
-from quorate.cluster.state_machine.tasks.outcomes import (
-    BATCHES_FROM,
-    CHOSEN_RETRIES_FROM,
-    UNSTARTED_RETRIED_FROM,
 )
 from quorate.cluster.state_machine.tasks.queries import ListDurations
 from quorate.gateway.access.roles import WORK

@@ -7,7 +7,6 @@ from typing import Annotated, Literal, TypedDict
 from prometheus_client.core import Metric
 
 from quorate.cluster.constants import PAUSED_TENANTS_MAX
-from quorate.cluster.state_machine.flow_control.changes import FLOW_CONTROL_FROM
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, ResumeLimit, SetLimit
 from quorate.cluster.state_machine.flow_control.queries import (
     GetLimit,
@@ -17,6 +16,7 @@ from quorate.cluster.state_machine.flow_control.queries import (
 )
 from quorate.cluster.state_machine.owners.disowning import Kind
 from quorate.cluster.state_machine.records.settings import LimitSettings
+from quorate.cluster.state_machine.rule_versions import FLOW_CONTROL_FROM
 from quorate.gateway.access.permits import current_caller
 from quorate.gateway.access.roles import OPERATE, READ
 from quorate.gateway.resources import owners

@@ -13,7 +13,8 @@ from quorate.cluster.state_machine.commands import Command, Noted, Refused
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance, EndMaintenance
 from quorate.cluster.state_machine.maintenance.part import GetMaintenance, MaintenanceView
 from quorate.cluster.state_machine.maintenance.refused_types import AcceptType, RefuseType
-from quorate.cluster.state_machine.records.maintenance import MAINTENANCE_FROM, Stop
+from quorate.cluster.state_machine.records.maintenance import Stop
+from quorate.cluster.state_machine.rule_versions import MAINTENANCE_FROM
 from quorate.gateway.access.roles import ADMIN, READ
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import ALL_QUEUES, EMPTY_BODY, Feature, Resource, members_of

@@ -8,6 +8,7 @@ from typing import Any
 
 from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
 from quorate.cluster.state_machine.new_task import NewTask
+from quorate.cluster.state_machine.rule_versions import STEPS_FROM
 from quorate.cluster.state_machine.step_values import (
     AFTER_EXCEPTION,
     AFTER_FAILURE,
@@ -17,7 +18,6 @@ from quorate.cluster.state_machine.step_values import (
     FIRST_REPLAY,
     NEWEST_REPLAY,
     SIGNAL_PREFIX,
-    STEPS_FROM,
     WARNING_CHARACTERS_MAX,
     WARNINGS_MAX,
 )

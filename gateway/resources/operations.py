@@ -16,7 +16,7 @@ from quorate.cluster.state_machine.operations.queries import (
     OperationView,
 )
 from quorate.cluster.state_machine.operations.records import OperationKind
-from quorate.cluster.state_machine.records.maintenance import MAINTENANCE_FROM
+from quorate.cluster.state_machine.rule_versions import MAINTENANCE_FROM
 from quorate.gateway.access.roles import OPERATE, READ
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import EMPTY_BODY, OWN_QUEUES, Feature, Resource, path_id

@@ -18,7 +18,6 @@ from quorate.cluster.state_machine.output.commands import (
     BATCH_VALUES_MAX,
     OFFSET_MAX,
     OUTPUT_BYTES_MAX,
-    OUTPUT_FROM,
     Appended,
     Emit,
     KeepLogs,
@@ -32,6 +31,7 @@ from quorate.cluster.state_machine.output.queries import (
 )
 from quorate.cluster.state_machine.records.sources import Source
 from quorate.cluster.state_machine.records.streams import size_of
+from quorate.cluster.state_machine.rule_versions import OUTPUT_FROM
 from quorate.cluster.state_machine.searches.queries import GetTask, TaskView
 from quorate.gateway.access.roles import READ, SUBMIT, WORK
 from quorate.gateway.resources.attempts import LEASE_TOKEN

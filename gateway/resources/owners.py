@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Annotated, TypedDict
 
 from quorate.cluster.state_machine.owners.disowning import Disown, Kind
-from quorate.cluster.state_machine.records.owners import OWNERS_FROM, OWNERS_MAX, Owners
+from quorate.cluster.state_machine.records.owners import OWNERS_MAX, Owners
+from quorate.cluster.state_machine.rule_versions import OWNERS_FROM
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import Feature, members_of
 from quorate.gateway.schema.outcomes import write_headers

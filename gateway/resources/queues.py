@@ -11,12 +11,12 @@ from typing import Annotated, TypedDict
 from prometheus_client.core import GaugeMetricFamily, Metric
 
 from quorate.cluster.constants import LENGTH_MAX, TENANTS_WEIGHTED_MAX, WEIGHT_MAX
-from quorate.cluster.state_machine.flow_control.changes import FLOW_CONTROL_FROM
 from quorate.cluster.state_machine.flow_control.commands import SetQueue
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
 from quorate.cluster.state_machine.owners.disowning import Kind
 from quorate.cluster.state_machine.records.settings import QueueSettings
+from quorate.cluster.state_machine.rule_versions import FLOW_CONTROL_FROM
 from quorate.cluster.state_machine.scheduling.commands import PauseQueue, ResumeQueue
 from quorate.cluster.state_machine.scheduling.queries import GetQueue, ListQueues, QueueView
 from quorate.cluster.state_machine.tasks.queries import GetCounts

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from typing import Annotated, NotRequired, TypedDict, cast
 
-from quorate.cluster.state_machine.step_values import STEPS_FROM
+from quorate.cluster.state_machine.rule_versions import DISCARDED_SIGNALS_FROM, STEPS_FROM
 from quorate.cluster.state_machine.tasks.commands import Retry
-from quorate.cluster.state_machine.tasks.later_signals import DISCARDING_FROM
 from quorate.cluster.state_machine.workflows.queries import GetLaterSignals
 from quorate.gateway.access.roles import OPERATE, READ
 from quorate.gateway.resources.tasks import TASK_ID, moved
@@ -72,7 +71,7 @@ async def retry(call: Call, task_id: str, body: Members) -> Reply[RetriedTaskRes
         return cast("Reply[RetriedTaskResponse]", await moved(call, Retry(task_id)))
     await call.service.check_rules(STEPS_FROM, "a retry from a step")
     if discards:
-        await call.service.check_rules(DISCARDING_FROM, "discarding signals")
+        await call.service.check_rules(DISCARDED_SIGNALS_FROM, "discarding signals")
     # An ended task takes no signals, so the retry finds the same ones.
     later = (await call.service.read(GetLaterSignals(task_id, start), queries.FRESH)).value
     names = [] if later is None else list(later.names)

@@ -13,8 +13,8 @@ from quorate.cluster.cron import without_wrapping
 from quorate.cluster.schedule_times import check_cron, moments, zone_of
 from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.owners.disowning import Kind
+from quorate.cluster.state_machine.rule_versions import SCHEDULES_FROM
 from quorate.cluster.state_machine.schedules.commands import (
-    SCHEDULES_FROM,
     DeleteSchedule,
     PauseSchedule,
     PutSchedule,

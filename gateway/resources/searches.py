@@ -16,12 +16,12 @@ from typing import Annotated, Any, NamedTuple, TypedDict, TypeVar
 from quorate.cluster.results import Answered, Consistency
 from quorate.cluster.state_machine.event_queries import GetEventSpan
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.operations.bulk_operations import FILTERS_FROM
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.error_patterns import pattern_of
-from quorate.cluster.state_machine.records.task_filter import ANY_TASK, DAMAGED_FROM, TaskFilter
+from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
+from quorate.cluster.state_machine.rule_versions import DAMAGED_FROM, FILTERS_FROM, STEPS_FROM
 from quorate.cluster.state_machine.searches.failures import (
     FAILURE_STEP_MS,
     FailureGroup,
@@ -29,7 +29,6 @@ from quorate.cluster.state_machine.searches.failures import (
     joined,
 )
 from quorate.cluster.state_machine.searches.queries import CountTasks, DeadPage, ListTasks, TaskPage
-from quorate.cluster.state_machine.step_values import STEPS_FROM
 from quorate.gateway import time_slices
 from quorate.gateway.access.roles import OPERATE, READ
 from quorate.gateway.resources import workers

@@ -6,7 +6,8 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import NamedTuple, TypeVar
 
-from quorate.cluster.state_machine.records.statistics import RANGES_MS, STATISTICS_FROM
+from quorate.cluster.state_machine.records.statistics import RANGES_MS
+from quorate.cluster.state_machine.rule_versions import STATISTICS_FROM
 from quorate.cluster.state_machine.statistics.queries import GetStatistics, TableView
 from quorate.gateway.access.permits import renewed_caller
 from quorate.gateway.access.roles import READ

@@ -16,14 +16,8 @@ import msgspec
 from quorate.cluster.results import Committed
 from quorate.cluster.state_machine.bodies import BodiesMissing
 from quorate.cluster.state_machine.commands import Refused
-from quorate.cluster.state_machine.step_values import (
-    FIRST_REPLAY,
-    OPEN,
-    REPLAY_FROM,
-    STEPS_FROM,
-    StepCursor,
-    StepPage,
-)
+from quorate.cluster.state_machine.rule_versions import REPLAY_FROM, STEPS_FROM
+from quorate.cluster.state_machine.step_values import FIRST_REPLAY, OPEN, StepCursor, StepPage
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewAttempt, NewStep
 from quorate.cluster.state_machine.workflows.queries import GetSteps
 from quorate.gateway.access.permits import renewed_caller

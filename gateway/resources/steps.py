@@ -6,11 +6,10 @@ import re
 from typing import Annotated, Literal, NotRequired, TypedDict, cast
 
 from quorate.cluster.state_machine.model import FINAL
+from quorate.cluster.state_machine.rule_versions import REPLAY_FROM, STEPS_FROM
 from quorate.cluster.state_machine.step_values import (
     FIRST_REPLAY,
-    REPLAY_FROM,
     SIGNAL_PREFIX,
-    STEPS_FROM,
     STEPS_MAX,
     StepCursor,
     StepPage,

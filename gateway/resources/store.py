@@ -15,8 +15,8 @@ from prometheus_client.core import Metric
 from quorate.cluster.results import Answered, Consistency
 from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
 from quorate.cluster.state_machine.records.store import MISSING, Store
+from quorate.cluster.state_machine.rule_versions import STORE_FROM
 from quorate.cluster.state_machine.store.commands import (
-    STORE_FROM,
     TTL_SECONDS_MAX,
     VALUE_BYTES_MAX,
     ClearBucket,

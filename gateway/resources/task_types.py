@@ -6,10 +6,9 @@ from dataclasses import replace
 from typing import Annotated, TypedDict
 
 from quorate.cluster.state_machine.new_task import TypeOptions
+from quorate.cluster.state_machine.rule_versions import OPTIONS_KEPT_FROM, STEPS_FROM
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.scheduling.queries import GetTypeOptions
-from quorate.cluster.state_machine.scheduling.workers import OPTIONS_KEPT_FROM
-from quorate.cluster.state_machine.step_values import STEPS_FROM
 from quorate.gateway.access.permits import current_caller, may_name
 from quorate.gateway.access.roles import OPERATE, Role
 from quorate.gateway.routing.calls import Call

@@ -22,8 +22,8 @@ from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.records.archive import Archive
 from quorate.cluster.state_machine.records.idempotency import KEYS_MAX, Keys
 from quorate.cluster.state_machine.records.sizes import KEY_BYTES
+from quorate.cluster.state_machine.rule_versions import STEPS_FROM
 from quorate.cluster.state_machine.searches.queries import GetStatus, GetTask, TaskView
-from quorate.cluster.state_machine.step_values import STEPS_FROM
 from quorate.cluster.state_machine.tasks.commands import (
     Accepted,
     Cancel,

@@ -9,8 +9,8 @@ from prometheus_client.core import Metric
 
 from quorate.cluster.constants import CHUNK_BYTES, CHUNKS_MAX
 from quorate.cluster.results import Answered
-from quorate.cluster.state_machine.payloads import LARGE_FROM
 from quorate.cluster.state_machine.records.uploads import Uploads
+from quorate.cluster.state_machine.rule_versions import LARGE_FROM
 from quorate.cluster.state_machine.tasks.uploads import disk_bytes
 from quorate.cluster.state_machine.uploads.changes import AddChunk, DropUpload
 from quorate.cluster.state_machine.uploads.queries import Chunk, GetChunk

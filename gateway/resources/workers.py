@@ -8,7 +8,15 @@ from prometheus_client.core import Metric
 
 from quorate.cluster.constants import DEFAULT_QUEUE
 from quorate.cluster.state_machine.model import AHEAD_TYPES_MAX, SLOTS_MAX, WorkerStatus
-from quorate.cluster.state_machine.payloads import LARGE_FROM
+from quorate.cluster.state_machine.rule_versions import (
+    BATCHES_FROM,
+    BLOCKED_SLOTS_FROM,
+    CODE_VERSIONS_FROM,
+    HALVING_FROM,
+    LARGE_FROM,
+    REPLAY_FROM,
+    STEPS_FROM,
+)
 from quorate.cluster.state_machine.scheduling.commands import (
     Drain,
     Heartbeat,
@@ -17,16 +25,8 @@ from quorate.cluster.state_machine.scheduling.commands import (
     SetTypeOptions,
 )
 from quorate.cluster.state_machine.scheduling.queries import GetWorker, ListWorkers, WorkerView
-from quorate.cluster.state_machine.scheduling.workers import BLOCKED_SLOTS_FROM, CODE_VERSIONS_FROM
-from quorate.cluster.state_machine.step_values import (
-    FIRST_REPLAY,
-    NEWEST_REPLAY,
-    REPLAY_FROM,
-    STEPS_FROM,
-)
-from quorate.cluster.state_machine.tasks.outcomes import BATCHES_FROM
+from quorate.cluster.state_machine.step_values import FIRST_REPLAY, NEWEST_REPLAY
 from quorate.cluster.state_machine.tasks.queries import GetCounts
-from quorate.cluster.state_machine.tasks.suspects import HALVING_FROM
 from quorate.gateway import time_slices
 from quorate.gateway.access.roles import OPERATE, READ, WORK
 from quorate.gateway.access.scopes import unknown_worker

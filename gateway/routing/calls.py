@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 from aiohttp import web
 from msgspec import Struct
 
-from quorate.cluster.state_machine.payloads import LARGE_FROM
+from quorate.cluster.state_machine.rule_versions import LARGE_FROM
 from quorate.gateway.access.permits import renewed_caller
 from quorate.gateway.schema.bulk import LINES, decode_bulk
 from quorate.gateway.schema.problems import FieldError, Problem, invalid, too_large

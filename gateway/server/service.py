@@ -16,9 +16,9 @@ from quorate.cluster.replication.upgrade import FIRST_VERSION
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Answered, Committed, Consistency
 from quorate.cluster.state_machine.commands import Command, NoteChange, Refused
 from quorate.cluster.state_machine.event_queries import GetEventSpan
-from quorate.cluster.state_machine.general_commands import SIGNED_FROM
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.rule_versions import SIGNED_FROM
 from quorate.cluster.state_machine.tasks.commands import Submit, SubmitEach
 from quorate.gateway import time_slices
 from quorate.gateway.access import scopes

@@ -32,8 +32,8 @@ from quorate.cluster.state_machine.new_task import (
     spec_as_submitted,
     without_defaults,
 )
-from quorate.cluster.state_machine.payloads import LARGE_FROM, read_ticket
-from quorate.cluster.state_machine.scheduling.workers import OPTIONS_KEPT_FROM
+from quorate.cluster.state_machine.payloads import read_ticket
+from quorate.cluster.state_machine.rule_versions import LARGE_FROM, OPTIONS_KEPT_FROM
 from quorate.gateway.schema.bulk import BATCH_TASKS_MAX
 from quorate.gateway.schema.problems import (
     ERRORS_MAX,

@@ -14,8 +14,8 @@ from msgspec import Struct
 
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.new_task import NewTask
+from quorate.cluster.state_machine.rule_versions import SUBMIT_EACH_FROM
 from quorate.cluster.state_machine.tasks.commands import SubmitEach, SubmittedTask
-from quorate.cluster.state_machine.tasks.submissions import SUBMIT_EACH_FROM
 from quorate.gateway.access.permits import current_caller
 from quorate.gateway.access.roles import Roles
 from quorate.gateway.resources.tasks import with_receipt

@@ -25,7 +25,8 @@ from quorate.cluster.state_machine.new_task import (
     Unique,
     UniqueAmong,
 )
-from quorate.cluster.state_machine.step_values import DEPENDENCIES_MAX, STEPS_FROM
+from quorate.cluster.state_machine.rule_versions import STEPS_FROM
+from quorate.cluster.state_machine.step_values import DEPENDENCIES_MAX
 from quorate.gateway.access.permits import may_name
 from quorate.gateway.validation import field_types
 from quorate.gateway.validation.field_types import (

@@ -19,6 +19,7 @@ from quorate.cluster.state_machine.commands import Command, RaiseVersion, Refuse
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Policy
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import (
     BeginTerm,
     Heartbeat,
@@ -35,7 +36,6 @@ from quorate.cluster.state_machine.tasks.commands import (
     Retry,
     Submit,
 )
-from quorate.cluster.state_machine.versions import NEWEST_VERSION
 
 NODES = ("node1", "node2", "node3")
 STEP_MS = 10

@@ -12,9 +12,9 @@ from quorate.chaos.checkers import CHECKERS, WORKFLOW_PROMISES, Evidence, check
 from quorate.chaos.checkers.evidence import ENDED, EVERYONE, REPLACED, STOPPED, Fault, Sight
 from quorate.chaos.checkers.verdicts import Status, worst
 from quorate.chaos.lab.history import Row, Type
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import Leave
 from quorate.cluster.state_machine.tasks.commands import Cancel, Retry
-from quorate.cluster.state_machine.versions import NEWEST_VERSION
 from tests.chaos.staged_runs import StagedRun
 
 KNOWN = {checker.name: checker for checker in CHECKERS}

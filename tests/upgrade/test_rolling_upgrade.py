@@ -15,7 +15,7 @@ import pytest
 from quorate.chaos.checkers import Evidence, check
 from quorate.chaos.experiments.sheet import PROMISES
 from quorate.cluster.errors import QuorateError
-from quorate.cluster.state_machine.versions import NEWEST_VERSION
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from tests.crash.conftest import Report
 from tests.ports import next_base
 from tests.upgrade.conftest import releases

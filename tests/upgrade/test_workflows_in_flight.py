@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from quorate.cluster.state_machine.versions import NEWEST_VERSION
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.gateway import Client
 from quorate.node.local.child_process import QUORATE
 from tests.upgrade import workflows_of_0_3_0 as workflows

@@ -44,5 +44,5 @@ def _bundles_unlimited(stack: ExitStack) -> None:
 
 @planted("turns-per-worker", removes="tenants take turns at a shared limit", profile=PROFILE)
 def _turns_per_worker(stack: ExitStack) -> None:
-    replace(stack, agenda, "TURNS_FROM", lambda version: version + 1)
+    replace(stack, agenda, "TENANT_TURNS_FROM", lambda version: version + 1)
     replace(stack, lines, "LINE_MIN", lambda _: 1_000)

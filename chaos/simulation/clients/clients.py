@@ -20,7 +20,6 @@ from quorate.cluster.errors import BodyUnavailable, NotCaughtUp, NotCommitted
 from quorate.cluster.replica import Replica
 from quorate.cluster.results import Consistency
 from quorate.cluster.state_machine.commands import Command
-from quorate.cluster.state_machine.flow_control.changes import FLOW_CONTROL_FROM
 from quorate.cluster.state_machine.new_task import (
     NO_EXTRAS,
     Backoff,
@@ -34,6 +33,7 @@ from quorate.cluster.state_machine.new_task import (
     UniqueAmong,
 )
 from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.rule_versions import FLOW_CONTROL_FROM
 from quorate.cluster.state_machine.scheduling.commands import Register
 from quorate.cluster.state_machine.searches.queries import DeadPage, GetTask, TaskPage
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Submit

@@ -13,8 +13,8 @@ from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, SetLimit, SetQueue
 from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.owners.disowning import Disown, Kind
-from quorate.cluster.state_machine.records.owners import OWNERS_FROM
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS, LimitSettings, QueueSettings
+from quorate.cluster.state_machine.rule_versions import OWNERS_FROM
 from quorate.cluster.state_machine.schedules.commands import DeleteSchedule, PutSchedule
 from quorate.cluster.state_machine.schedules.records import Definition, Timing
 

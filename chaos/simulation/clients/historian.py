@@ -18,8 +18,9 @@ from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
-from quorate.cluster.state_machine.records.archive import ARCHIVE_FROM, Found
+from quorate.cluster.state_machine.records.archive import Found
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.rule_versions import ARCHIVE_FROM
 from quorate.cluster.state_machine.searches.queries import CountTasks, GetTask, ListDead, ListTasks
 from quorate.cluster.state_machine.tasks.commands import (
     Cancel,

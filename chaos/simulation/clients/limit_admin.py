@@ -11,14 +11,12 @@ from typing import Any
 from quorate.chaos.simulation.clients.clients import LIMITS, QUEUES, TENANTS, Client
 from quorate.cluster.constants import DEFAULT_QUEUE
 from quorate.cluster.state_machine.commands import Command
-from quorate.cluster.state_machine.flow_control.changes import FLOW_CONTROL_FROM
 from quorate.cluster.state_machine.flow_control.commands import (
     DeleteLimit,
     ResumeLimit,
     SetLimit,
     SetQueue,
 )
-from quorate.cluster.state_machine.flow_control.pauses import PAUSES_FROM
 from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Unique, UniqueAmong
 from quorate.cluster.state_machine.records.settings import (
     NO_SETTINGS,
@@ -26,8 +24,12 @@ from quorate.cluster.state_machine.records.settings import (
     QueueSettings,
     Rate,
 )
+from quorate.cluster.state_machine.rule_versions import (
+    DUPLICATE_SCOPES_FROM,
+    FLOW_CONTROL_FROM,
+    PAUSES_FROM,
+)
 from quorate.cluster.state_machine.tasks.commands import Cancel, SetKeyRetention, Submit
-from quorate.cluster.state_machine.tasks.duplicates import SCOPES_FROM
 
 
 class LimitAdmin(Client):
@@ -53,7 +55,7 @@ class LimitAdmin(Client):
                 await self._send(ResumeLimit(LIMITS[0], self.dice.choice((None, *TENANTS))))
 
     async def _choose_names(self) -> None:
-        while not self.knows(SCOPES_FROM):
+        while not self.knows(DUPLICATE_SCOPES_FROM):
             await self.rest(self.pause_seconds)
         while True:
             await self.rest(self.pause_seconds)

@@ -16,8 +16,8 @@ from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.new_task import NewTask, Policy, TaskSpec, TypeOptions
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
-from quorate.cluster.state_machine.records.archive import ARCHIVE_FROM
-from quorate.cluster.state_machine.records.task_filter import DAMAGED_FROM, TaskFilter
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.rule_versions import ARCHIVE_FROM, DAMAGED_FROM
 from quorate.cluster.state_machine.schedules.commands import PutSchedule
 from quorate.cluster.state_machine.schedules.records import Definition, Timing
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions

@@ -7,8 +7,9 @@ from quorate.chaos.simulation.clients.programs import WORKFLOW
 from quorate.chaos.simulation.clients.worker import Worker
 from quorate.chaos.simulation.history import Outcome, RequestKind
 from quorate.cluster.state_machine.model import Lease
-from quorate.cluster.state_machine.output.commands import OUTPUT_FROM, Emit, KeepLogs
+from quorate.cluster.state_machine.output.commands import Emit, KeepLogs
 from quorate.cluster.state_machine.output.queries import BEGINNING, GetLogs, GetOutput
+from quorate.cluster.state_machine.rule_versions import OUTPUT_FROM
 
 REPEATED = 0.2  # The share of batches that are sent again although they were answered.
 SKIPPED = 0.1  # The share of batches that are dropped unsent, as if the handler were too fast.

@@ -9,8 +9,8 @@ from quorate.chaos.simulation.clients.clients import QUEUES, TYPES, Client
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.new_task import Policy, TaskSpec
 from quorate.cluster.state_machine.records.type_options import QUEUE_LEFT_OUT
+from quorate.cluster.state_machine.rule_versions import SCHEDULES_FROM
 from quorate.cluster.state_machine.schedules.commands import (
-    SCHEDULES_FROM,
     DeleteSchedule,
     PauseSchedule,
     PutSchedule,

@@ -12,7 +12,7 @@ from quorate.chaos.simulation.clients.worker import Worker
 from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.model import Lease
 from quorate.cluster.state_machine.new_task import Extras, NewTask, Policy, TaskSpec
-from quorate.cluster.state_machine.payloads import LARGE_FROM
+from quorate.cluster.state_machine.rule_versions import LARGE_FROM
 from quorate.cluster.state_machine.tasks.commands import Complete, Submit
 from quorate.cluster.state_machine.uploads.changes import AddChunk, DropUpload, Uploaded
 from quorate.cluster.state_machine.uploads.queries import GetChunk

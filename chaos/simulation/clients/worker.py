@@ -20,6 +20,7 @@ from quorate.chaos.simulation.hosts.node import SimulatedNode
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.model import Lease
 from quorate.cluster.state_machine.new_task import TypeOptions
+from quorate.cluster.state_machine.rule_versions import REPLAY_FROM, STEPS_FROM
 from quorate.cluster.state_machine.scheduling.commands import (
     Heartbeat,
     Leave,
@@ -30,7 +31,7 @@ from quorate.cluster.state_machine.scheduling.commands import (
     SetTypeOptions,
 )
 from quorate.cluster.state_machine.scheduling.queries import WorkerLeases
-from quorate.cluster.state_machine.step_values import FIRST_REPLAY, REPLAY_FROM, STEPS_FROM
+from quorate.cluster.state_machine.step_values import FIRST_REPLAY
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Release, Report
 
 # How many tasks a worker prefetches beyond its slots. The worker asks for prefetching only in every

@@ -21,11 +21,10 @@ from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import NewTask, Notify, TypeOptions, Unique, UniqueAmong
 from quorate.cluster.state_machine.output.queries import GetOutput
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.rule_versions import DISCARDED_SIGNALS_FROM, STEPS_FROM
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.searches.queries import ListTasks
-from quorate.cluster.state_machine.step_values import STEPS_FROM
 from quorate.cluster.state_machine.tasks.commands import Cancel, Retry, Submit
-from quorate.cluster.state_machine.tasks.later_signals import DISCARDING_FROM
 from quorate.cluster.state_machine.workflows.commands import Restart, Signal
 from quorate.cluster.state_machine.workflows.queries import GetSteps
 
@@ -104,7 +103,7 @@ class WorkflowUser(Client):
             page = (await self.read(GetSteps(task_id))).value
             has_start = page is not None and page.steps and self.dice.random() < 0.4
             start = self.dice.choice(page.steps).name if has_start else None
-            discards = bool(start) and self.knows(DISCARDING_FROM) and self._count % 3 > 0
+            discards = bool(start) and self.knows(DISCARDED_SIGNALS_FROM) and self._count % 3 > 0
             await self._send(Retry(task_id, from_step=start, discards_signals=discards))
 
     async def _some_task(self, statuses: tuple[TaskStatus | None, ...]) -> list[str]:

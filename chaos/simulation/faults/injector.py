@@ -18,7 +18,7 @@ from quorate.chaos.simulation.faults.fault import Argument
 from quorate.chaos.simulation.faults.late_damage import damage_then_replace, damage_then_restart
 from quorate.chaos.simulation.faults.upkeep import fail_upkeep
 from quorate.chaos.simulation.hosts.network import Link
-from quorate.cluster.state_machine.versions import NEWEST_VERSION
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 
 if TYPE_CHECKING:
     from quorate.chaos.simulation.hosts.cluster import Cluster

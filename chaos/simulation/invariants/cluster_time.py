@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, NamedTuple
 from quorate.chaos.simulation.hosts.clock import World
 from quorate.chaos.simulation.hosts.host import EPOCH_MS
 from quorate.cluster.raft.engine import Engine
-from quorate.cluster.state_machine.calendar import DATES_FROM, SET_BACKS_FROM
 from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.rule_versions import DATES_FROM, SET_BACKS_FROM
 
 if TYPE_CHECKING:
     from quorate.chaos.simulation.hosts.node import SimulatedNode

@@ -25,6 +25,7 @@ from quorate.cluster.state_machine.records.sizes import task_bytes
 from quorate.cluster.state_machine.records.store import Store
 from quorate.cluster.state_machine.records.tasks import Task, is_dead_letter
 from quorate.cluster.state_machine.records.uploads import Uploads
+from quorate.cluster.state_machine.rule_versions import NOTIFICATION_ROOM_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import uploads
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Report, Submit
@@ -130,7 +131,7 @@ class DiskPromises:
             yield from _evictions(before, after, events)
             if len(answered) == 1:
                 yield from _admission(before, after, room, *answered[0])
-            if len(answered) == 1 and state.machine_version >= notification_room.ROOM_FROM:
+            if len(answered) == 1 and state.machine_version >= NOTIFICATION_ROOM_FROM:
                 yield from _notifying_starts(before, after, max(room, self._room))
 
     def _archive_evictions(self, answered: Sequence[tuple[Command[Any], Any]]) -> Iterator[Finding]:

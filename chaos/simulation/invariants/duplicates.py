@@ -12,13 +12,13 @@ from quorate.cluster.state_machine.commands import Command, Refusal, Refused, Ti
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.new_task import Idempotency, NewTask
+from quorate.cluster.state_machine.rule_versions import CANCELLED_UNIQUE_FROM, DUPLICATE_SCOPES_FROM
 from quorate.cluster.state_machine.tasks.commands import (
     SetKeyRetention,
     Submit,
     Submitted,
     SubmittedTask,
 )
-from quorate.cluster.state_machine.tasks.duplicates import CANCELLING_FROM, SCOPES_FROM
 
 Finding = tuple[str, str]  # The violated rule, and a description of the violation.
 # An idempotency key, and the queues that its submitter sees. In the simulation, submitters that
@@ -80,7 +80,7 @@ class DuplicatePromises:
                 yield "one key, one task", f"{reply.detail}, but none of these keys conflicts"
             return
         for task, answer in zip(command.tasks, reply.tasks, strict=True):
-            if not answer.is_duplicate and self._version >= SCOPES_FROM:
+            if not answer.is_duplicate and self._version >= DUPLICATE_SCOPES_FROM:
                 self._tenants[task.id] = task.spec.tenant
             elif answer.task_id != task.id and answer.task_id in self._queues:
                 yield from self._check_duplicate(task, answer.task_id, command.visible)
@@ -134,7 +134,7 @@ class DuplicatePromises:
         self._queues[task_id] = event.queue
         # Completed and expired tasks may also be removed by their retention.
         is_deleted = event.kind == "removed" and event.status not in ("completed", "expired")
-        if event.kind == "cancel_requested" and self._version >= CANCELLING_FROM:
+        if event.kind == "cancel_requested" and self._version >= CANCELLED_UNIQUE_FROM:
             self._cancelling.add(task_id)
         elif event.kind in ("completed", "failed", "cancelled", "expired", "removed"):
             self._cancelling.discard(task_id)

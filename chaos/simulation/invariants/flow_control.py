@@ -21,7 +21,6 @@ from quorate.cluster.state_machine.flow_control.commands import (
     SetQueue,
     SettingsChanged,
 )
-from quorate.cluster.state_machine.flow_control.savings import SAVINGS_FROM
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.new_task import (
     DEFAULT_NAMESPACE,
@@ -36,7 +35,7 @@ from quorate.cluster.state_machine.records.settings import (
     QueueSettings,
     Rate,
 )
-from quorate.cluster.state_machine.tasks.duplicates import CANCELLING_FROM
+from quorate.cluster.state_machine.rule_versions import CANCELLED_UNIQUE_FROM, SAVINGS_FROM
 
 Finding = tuple[str, str]  # The violated rule, and a description of the violation.
 Answered = Sequence[tuple[Command[Any], Any]]  # An entry's commands with their replies.
@@ -193,7 +192,7 @@ class FlowPromises:
         if unique is None:
             return
         key = new.identity
-        dying = self._cancelling if self._machine.version >= CANCELLING_FROM else set()
+        dying = self._cancelling if self._machine.version >= CANCELLED_UNIQUE_FROM else set()
         others = [task_id for task_id in self._unfinished[key] if task_id not in dying]
         if unique.among is UniqueAmong.WAITING:
             others = [task_id for task_id in others if task_id not in self._running]

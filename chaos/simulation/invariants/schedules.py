@@ -12,22 +12,19 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from quorate.chaos.simulation.invariants.overruns import GoingRuns
-from quorate.cluster.state_machine.calendar import SET_BACKS_FROM, set_backs
+from quorate.cluster.state_machine.calendar import set_backs
 from quorate.cluster.state_machine.commands import Command, SetCalendar
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.maintenance.mode import EndMaintenance
 from quorate.cluster.state_machine.model import FINAL, TaskStatus
+from quorate.cluster.state_machine.rule_versions import BACKLOG_FROM, SET_BACKS_FROM
 from quorate.cluster.state_machine.schedules.commands import (
     PutSchedule,
     RunSchedule,
     ScheduleChanged,
 )
-from quorate.cluster.state_machine.schedules.due_occurrences import (
-    BACKLOG_FROM,
-    FULL_PAUSE_MS,
-    OVERLAPPED,
-)
+from quorate.cluster.state_machine.schedules.due_occurrences import FULL_PAUSE_MS, OVERLAPPED
 from quorate.cluster.state_machine.schedules.records import (
     SET_BACK_MS,
     CatchUp,

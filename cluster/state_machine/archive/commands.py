@@ -8,8 +8,9 @@ from typing import Any, ClassVar
 from quorate.cluster.state_machine.archive import lookups, rows, terms
 from quorate.cluster.state_machine.commands import Command, R_co
 from quorate.cluster.state_machine.queries import Query
-from quorate.cluster.state_machine.records.archive import ARCHIVE_FROM, Found
+from quorate.cluster.state_machine.records.archive import Found
 from quorate.cluster.state_machine.registry import REGISTRY, UPKEEP, answers, handles
+from quorate.cluster.state_machine.rule_versions import ARCHIVE_FROM
 from quorate.cluster.state_machine.scope import Hides, all_queues
 from quorate.cluster.state_machine.state import State
 

@@ -11,9 +11,9 @@ from quorate.cluster.state_machine.commands import Command, Noted
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.queries import Query
-from quorate.cluster.state_machine.records.archive import ARCHIVE_FROM
 from quorate.cluster.state_machine.records.tasks import steps_of
 from quorate.cluster.state_machine.registry import UPKEEP, answers, handles
+from quorate.cluster.state_machine.rule_versions import ARCHIVE_FROM
 from quorate.cluster.state_machine.scope import Hides, all_queues
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import OPEN

@@ -20,8 +20,9 @@ from quorate.cluster.state_machine.operations.records import Operation, Operatio
 from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.archive import KEYS, Block
-from quorate.cluster.state_machine.records.task_filter import DAMAGED_FROM, TaskFilter
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.registry import UPKEEP, answers, handles
+from quorate.cluster.state_machine.rule_versions import DAMAGED_FROM
 from quorate.cluster.state_machine.scope import Hides, all_queues
 from quorate.cluster.state_machine.state import State
 

@@ -26,7 +26,6 @@ from quorate.cluster.state_machine.parts import (
     batches,
 )
 from quorate.cluster.state_machine.records.archive import (
-    ARCHIVE_FROM,
     DEFAULT_SETTINGS,
     Archive,
     ArchiveSection,
@@ -37,6 +36,7 @@ from quorate.cluster.state_machine.records.archive import (
 from quorate.cluster.state_machine.records.archive_index import IndexPage
 from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.registry import UPKEEP, handles
+from quorate.cluster.state_machine.rule_versions import ARCHIVE_FROM
 from quorate.cluster.state_machine.scope import all_queues
 from quorate.cluster.state_machine.state import State
 

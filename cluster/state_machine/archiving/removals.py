@@ -24,16 +24,9 @@ from quorate.cluster.state_machine.memory import disk_quota, quota
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import Query
-from quorate.cluster.state_machine.records.archive import (
-    ARCHIVE_FROM,
-    BOUNDED_FROM,
-    DEAD,
-    KEYS,
-    NEVER,
-    Block,
-    Found,
-)
+from quorate.cluster.state_machine.records.archive import DEAD, KEYS, NEVER, Block, Found
 from quorate.cluster.state_machine.registry import UPKEEP, answers, handles
+from quorate.cluster.state_machine.rule_versions import ARCHIVE_FROM, BOUNDED_BLOCKS_FROM
 from quorate.cluster.state_machine.scope import Hides, all_queues
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import restoring
@@ -136,7 +129,12 @@ class RestoreRows(Command[Noted]):
 
 
 @handles(
-    RestoreRows, code=62, since=BOUNDED_FROM, traffic=UPKEEP, scope=all_queues, describe=all_fields
+    RestoreRows,
+    code=62,
+    since=BOUNDED_BLOCKS_FROM,
+    traffic=UPKEEP,
+    scope=all_queues,
+    describe=all_fields,
 )
 def restore_rows(state: State, _command: RestoreRows) -> Noted:
     """Skip the rows that have left their block since the leader read them."""
@@ -211,7 +209,7 @@ def expire(
     """Remove the expired rows of the first blocks. With *rewrites*, also rewrite them early."""
     now_ms, changes = state.now.wall_ms, []
     # An oversized block that only needs a rewrite waits for newer rules, or for room in memory.
-    may_restore = state.machine_version >= BOUNDED_FROM and not quota.is_memory_short(state)
+    may_restore = state.machine_version >= BOUNDED_BLOCKS_FROM and not quota.is_memory_short(state)
     ready = (b for b in due if may_restore or b.expires_ms <= now_ms or not _is_oversized(b))
     for block in _for_one_command(ready, query, BLOCKS_MAX):
         with _blaming(block):
@@ -260,7 +258,7 @@ def _evicted(
     """The first rows of *queue* that have *need* bytes, and more if the rest could not be freed."""
     left, evicted = _left(block, columns), []
     surplus = 0
-    if need > 0 and (state.machine_version < BOUNDED_FROM or quota.is_memory_short(state)):
+    if need > 0 and (state.machine_version < BOUNDED_BLOCKS_FROM or quota.is_memory_short(state)):
         surplus = sum([len(columns.rows[at]) for at in left]) - REWRITTEN_BYTES_MAX
     for at in left:
         if max(need, surplus) > 0 and queue in (None, rows.label_of(columns.rows[at])[1].queue):

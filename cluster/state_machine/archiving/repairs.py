@@ -15,9 +15,10 @@ from quorate.cluster.state_machine.archiving import removals
 from quorate.cluster.state_machine.commands import Command, Noted
 from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import Query
-from quorate.cluster.state_machine.records.archive import BOUNDED_FROM, KEYS, Block
+from quorate.cluster.state_machine.records.archive import KEYS, Block
 from quorate.cluster.state_machine.records.archive_index import IndexPage
 from quorate.cluster.state_machine.registry import UPKEEP, answers, handles
+from quorate.cluster.state_machine.rule_versions import BOUNDED_BLOCKS_FROM
 from quorate.cluster.state_machine.scope import Hides, all_queues
 from quorate.cluster.state_machine.state import State
 
@@ -41,7 +42,12 @@ def _described(command: RebuildPage) -> dict[str, int]:
 
 
 @handles(
-    RebuildPage, code=64, since=BOUNDED_FROM, traffic=UPKEEP, scope=all_queues, describe=_described
+    RebuildPage,
+    code=64,
+    since=BOUNDED_BLOCKS_FROM,
+    traffic=UPKEEP,
+    scope=all_queues,
+    describe=_described,
 )
 def rebuild_page(state: State, command: RebuildPage) -> Noted:
     """Change nothing if the page has gone or has been shortened since the leader read it."""
@@ -83,7 +89,7 @@ def plan_repairs(state: State, query: PlanRepairs) -> Command[Noted] | None:
     )
     plan = removals.PlanRemovals((), query.is_paused)
     command = removals.expire(state, plan, due, rewrites=True)
-    if command is None and state.machine_version >= BOUNDED_FROM:
+    if command is None and state.machine_version >= BOUNDED_BLOCKS_FROM:
         return next(_rebuilt_pages(state, lost), None)
     return command
 

@@ -19,8 +19,6 @@ from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.packing import Packer
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.archive import (
-    ARCHIVE_FROM,
-    BOUNDED_FROM,
     DEAD,
     KEYS,
     NEVER,
@@ -33,6 +31,7 @@ from quorate.cluster.state_machine.records.steps import children_of
 from quorate.cluster.state_machine.records.store import Store
 from quorate.cluster.state_machine.records.task_index import PAGE_BITS
 from quorate.cluster.state_machine.records.tasks import Task, is_dead_letter, steps_of
+from quorate.cluster.state_machine.rule_versions import ARCHIVE_FROM, BOUNDED_BLOCKS_FROM
 from quorate.cluster.state_machine.schedules.records import Schedules
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import transitions
@@ -127,7 +126,7 @@ def _waits_for_eviction(state: State) -> bool:
     But dead letters must not be evicted from a full memory while the archive has other tasks.
     """
     is_resting = state.now.wall_ms < state.archive.rests_until_ms
-    if state.machine_version < BOUNDED_FROM:
+    if state.machine_version < BOUNDED_BLOCKS_FROM:
         return False
     if not is_resting and disk_quota.used(state) <= state.disk.room:
         return False
@@ -251,7 +250,7 @@ def _seal(state: State, section: int) -> None:
         _note_last_run(state, task)
         transitions.leave_memory(state, task)
         _store_large_bodies(state, task)
-        if state.machine_version >= BOUNDED_FROM:
+        if state.machine_version >= BOUNDED_BLOCKS_FROM:
             room -= len(rows.pack(Packer(), task, rows.pack_spec(task.spec.plain)))
     if tasks:
         block = _block_of(state, section, tasks)
@@ -267,7 +266,7 @@ def _rest(state: State, block: Block, tasks: list[Task]) -> None:
     An evicted block leaves the files only after a snapshot. No submission has brought these bytes,
     so nothing else limits how fast they come.
     """
-    if state.machine_version >= BOUNDED_FROM and disk_quota.excess(state) > 0:
+    if state.machine_version >= BOUNDED_BLOCKS_FROM and disk_quota.excess(state) > 0:
         growth = block.body.size - sum([sizes.task_bytes(task) for task in tasks])
         bytes_a_ms = max(1, min(state.disk.room, _REST_BYTES_MAX) // _REST_MS)
         if growth > 0:

@@ -21,24 +21,19 @@ from quorate.cluster.state_machine.records.limit_registry import (
     tenant_limiter,
 )
 from quorate.cluster.state_machine.records.limiters import Limiter
-from quorate.cluster.state_machine.records.owners import (
-    OWNERS_FROM,
-    Owners,
-    claim,
-    described,
-)
+from quorate.cluster.state_machine.records.owners import Owners, claim, described
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS
 from quorate.cluster.state_machine.records.sub_queues import Head, LimitedSubQueue, SubQueue
 from quorate.cluster.state_machine.records.tasks import SharedSpec
 from quorate.cluster.state_machine.registry import UPKEEP, handles
+from quorate.cluster.state_machine.rule_versions import FLOW_CONTROL_FROM, OWNERS_FROM
 from quorate.cluster.state_machine.scope import (
     all_queues,
     of_queue,
 )
 from quorate.cluster.state_machine.state import State
 
-FLOW_CONTROL_FROM = 3  # The first state machine version with limits, tenants and keys.
 LIMITS_MAX = 10_000  # The maximum number of limits across all namespaces.
 SET_QUEUES_MAX = 10_000  # How many queues of a namespace may have settings.
 

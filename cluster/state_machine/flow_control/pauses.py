@@ -7,7 +7,6 @@ task that began them. Running tasks go on.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Final
 
 from quorate.cluster.state_machine.commands import Noted, Refusal, Refused
 from quorate.cluster.state_machine.descriptions import all_fields
@@ -18,10 +17,9 @@ from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.limit_registry import Limit, Pause
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.registry import UPKEEP, handles
+from quorate.cluster.state_machine.rule_versions import PAUSES_FROM
 from quorate.cluster.state_machine.scope import all_queues
 from quorate.cluster.state_machine.state import State
-
-PAUSES_FROM: Final = 4  # The first state machine version with pauses.
 
 
 def begin(state: State, task: Task, name: str, duration_ms: int) -> Refused | None:

@@ -17,7 +17,7 @@ Saved units are idle, so they are saved only where a task could starve:
 
 from __future__ import annotations
 
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from quorate.cluster.state_machine.flow_control import lines
 from quorate.cluster.state_machine.memory import notification_room
@@ -34,9 +34,8 @@ from quorate.cluster.state_machine.records.sub_queues import (
     SubQueue,
 )
 from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.rule_versions import SAVINGS_FROM
 from quorate.cluster.state_machine.state import State
-
-SAVINGS_FROM: Final = 4  # The first state machine version that saves units.
 
 
 class Saving(NamedTuple):

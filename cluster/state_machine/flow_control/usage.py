@@ -11,14 +11,11 @@ from operator import attrgetter
 from typing import Final
 
 from quorate.cluster.state_machine.flow_control import lines
-from quorate.cluster.state_machine.flow_control.savings import SAVINGS_FROM
 from quorate.cluster.state_machine.records.limiters import Limiter, Waiter
 from quorate.cluster.state_machine.records.sub_queues import Head, QueuePartition
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
+from quorate.cluster.state_machine.rule_versions import LINES_FROM, REOPENING_FROM, SAVINGS_FROM
 from quorate.cluster.state_machine.state import State
-
-LINES_FROM: Final = 4  # The first state machine version that opens a line from the front.
-REOPENING_FROM: Final = 4  # Earlier versions reopen a postponed limiter too often, as released.
 
 _by_name: Final = attrgetter("name")
 

@@ -14,8 +14,9 @@ from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.commands import Command, Noted
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.operations.records import Operations
-from quorate.cluster.state_machine.records.maintenance import MAINTENANCE_FROM, Stop
+from quorate.cluster.state_machine.records.maintenance import Stop
 from quorate.cluster.state_machine.registry import UPKEEP, handles
+from quorate.cluster.state_machine.rule_versions import MAINTENANCE_FROM
 from quorate.cluster.state_machine.scope import all_queues
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, transitions

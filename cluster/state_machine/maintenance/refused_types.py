@@ -8,8 +8,9 @@ from typing import ClassVar
 from quorate.cluster.state_machine.commands import Command, Noted, Refusal, Refused
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.maintenance.mode import stop_now
-from quorate.cluster.state_machine.records.maintenance import MAINTENANCE_FROM, REFUSED_TYPES_MAX
+from quorate.cluster.state_machine.records.maintenance import REFUSED_TYPES_MAX
 from quorate.cluster.state_machine.registry import UPKEEP, handles
+from quorate.cluster.state_machine.rule_versions import MAINTENANCE_FROM
 from quorate.cluster.state_machine.scope import all_queues
 from quorate.cluster.state_machine.state import State
 

@@ -13,9 +13,9 @@ from quorate.cluster.state_machine.memory import disk_quota
 from quorate.cluster.state_machine.model import COMPLETED
 from quorate.cluster.state_machine.parts import Contents, Loading, Part, Section
 from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.rule_versions import NOTIFICATION_ROOM_FROM
 from quorate.cluster.state_machine.state import State
 
-ROOM_FROM: Final = 5  # The first state machine version that keeps room for notifications.
 # With notifications, unfinished tasks may fill this many sixteenths of a quota. That is more than
 # submissions may, so a full cluster drains, and less than what would evict all dead letters.
 SIXTEENTHS: Final = 13
@@ -37,7 +37,7 @@ class Notifying:
 
 def holds_back(state: State, task: Task) -> bool:
     """Whether *task* must not start now, because its notification might not fit."""
-    if task.spec.notify is None or state.machine_version < ROOM_FROM:
+    if task.spec.notify is None or state.machine_version < NOTIFICATION_ROOM_FROM:
         return False
     running = state.of(Notifying).running
     if _has_room(state, running + 1):
@@ -55,7 +55,7 @@ def leaves_out_meta(state: State, task: Task, meta_bytes: int) -> bool:
     """
     if meta_bytes <= SMALL_META_BYTES or task.status is COMPLETED:
         return False
-    return state.machine_version >= ROOM_FROM and not _has_room(state, 1)
+    return state.machine_version >= NOTIFICATION_ROOM_FROM and not _has_room(state, 1)
 
 
 def _has_room(state: State, count: int) -> bool:
@@ -69,7 +69,7 @@ def _has_room(state: State, count: int) -> bool:
 
 def note_submitted(state: State, notification: Task) -> None:
     """Remember a new notification."""
-    if state.machine_version >= ROOM_FROM:
+    if state.machine_version >= NOTIFICATION_ROOM_FROM:
         state.of(Notifying).newest = notification.spec.namespace, notification.id
 
 

@@ -19,11 +19,10 @@ from quorate.cluster.state_machine.memory import disk_quota
 from quorate.cluster.state_machine.model import by_sort_key
 from quorate.cluster.state_machine.new_task import NewTask, TaskSpec
 from quorate.cluster.state_machine.records import sizes
-from quorate.cluster.state_machine.records.archive import BOUNDED_FROM
-from quorate.cluster.state_machine.records.idempotency import KEY_RETENTION_FROM
 from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.store import Store
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
+from quorate.cluster.state_machine.rule_versions import BOUNDED_BLOCKS_FROM, KEY_RETENTION_FROM
 from quorate.cluster.state_machine.state import State
 
 _PARTS: Final = disk_quota.PARTS  # `memory_bytes_max` is divided into this many parts.
@@ -53,7 +52,7 @@ def claim(state: State, tasks: list[NewTask], *, keys: int, later: int = 0) -> R
             stored += len(new.payload)
         if new.spec.meta:
             with_meta[new.spec] = None
-    if with_meta and state.machine_version >= BOUNDED_FROM:
+    if with_meta and state.machine_version >= BOUNDED_BLOCKS_FROM:
         # A small request can make many specs, each with all the metadata of its type.
         later += sum([sizes.spec_bytes(each) for each in with_meta if not state.specs.find(each)])
     refused = claim_bytes(

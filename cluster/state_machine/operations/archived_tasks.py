@@ -23,12 +23,13 @@ from quorate.cluster.state_machine.operations.records import Operation, Operatio
 from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query
 from quorate.cluster.state_machine.records import sizes
-from quorate.cluster.state_machine.records.archive import ARCHIVE_FROM, Found
+from quorate.cluster.state_machine.records.archive import Found
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.task_index import Look, with_error
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.text_search import with_text
 from quorate.cluster.state_machine.registry import UPKEEP, answers, handles
+from quorate.cluster.state_machine.rule_versions import ARCHIVE_FROM
 from quorate.cluster.state_machine.scope import Hides, all_queues
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import restoring

@@ -29,10 +29,10 @@ from quorate.cluster.state_machine.operations.records import (
     OperationKind,
     Operations,
 )
-from quorate.cluster.state_machine.records.maintenance import MAINTENANCE_FROM
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.registry import UPKEEP, handles
+from quorate.cluster.state_machine.rule_versions import FILTERS_FROM, MAINTENANCE_FROM
 from quorate.cluster.state_machine.scope import (
     ChoosesName,
     Scope,
@@ -43,7 +43,6 @@ from quorate.cluster.state_machine.scope import (
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import retries, transitions
 
-FILTERS_FROM = 3  # The first state machine version with actions on tasks that match a filter.
 # One step of an operation may skip this many tasks. Skipping a task is cheaper than changing it.
 LOOKS_A_UNIT_MAX = 20
 

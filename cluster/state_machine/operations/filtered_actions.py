@@ -20,14 +20,12 @@ from quorate.cluster.state_machine.records.archive import TaskClass
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.task_index import Look
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
+from quorate.cluster.state_machine.rule_versions import SHORT_SEARCHES_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import cancellation, retries, steps, transitions
 
 CHANGES_A_STEP_MAX = 20
 EXAMINED_A_UNIT = 50  # Changing one task takes about as long as examining this many tasks.
-# From this state machine version on, an entry spends no more on searches for a text, an error or
-# metadata than one query does (`EXAMINED_MAX`).
-SHORT_SEARCHES_FROM = 4
 _SEARCH_FACTOR = 10
 
 

@@ -15,10 +15,10 @@ from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.operations.filtered_actions import ACTIONS, candidates, is_meant
 from quorate.cluster.state_machine.operations.records import Operation, Operations
-from quorate.cluster.state_machine.payloads import STORED_FROM
 from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query
 from quorate.cluster.state_machine.records import text_search
 from quorate.cluster.state_machine.registry import UPKEEP, answers, handles
+from quorate.cluster.state_machine.rule_versions import STORED_FROM
 from quorate.cluster.state_machine.scope import Hides, all_queues
 from quorate.cluster.state_machine.state import State
 

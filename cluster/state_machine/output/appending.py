@@ -16,7 +16,6 @@ from quorate.cluster.state_machine.output.commands import (
     LOGS_BYTES_MAX,
     OFFSET_MAX,
     OUTPUT_BYTES_MAX,
-    OUTPUT_FROM,
     Appended,
     Emit,
     KeepLogs,
@@ -26,6 +25,7 @@ from quorate.cluster.state_machine.records.sources import Source, Sources
 from quorate.cluster.state_machine.records.streams import Stream
 from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.registry import UPKEEP, handles
+from quorate.cluster.state_machine.rule_versions import OUTPUT_FROM
 from quorate.cluster.state_machine.scope import of_task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, step_output

@@ -11,7 +11,6 @@ from typing import ClassVar, NamedTuple
 from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 
-OUTPUT_FROM = 4  # The first state machine version that has these commands.
 OUTPUT_BYTES_MAX = 1 << 20  # For each task, as `Stream.size` counts it.
 LOGS_BYTES_MAX = 64 << 10
 BATCH_VALUES_MAX = 1_000

@@ -15,10 +15,11 @@ from quorate.cluster.state_machine.flow_control import changes as flow_control
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, SetQueue, unknown_limit
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.records.limit_registry import Limit
-from quorate.cluster.state_machine.records.owners import OWNERS_FROM, Owners
+from quorate.cluster.state_machine.records.owners import Owners
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS
 from quorate.cluster.state_machine.registry import UPKEEP, handles
+from quorate.cluster.state_machine.rule_versions import OWNERS_FROM
 from quorate.cluster.state_machine.schedules import changes as schedules
 from quorate.cluster.state_machine.schedules.commands import DeleteSchedule
 from quorate.cluster.state_machine.schedules.queries import GetSchedule

@@ -18,8 +18,6 @@ from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.records.archive_index import Index
 from quorate.cluster.state_machine.sorted_records import Ordered
 
-ARCHIVE_FROM: Final = 4  # The first state machine version with an archive.
-BOUNDED_FROM: Final = 5  # From this version on, blocks are bounded by their encoded size.
 NEVER: Final = 1 << 62
 # The numbers of two sections. Each higher one has the other tasks with a similar retention.
 KEYS: Final = 0

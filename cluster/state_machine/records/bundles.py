@@ -11,13 +11,11 @@ them does. That depends on the past, so snapshots store which limits are common.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final
 
 from quorate.cluster.state_machine.records.lane_bundles import attach_lane
 from quorate.cluster.state_machine.records.limit_registry import FlowControl, Limits
 from quorate.cluster.state_machine.records.sub_queues import Bundle, LimitedSubQueue, QueuePartition
 
-BUNDLES_FROM: Final = 4  # The first state machine version with bundles.
 BUNDLED_MIN = 8  # Fewer sub-queues of a type are not bundled.
 
 

@@ -18,7 +18,6 @@ from quorate.cluster.state_machine.records.tasks import Task, is_dead_letter
 from quorate.cluster.state_machine.records.workflows import SharedOutcome
 from quorate.cluster.state_machine.sorted_records import Ordered
 
-DISK_QUOTA_FROM: Final = 4  # The first state machine version with a disk quota.
 # The part of a quota that is kept free for the log, and for bodies that were removed since the last
 # snapshot. It is half of the quota at most.
 RESERVED_BYTES: Final = 512 << 20

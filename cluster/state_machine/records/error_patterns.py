@@ -5,7 +5,7 @@ contains a digit. So `no file 'a' for order 12` and `no file 'b' for order 7` ha
 Bulk actions select tasks by their pattern, so every node must compute the same pattern. The regular
 expressions therefore use ASCII mode, because Python versions differ in which other characters count
 as letters or digits. Any change to how patterns are computed needs a new state machine version
-(`versions.py`).
+(`rule_versions.py`).
 """
 
 from __future__ import annotations

@@ -20,7 +20,6 @@ from quorate.cluster.state_machine.sharded_dict import Table
 # How long a key is remembered after the submission, in wall time, unless `SetKeyRetention` has set
 # another time.
 REMEMBERED_MS = 86_400_000
-KEY_RETENTION_FROM = 4  # The first state machine version with `SetKeyRetention`.
 KEYS_MAX = 1_000_000  # The maximum number of keys in memory, across all namespaces.
 _SLOT_BYTES = 16  # Long enough that no two keys get the same hash.
 

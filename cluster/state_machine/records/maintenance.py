@@ -9,7 +9,6 @@ from typing import Final, NamedTuple
 
 from quorate.cluster.state_machine.commands import Refusal, Refused
 
-MAINTENANCE_FROM: Final = 5  # The first state machine version with these records.
 REFUSED_TYPES_MAX: Final = 1_000
 
 

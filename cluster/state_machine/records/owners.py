@@ -9,8 +9,8 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
+from quorate.cluster.state_machine.rule_versions import OWNERS_FROM
 
-OWNERS_FROM: Final = 4  # The first state machine version that records owners.
 OWNERS_MAX: Final = 100  # How many owners one item may have.
 
 Owners = tuple[str, ...]  # In a record, they are sorted and distinct.

@@ -7,8 +7,6 @@ it has acquired the lock on that key (see `records/keys.py`).
 
 from __future__ import annotations
 
-from typing import Final
-
 from quorate.cluster.state_machine.records.lane_bundles import attach_lane, leave_bundle
 from quorate.cluster.state_machine.records.limit_registry import FlowControl
 from quorate.cluster.state_machine.records.queues import Queue
@@ -23,10 +21,9 @@ from quorate.cluster.state_machine.records.sub_queues import (
     SuspectsKey,
 )
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
+from quorate.cluster.state_machine.rule_versions import RENEWED_PARTITIONS_FROM
 
 QueueKey = tuple[str, str]  # Namespace and queue.
-# The first state machine version in which an empty partition behaves exactly like a new one.
-RENEWED_FROM: Final = 4
 
 
 def partition_key(task: Task) -> PartitionKey:
@@ -89,7 +86,7 @@ class Ready:
 
         These lists must never stay empty, so the caller must add a task to a new one.
         """
-        if partition.limiters and not partition.count and self.version >= RENEWED_FROM:
+        if partition.limiters and not partition.count and self.version >= RENEWED_PARTITIONS_FROM:
             # Snapshots omit empty partitions, so this one must be as open as a new one would be.
             # It may still be closed by a limiter that is only reopened at the end of the entry.
             self.flow.attach(partition, partition.limiters)

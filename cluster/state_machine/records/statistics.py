@@ -14,7 +14,6 @@ import msgspec
 
 from quorate.cluster.state_machine.records.figures import Figures
 
-STATISTICS_FROM: Final = 4  # The first state machine version that keeps statistics.
 SAMPLE_MS: Final = 10_000
 OPEN_ROWS_MAX: Final = 1_000
 _MINUTE: Final = 60_000

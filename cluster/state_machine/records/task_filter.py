@@ -11,7 +11,6 @@ from quorate.cluster.state_machine.records.tasks import Task, steps_of
 
 Pair = tuple[str, str]
 
-DAMAGED_FROM = 5  # The first state machine version with the filter `is_damaged`.
 _FIRST_FIELDS = 10  # The fields of `TaskFilter` before `error`, which are always packed.
 _FIELDS_V3 = 15  # The number of fields that state machine version 3 has.
 

@@ -30,7 +30,6 @@ BYTES_MAX = 8 << 20
 QUEUE_LEFT_OUT: Final = LEFT_OUT_BITS["queue"]
 NOTIFY_LEFT_OUT: Final = LEFT_OUT_BITS["notify"]
 META_LEFT_OUT: Final = LEFT_OUT_BITS["meta"]
-HIDDEN_OPTIONS_FROM: Final = 5  # The first state machine version that checks `hidden_option`.
 
 # For each option of a type: its bit, whether `Policy` stores it, and its index in that record.
 _PLACES: Final = [

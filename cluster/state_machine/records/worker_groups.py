@@ -13,7 +13,7 @@ from collections.abc import Iterable
 from operator import attrgetter
 from typing import Final
 
-from quorate.cluster.state_machine.records.bundles import BUNDLES_FROM, bundle_new
+from quorate.cluster.state_machine.records.bundles import bundle_new
 from quorate.cluster.state_machine.records.precedence import next_of, started_first
 from quorate.cluster.state_machine.records.ready_tasks import QueueKey, Ready
 from quorate.cluster.state_machine.records.sub_queues import (
@@ -23,7 +23,6 @@ from quorate.cluster.state_machine.records.sub_queues import (
 )
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
 from quorate.cluster.state_machine.records.worker_pools import (
-    POOLS_FROM,
     Pool,
     PoolKey,
     Ranked,
@@ -31,6 +30,7 @@ from quorate.cluster.state_machine.records.worker_pools import (
     TeamKey,
 )
 from quorate.cluster.state_machine.records.workers import Worker, ability_tags
+from quorate.cluster.state_machine.rule_versions import BUNDLES_FROM, POOLS_FROM
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 # Namespace, queues, types, tags, and the node that the members are connected to.

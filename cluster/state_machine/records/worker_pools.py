@@ -23,8 +23,6 @@ if TYPE_CHECKING:
     from quorate.cluster.state_machine.records.sub_queues import QueuePartition, SubQueue
     from quorate.cluster.state_machine.records.worker_groups import WorkerGroup, WorkerNode
 
-# The first state machine version in which the scheduler serves a pool instead of all its groups.
-POOLS_FROM: Final = 4
 
 PoolKey = tuple[tuple[str, ...], str]  # Types and node.
 TeamKey = tuple[str, tuple[str, ...], tuple[str, ...], PoolKey]  # Namespace, queues, required tags.

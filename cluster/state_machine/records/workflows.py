@@ -11,8 +11,6 @@ from quorate.cluster.state_machine.records.steps import Step, StepOutcome
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.sorted_records import Ordered
 
-CHILDREN_KEPT_FROM: Final = 5  # The first state machine version that keeps failed children.
-
 _by_order: Final = attrgetter("order")
 
 

@@ -13,9 +13,9 @@ from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.owners import Owners, claim, described
 from quorate.cluster.state_machine.registry import UPKEEP, handles
+from quorate.cluster.state_machine.rule_versions import SCHEDULES_FROM
 from quorate.cluster.state_machine.schedules import due_occurrences
 from quorate.cluster.state_machine.schedules.commands import (
-    SCHEDULES_FROM,
     DeleteSchedule,
     PauseSchedule,
     PutSchedule,

@@ -15,8 +15,6 @@ from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, NewTask
 from quorate.cluster.state_machine.schedules.records import Definition
 from quorate.cluster.state_machine.tasks.commands import SubmittedTask
 
-SCHEDULES_FROM = 3  # The first state machine version with schedules.
-
 
 class ScheduleChanged(NamedTuple):
     """The reply to a successful change of a schedule."""

@@ -16,7 +16,12 @@ from quorate.cluster.state_machine.commands import Noted, Refusal, Refused
 from quorate.cluster.state_machine.model import due_ms
 from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.registry import UPKEEP, handles
-from quorate.cluster.state_machine.schedules.commands import SCHEDULES_FROM, Plan, PlanSchedules
+from quorate.cluster.state_machine.rule_versions import (
+    BACKLOG_FROM,
+    SCHEDULES_FROM,
+    TYPE_QUEUES_FROM,
+)
+from quorate.cluster.state_machine.schedules.commands import Plan, PlanSchedules
 from quorate.cluster.state_machine.schedules.records import (
     CatchUp,
     Overlap,
@@ -43,10 +48,7 @@ CAUGHT_UP_MAX: Mapping[CatchUp, int] = MappingProxyType(
 )
 # Handling an occurrence is slow, so it costs this many units of a log entry's work budget.
 UNITS = 8
-# The first state machine version in which a schedule's events have the queue of its task's type.
-TYPE_QUEUES_FROM = 4
 OVERLAPPED = "an earlier task has not ended"  # The usual reason for `schedule_skipped`.
-BACKLOG_FROM = 4  # The first state machine version in which a schedule has a backlog.
 
 
 @handles(

@@ -19,6 +19,7 @@ from quorate.cluster.state_machine.parts import (
     batches,
 )
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
+from quorate.cluster.state_machine.rule_versions import SET_BACKS_FROM
 from quorate.cluster.state_machine.schedules import due_occurrences
 from quorate.cluster.state_machine.schedules.invariants import check
 from quorate.cluster.state_machine.schedules.records import Definition, Overlap, Schedule, Schedules
@@ -77,7 +78,7 @@ def _calendar_changed(state: State, undone: list[Correction]) -> None:
     schedules = state.of(Schedules)
     for correction in undone:
         schedules.calendar_restored(correction)
-    is_sorted = state.machine_version >= calendar.SET_BACKS_FROM
+    is_sorted = state.machine_version >= SET_BACKS_FROM
     schedules.calendar_set_back(calendar.date_ms(state, state.now.wall_ms), is_sorted=is_sorted)
 
 

@@ -17,9 +17,9 @@ from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.sub_queues import Head, QueuePartition, SubQueue
 from quorate.cluster.state_machine.records.worker_groups import WorkerGroup
 from quorate.cluster.state_machine.records.worker_pools import Pool
+from quorate.cluster.state_machine.rule_versions import TENANT_TURNS_FROM
 from quorate.cluster.state_machine.state import State
 
-TURNS_FROM: Final = 4  # The first state machine version with turns across different workers.
 _AT_ONCE: Final = -(1 << 61)  # Lower than all sort keys.
 
 Source = SubQueue | WorkerGroup | Pool  # Its method `best` names the sub-queue to serve next.
@@ -133,13 +133,21 @@ class Agenda:
             self._push(self._key_of(sub_queue), at, sub_queue.queue, sub_queue.sort_key or 0)
 
     def _key_of(self, sub_queue: SubQueue) -> int | None:
-        return sub_queue.order if self._state.machine_version >= TURNS_FROM else sub_queue.sort_key
+        return (
+            sub_queue.order
+            if self._state.machine_version >= TENANT_TURNS_FROM
+            else sub_queue.sort_key
+        )
 
     def _push(self, key: int | None, at: int, queue: Queue | None, sort_key: int) -> None:
         """List an item. If it waits for its turn, its queue is looked at by *sort_key*."""
         if key is None:
             return
-        if queue is None or queue.tenants is None or self._state.machine_version < TURNS_FROM:
+        if (
+            queue is None
+            or queue.tenants is None
+            or self._state.machine_version < TENANT_TURNS_FROM
+        ):
             heappush(self._heap, (key, at))
             return
         turns = self._turns.get(queue)

@@ -28,10 +28,10 @@ from quorate.cluster.state_machine.records.tasks import key_of
 from quorate.cluster.state_machine.records.worker_groups import Profile, WorkerGroup, by_load
 from quorate.cluster.state_machine.records.worker_pools import Ranked, Ranking
 from quorate.cluster.state_machine.records.workers import Worker
+from quorate.cluster.state_machine.rule_versions import HALVING_FROM
 from quorate.cluster.state_machine.scheduling import former_isolation, isolation
 from quorate.cluster.state_machine.scheduling.scheduler import least_loaded
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import suspects
 
 
 def check(state: State) -> Iterator[str]:
@@ -301,7 +301,7 @@ def _suspects(state: State) -> Iterator[str]:
             and not sub_queue.partition.is_paused
             and isolation.is_admitted(state, sub_queue)
         ):
-            if state.machine_version >= suspects.HALVING_FROM:
+            if state.machine_version >= HALVING_FROM:
                 free = isolation.free_worker(state, sub_queue)
             else:
                 free = former_isolation.free_worker(state, isolation.groups_of(sub_queue))

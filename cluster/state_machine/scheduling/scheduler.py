@@ -21,8 +21,8 @@ from quorate.cluster.state_machine.records import keys
 from quorate.cluster.state_machine.records.sub_queues import Head, Lane, SubQueue
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.worker_groups import WorkerGroup, by_load
-from quorate.cluster.state_machine.records.worker_pools import POOLS_FROM
 from quorate.cluster.state_machine.records.workers import Worker
+from quorate.cluster.state_machine.rule_versions import HALVING_FROM, KEYS_AHEAD_FROM, POOLS_FROM
 from quorate.cluster.state_machine.scheduling import isolation
 from quorate.cluster.state_machine.scheduling.agenda import (
     Agenda,
@@ -31,14 +31,13 @@ from quorate.cluster.state_machine.scheduling.agenda import (
     without_pools,
 )
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import leases, suspects, transitions
+from quorate.cluster.state_machine.tasks import leases, transitions
 
 # The maximum number of leases per scheduler pass. It is reached only if one command frees slots on
 # many workers.
 LEASES_MAX = 1_000
 # Tasks with larger payloads are not prefetched, because sending them takes too long.
 AHEAD_BYTES_MAX: Final = 16 << 10
-KEYS_AHEAD_FROM: Final = 4  # The first state machine version that prefetches tasks with a key.
 AHEAD_EXPIRY_MS: Final = 1_000  # A task that expires within this time is not prefetched.
 
 # The task lists that are hidden in the current pass, each with the saving to which it yields.
@@ -178,7 +177,7 @@ def _hide(head: Head, saving: savings.Saving | None, hidden: _Hidden) -> None:
 
 def _suspect_before(state: State, task: Task, worker: Worker) -> Task | None:
     """The suspect (a task that may have crashed a worker) that goes before *task*, if any."""
-    if not state.ready.suspects or state.machine_version < suspects.HALVING_FROM:
+    if not state.ready.suspects or state.machine_version < HALVING_FROM:
         return None
     return isolation.ahead_of(state, task, worker)
 

@@ -8,10 +8,10 @@ from quorate.cluster.state_machine.model import SLOTS_MAX, TaskStatus, WorkerSta
 from quorate.cluster.state_machine.records.namespaces import by_number
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.workers import Worker
+from quorate.cluster.state_machine.rule_versions import AHEAD_FROM, HALVING_FROM
 from quorate.cluster.state_machine.scheduling import workers
-from quorate.cluster.state_machine.scheduling.workers import AHEAD_FROM
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import leases, suspects
+from quorate.cluster.state_machine.tasks import leases
 
 
 def check(state: State) -> Iterator[str]:
@@ -102,7 +102,7 @@ def _running_suspects(state: State) -> Iterator[str]:
         if not limits or worker.status is WorkerStatus.LOST:
             continue
         expected[worker.number] = limits
-        together = len(limits if state.machine_version >= suspects.HALVING_FROM else held)
+        together = len(limits if state.machine_version >= HALVING_FROM else held)
         if together > max(1, min(limits.values())):
             yield f"worker {worker.id} runs a suspect with {together - 1} other tasks"
     if state.groups.suspects_of != expected:

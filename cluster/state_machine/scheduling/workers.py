@@ -29,11 +29,21 @@ from quorate.cluster.state_machine.model import (
     WorkerStatus,
 )
 from quorate.cluster.state_machine.new_task import TypeOptions
-from quorate.cluster.state_machine.payloads import LARGE_FROM, STORED_FROM
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.registry import UPKEEP, handles
+from quorate.cluster.state_machine.rule_versions import (
+    AHEAD_FROM,
+    HALVING_FROM,
+    LARGE_FROM,
+    OPTIONS_KEPT_FROM,
+    REPLAY_FROM,
+    STEPS_FROM,
+    STORED_FROM,
+    SUSPECTS_FROM,
+    WHOLE_LEASES_FROM,
+)
 from quorate.cluster.state_machine.scheduling import former_isolation, scheduler
 from quorate.cluster.state_machine.scheduling.commands import (
     BeginTerm,
@@ -60,14 +70,9 @@ from quorate.cluster.state_machine.scope import (
     of_worker,
 )
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import FIRST_REPLAY, REPLAY_FROM, STEPS_FROM
+from quorate.cluster.state_machine.step_values import FIRST_REPLAY
 from quorate.cluster.state_machine.tasks import leases, overruns, suspects, transitions
 
-# The first state machine version in which heartbeats report blocked slots.
-BLOCKED_SLOTS_FROM: Final = 3
-# The first state machine version in which workers report their code version.
-CODE_VERSIONS_FROM: Final = 3
-AHEAD_FROM: Final = 3  # The first state machine version in which tasks are prefetched.
 LOST_REMEMBERED_MS: Final = 3_600_000  # How long a lost worker stays listed, in cluster time.
 LOST_REMEMBERED_MAX: Final = 1_000
 
@@ -122,9 +127,7 @@ def register(state: State, command: Register) -> Registered | Refused:
         epoch=-1,  # Lower than the epoch of any offer.
         number=state.newest_number,
         code_version=command.code_version,
-        has_child_processes=(
-            command.has_child_processes and state.machine_version >= suspects.HALVING_FROM
-        ),
+        has_child_processes=(command.has_child_processes and state.machine_version >= HALVING_FROM),
         runs_steps=runs_steps,
         takes_large=takes_large,
         replay=replay,
@@ -163,7 +166,7 @@ def offer(state: State, command: Offer) -> Offered | Refused:
             state.bytes_used -= sizes.ahead_bytes(worker)
             worker.ahead = command.ahead if command.is_standing else ()
             state.bytes_used += sizes.ahead_bytes(worker)
-        if command.slots > 0 and state.machine_version >= leases.WHOLE_LEASES_FROM:
+        if command.slots > 0 and state.machine_version >= WHOLE_LEASES_FROM:
             # An offer of 0 slots does not extend the session, because the gateway also makes such
             # an offer after the worker has disconnected.
             leases.renew(state, worker)
@@ -334,7 +337,7 @@ def remove_due(state: State) -> bool:
 def is_owed_time(state: State, worker: Worker) -> bool:
     """Whether an unresponsive worker got its newest task less than `lease_ms` ago."""
     task_id = next(reversed(worker.leases.values()), None)
-    if task_id is None or state.machine_version < leases.WHOLE_LEASES_FROM:
+    if task_id is None or state.machine_version < WHOLE_LEASES_FROM:
         return False
     run = state.namespaces[worker.namespace].tasks[task_id].run
     assert run is not None, "a running task must have a Run record"
@@ -359,9 +362,9 @@ def lose(state: State, worker: Worker) -> None:
     _retire(state, worker, WorkerStatus.LOST)
     overruns.end_all(state, worker)
     state.groups.suspects_of.pop(worker.number, None)
-    if state.machine_version >= suspects.HALVING_FROM:
+    if state.machine_version >= HALVING_FROM:
         suspects.charge(state, worker)
-    elif state.machine_version >= suspects.SUSPECTS_FROM:
+    elif state.machine_version >= SUSPECTS_FROM:
         former_isolation.charge(state, worker)
     state.happened_to_worker("worker_lost", worker)
 
@@ -374,10 +377,10 @@ def lose_delivery(state: State, task: Task) -> None:
     stays valid until the task is leased again.
     """
     run = transitions.run_of(state, task)
-    if state.machine_version >= suspects.HALVING_FROM:
+    if state.machine_version >= HALVING_FROM:
         suspects.lose_delivery(state, task, run)
         return
-    if state.machine_version >= suspects.SUSPECTS_FROM:
+    if state.machine_version >= SUSPECTS_FROM:
         former_isolation.lose_delivery(state, task, run)
         return
     run.killed += 1
@@ -444,10 +447,6 @@ def _lost(worker: Worker) -> Refused:
         f"worker {worker.id} was lost: its session has ended; register anew, under another id",
         ("worker_lost", worker.id),
     )
-
-
-# The first state machine version that stores the default options of task types.
-OPTIONS_KEPT_FROM: Final = 3
 
 
 @handles(

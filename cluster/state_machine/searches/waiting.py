@@ -14,10 +14,10 @@ from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.steps import Steps
 from quorate.cluster.state_machine.records.tasks import Run, SharedSpec, Task, key_of, steps_of
 from quorate.cluster.state_machine.records.worker_groups import WorkerGroup
+from quorate.cluster.state_machine.rule_versions import HALVING_FROM
 from quorate.cluster.state_machine.scheduling import isolation
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import FIRST_REPLAY, SIGNAL_PREFIX
-from quorate.cluster.state_machine.tasks.suspects import HALVING_FROM
 
 
 class Waiting(NamedTuple):

@@ -11,13 +11,8 @@ from typing import Final
 
 from quorate.cluster.state_machine.model import ARRIVALS_PER_MS, PENDING, PROCESSING
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
-from quorate.cluster.state_machine.records.statistics import (
-    OTHER,
-    SAMPLE_MS,
-    STATISTICS_FROM,
-    Rows,
-    row_in,
-)
+from quorate.cluster.state_machine.records.statistics import OTHER, SAMPLE_MS, Rows, row_in
+from quorate.cluster.state_machine.rule_versions import STATISTICS_FROM
 from quorate.cluster.state_machine.state import State
 
 QUEUES_MAX: Final = 2_000  # The tasks of further queues are counted together, without their age.

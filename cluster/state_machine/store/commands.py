@@ -8,7 +8,6 @@ from typing import ClassVar, Final
 from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.records.store import Receipt
 
-STORE_FROM: Final = 4  # The first state machine version with the store.
 VALUE_BYTES_MAX: Final = 1 << 20
 TTL_SECONDS_MAX: Final = 10 * 365 * 86_400
 

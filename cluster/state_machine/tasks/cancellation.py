@@ -10,9 +10,10 @@ from quorate.cluster.state_machine.records.steps import Step, children_of
 from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.records.workflows import Cancellation
 from quorate.cluster.state_machine.registry import UPKEEP, handles
+from quorate.cluster.state_machine.rule_versions import STEPS_FROM
 from quorate.cluster.state_machine.scope import of_task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import CANCEL, STEPS_FROM, StepKind, StepStatus
+from quorate.cluster.state_machine.step_values import CANCEL, StepKind, StepStatus
 from quorate.cluster.state_machine.tasks import leases, overruns, steps, transitions
 from quorate.cluster.state_machine.tasks.commands import Accepted, Cancel
 

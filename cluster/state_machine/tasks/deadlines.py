@@ -11,6 +11,7 @@ from quorate.cluster.state_machine.model import SCHEDULED, due_key, due_ms
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.store import Store
 from quorate.cluster.state_machine.records.tasks import Task, is_dead_letter
+from quorate.cluster.state_machine.rule_versions import FAILURES_COUNTED_FROM, OVERRUNS_FROM
 from quorate.cluster.state_machine.state import State, by_timeout, by_timer
 from quorate.cluster.state_machine.tasks import leases, outcomes, overruns, transitions
 
@@ -32,11 +33,11 @@ def time_out(state: State) -> bool:
     state.last_task = task.id
     run = transitions.run_of(state, task)
     is_suspect = run.is_suspect
-    if state.machine_version >= overruns.OVERRUNS_FROM:
+    if state.machine_version >= OVERRUNS_FROM:
         overruns.begin(state, task, run)
     worker = leases.take_back(state, task)
     leases.mark_if_silent(state, worker, run)
-    if state.machine_version >= leases.FAILURES_COUNTED_FROM:
+    if state.machine_version >= FAILURES_COUNTED_FROM:
         worker.tasks_processed += 1
     outcomes.cut_off(state, task, "timeout", worker.id)
     # A suspect that times out stays a suspect, because it may have crashed the worker.

@@ -19,11 +19,11 @@ from quorate.cluster.state_machine.records import disk_use, sizes
 from quorate.cluster.state_machine.records.steps import Step, StepOutcome, outcome_size
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.workflows import Ending
+from quorate.cluster.state_machine.rule_versions import STEPS_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
     DEPENDENCY_PREFIX,
     STEPS_BYTES_MAX,
-    STEPS_FROM,
     StepKind,
     StepStatus,
 )

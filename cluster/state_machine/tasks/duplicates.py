@@ -40,10 +40,8 @@ from quorate.cluster.state_machine.records.unique_tasks import (
     scope_of,
     unique_key,
 )
+from quorate.cluster.state_machine.rule_versions import CANCELLED_UNIQUE_FROM, DUPLICATE_SCOPES_FROM
 from quorate.cluster.state_machine.state import State
-
-SCOPES_FROM: Final = 4  # The first state machine version with the rules above.
-CANCELLING_FROM: Final = 5
 
 _by_age: Final = attrgetter("created_ms", "task_id")
 
@@ -89,7 +87,7 @@ def find_key(
 def remember_key(state: State, spec: TaskSpec, task_id: str, idempotency: Idempotency) -> None:
     """Store the idempotency key of a submission of *spec* whose answer is the task *task_id*."""
     queue = None
-    if state.machine_version >= SCOPES_FROM:
+    if state.machine_version >= DUPLICATE_SCOPES_FROM:
         queue = _queue_of(state, spec.namespace, task_id) or spec.queue
     slot = slot_of(spec.namespace, idempotency.key)
     state.keys.add(Remembered(slot, idempotency.body, task_id, state.now.wall_ms, queue))
@@ -107,7 +105,7 @@ def identity_of(state: State, spec: TaskSpec, unique: Unique) -> tuple[UniqueKey
 
 def stored_scope(state: State, spec: TaskSpec, unique: Unique) -> str | None:
     """The scope in the record of a task that is submitted now."""
-    return scope_of(spec, unique) if state.machine_version >= SCOPES_FROM else None
+    return scope_of(spec, unique) if state.machine_version >= DUPLICATE_SCOPES_FROM else None
 
 
 def find_equal(state: State, spec: TaskSpec, unique: Unique, visible: Patterns) -> str | None:
@@ -151,7 +149,7 @@ def _counts(
     state: State, submission: RecentSubmission, tenant: str | None, visible: Patterns
 ) -> bool:
     """Whether a recent submission counts. *tenant* is None for a task with a `unique_key`."""
-    if state.machine_version < SCOPES_FROM:
+    if state.machine_version < DUPLICATE_SCOPES_FROM:
         return True
     scope = submission.scope
     task = state.task(submission.key[0], submission.task_id)
@@ -166,7 +164,7 @@ def _counts(
 
 
 def _is_cancelled(state: State, task: Task) -> bool:
-    if task.status.is_final or state.machine_version < CANCELLING_FROM:
+    if task.status.is_final or state.machine_version < CANCELLED_UNIQUE_FROM:
         return task.status is TaskStatus.CANCELLED
     return task.run is not None and task.run.cancel_requested
 
@@ -183,7 +181,7 @@ def remember_unique(state: State, spec: TaskSpec, task_id: str, unique: Unique) 
 def task_removed(state: State, task: Task, *, is_deleted: bool) -> None:
     """End the period of a task that was deleted or cancelled, or keep its scope in the record."""
     unique = None if task.extras is None else task.extras.unique
-    if unique is None or state.machine_version < SCOPES_FROM:
+    if unique is None or state.machine_version < DUPLICATE_SCOPES_FROM:
         return
     index = state.unique_tasks
     key, scope = unique_key(task.spec, unique), scope_of(task.spec, unique)

@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Final
-
 from quorate.cluster.state_machine.model import ARRIVALS_PER_MS, arrival_of
 from quorate.cluster.state_machine.records.durations import TypeDurations
 from quorate.cluster.state_machine.records.tasks import Run, Task
+from quorate.cluster.state_machine.rule_versions import DURATIONS_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import counting
-
-COUNTED_FROM: Final = 3  # The first state machine version that counts durations.
 
 
 def add_wait(state: State, task: Task, run: Run) -> None:
@@ -19,7 +16,7 @@ def add_wait(state: State, task: Task, run: Run) -> None:
     If a worker has returned the task, the task kept its original arrival time. Its wait is then not
     counted a second time.
     """
-    if state.machine_version < COUNTED_FROM:
+    if state.machine_version < DURATIONS_FROM:
         return
     spec = task.spec
     since_ms = arrival_of(task.sort_key, spec.priority) // ARRIVALS_PER_MS
@@ -30,7 +27,7 @@ def add_wait(state: State, task: Task, run: Run) -> None:
 
 def add_run(state: State, task: Task, run: Run, *, has_failed: bool) -> None:
     """Count an attempt that has ended."""
-    if state.machine_version < COUNTED_FROM:
+    if state.machine_version < DURATIONS_FROM:
         return
     assert run.leased_at_ms is not None, "an attempt must have a lease start time"
     found = task.spec.durations or _open(task)

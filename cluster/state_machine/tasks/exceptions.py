@@ -12,7 +12,6 @@ from quorate.cluster.state_machine.records import disk_use, sizes
 from quorate.cluster.state_machine.records.tasks import Run
 from quorate.cluster.state_machine.state import State
 
-KEPT_FROM = 3  # The first state machine version in which exceptions are kept.
 ATTEMPTS_MAX = 10
 
 

@@ -9,17 +9,14 @@ ancestors, and so is its overrun. After the task's end, its hold acts like an ov
 
 from __future__ import annotations
 
-from typing import Final
-
 from quorate.cluster.state_machine.model import PENDING
 from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.hold_records import Hold
 from quorate.cluster.state_machine.records.tasks import Task, key_of
+from quorate.cluster.state_machine.rule_versions import HOLDS_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import transitions
-
-HOLDS_FROM: Final = 5  # The first state machine version with holds.
 
 
 def add_children(state: State, parent: Task, children: list[Task]) -> None:

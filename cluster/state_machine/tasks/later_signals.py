@@ -14,11 +14,11 @@ from typing import Final
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.steps import Step, Steps
 from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.rule_versions import DISCARDED_SIGNALS_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import SIGNAL_PREFIX, StepKind
 from quorate.cluster.state_machine.tasks import step_output, steps, transitions
 
-DISCARDING_FROM: Final = 5  # The first state machine version in which a retry can discard signals.
 _REJECTION_PREFIX: Final = "invalid:"  # Of the step in which a worker saves that data do not fit.
 
 
@@ -34,7 +34,7 @@ def since(own: Steps, start: Step) -> list[Step]:
 
 def remember_places(state: State, own: Steps) -> None:
     """Call this before a retry discards steps."""
-    if state.machine_version >= DISCARDING_FROM:
+    if state.machine_version >= DISCARDED_SIGNALS_FROM:
         for signal, place in _places(own):
             signal.order = place
 

@@ -33,16 +33,14 @@ from quorate.cluster.state_machine.queries import READ_BYTES_MAX
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.tasks import Run, Task, ends_cancelled
 from quorate.cluster.state_machine.records.workers import Worker
+from quorate.cluster.state_machine.rule_versions import (
+    PROGRESS_KEPT_FROM,
+    REPLAY_FROM,
+    WHOLE_LEASES_FROM,
+)
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import NEWEST_REPLAY, REPLAY_FROM, StepPage
+from quorate.cluster.state_machine.step_values import NEWEST_REPLAY, StepPage
 from quorate.cluster.state_machine.tasks import durations, step_output, step_pages, transitions
-
-# The first state machine version that passes a task's progress on to its next run.
-PROGRESS_KEPT_FROM: Final = 2
-# The first state machine version in which a worker keeps every task for at least `lease_ms`.
-WHOLE_LEASES_FROM: Final = 3
-# The first state machine version that counts the failed attempts of each worker.
-FAILURES_COUNTED_FROM: Final = 3
 
 _new: Final = tuple.__new__  # Creates a NamedTuple three times as fast as its constructor.
 

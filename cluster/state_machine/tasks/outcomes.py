@@ -21,6 +21,14 @@ from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.steps import Step
 from quorate.cluster.state_machine.records.tasks import Run, Task, ends_cancelled
 from quorate.cluster.state_machine.registry import UPKEEP, handles
+from quorate.cluster.state_machine.rule_versions import (
+    BATCHES_FROM,
+    CHOSEN_RETRIES_FROM,
+    EXCEPTIONS_KEPT_FROM,
+    FAILURES_COUNTED_FROM,
+    UNSTARTED_RETRIED_FROM,
+    WHOLE_LEASES_FROM,
+)
 from quorate.cluster.state_machine.scope import (
     Scope,
     UsesTasks,
@@ -50,11 +58,6 @@ from quorate.cluster.state_machine.tasks.commands import (
     Report,
 )
 
-BATCHES_FROM: Final = 3  # The first state machine version that has `CompleteBatch`.
-# The first state machine version in which a failed start does not count as an attempt.
-UNSTARTED_RETRIED_FROM: Final = 3
-# The first state machine version in which a worker can choose when a task runs again.
-CHOSEN_RETRIES_FROM: Final = 4
 # The maximum number of consecutive failed starts. With `UNSTARTED_BACKOFF`, these tries are spread
 # over ten minutes, so a task survives a rolling deployment of new worker code.
 UNSTARTED_MAX: Final = 16
@@ -101,7 +104,7 @@ def _count_failure(state: State, task: Task, run: Run, worker_id: str | None) ->
     forget_unstarted(state, run)
     run.attempts += 1
     durations.add_run(state, task, run, has_failed=True)
-    if worker_id is not None and state.machine_version >= leases.FAILURES_COUNTED_FROM:
+    if worker_id is not None and state.machine_version >= FAILURES_COUNTED_FROM:
         task.spec.namespace_record.workers[worker_id].attempts_failed += 1
 
 
@@ -340,7 +343,7 @@ def _accept_failure(state: State, task: Task, run: Run, command: Fail) -> None:
     if not command.counts:
         snooze(state, task, error, worker_id=worker_id, chosen_ms=chosen_ms)
         return
-    if command.exception is not None and state.machine_version >= exceptions.KEPT_FROM:
+    if command.exception is not None and state.machine_version >= EXCEPTIONS_KEPT_FROM:
         exceptions.keep(state, run, command.lease_token, command.exception)
     if not command.started and state.machine_version >= UNSTARTED_RETRIED_FROM:
         fail_unstarted(state, task, error, worker_id=worker_id, chosen_ms=chosen_ms)
@@ -444,13 +447,13 @@ def end_run(state: State, task: Task, run: Run) -> str | None:
     worker.tasks_processed += 1
     if worker.ahead:
         state.groups.reporting[worker.number] = worker
-    if state.machine_version >= leases.WHOLE_LEASES_FROM:
+    if state.machine_version >= WHOLE_LEASES_FROM:
         leases.renew(state, worker)
     return worker.id
 
 
 def hear_owner(state: State, task: Task, run: Run) -> None:
     """Extend the session of the worker that runs *task*, because it has sent something."""
-    if state.machine_version >= leases.WHOLE_LEASES_FROM:
+    if state.machine_version >= WHOLE_LEASES_FROM:
         assert run.worker_id is not None, "a running task must have a worker"
         leases.renew(state, task.spec.namespace_record.workers[run.worker_id])

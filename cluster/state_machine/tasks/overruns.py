@@ -13,7 +13,6 @@ for `lease_ms`, deregisters or is lost.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Final
 
 from quorate.cluster.state_machine.flow_control import usage
 from quorate.cluster.state_machine.model import PENDING
@@ -23,8 +22,6 @@ from quorate.cluster.state_machine.records.tasks import Run, SharedSpec, Task, k
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import holds, transitions
-
-OVERRUNS_FROM: Final = 4  # The first state machine version with overruns.
 
 
 def begin(state: State, task: Task, run: Run) -> None:

@@ -30,7 +30,6 @@ from quorate.cluster.state_machine.parts import (
     packed_size,
 )
 from quorate.cluster.state_machine.records import sizes
-from quorate.cluster.state_machine.records.archive import BOUNDED_FROM
 from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.overrun_records import Overrun
 from quorate.cluster.state_machine.records.streams import stream_of_values, values_of_stream
@@ -41,6 +40,7 @@ from quorate.cluster.state_machine.records.tasks import (
     SharedSpecs,
     Task,
 )
+from quorate.cluster.state_machine.rule_versions import BOUNDED_BLOCKS_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import deadlines, overruns, restoring
 from quorate.cluster.state_machine.tasks.invariants import check
@@ -77,7 +77,7 @@ def _dump_tasks(state: State, namespace: Namespace) -> Contents:
         columns = _TASKS.columns(
             state, tasks, spec=of_spec, extras=values_of_extras, created=attrgetter("plain")
         )
-        if state.machine_version >= BOUNDED_FROM:
+        if state.machine_version >= BOUNDED_BLOCKS_FROM:
             for task in tasks:
                 numbers.setdefault(task.spec, len(numbers))
         runs = {at: task.run for at, task in enumerate(tasks) if task.run is not None}
@@ -185,7 +185,9 @@ def _loaded(loading: Loading) -> None:
 
 def values_of_past(state: State, spec: TaskSpec) -> Row:
     """The values of the spec in a record that may outlast its task. No rule reads its `meta`."""
-    return values_of_spec(spec if state.machine_version < BOUNDED_FROM else spec._replace(meta=()))
+    return values_of_spec(
+        spec if state.machine_version < BOUNDED_BLOCKS_FROM else spec._replace(meta=())
+    )
 
 
 def _dump_overruns(state: State, namespace: Namespace) -> Contents:

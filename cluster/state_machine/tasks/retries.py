@@ -12,6 +12,7 @@ from quorate.cluster.state_machine.records import disk_use, sizes
 from quorate.cluster.state_machine.records.steps import Step
 from quorate.cluster.state_machine.records.tasks import Run, Task, is_dead_letter, steps_of
 from quorate.cluster.state_machine.registry import UPKEEP, handles
+from quorate.cluster.state_machine.rule_versions import DELETING_FROM, DISCARDED_SIGNALS_FROM
 from quorate.cluster.state_machine.scope import (
     of_task,
 )
@@ -43,8 +44,8 @@ RETRYABLE: tuple[TaskStatus, ...] = (TaskStatus.FAILED, TaskStatus.CANCELLED, Ta
 @handles(Retry, code=11, since=1, traffic=UPKEEP, scope=of_task, describe=all_fields)
 def retry(state: State, command: Retry) -> Accepted | Refused:
     """Restart a failed, cancelled or expired task, as if it had just been submitted."""
-    if command.discards_signals and state.machine_version < later_signals.DISCARDING_FROM:
-        return too_early(state.machine_version, "discarding signals", later_signals.DISCARDING_FROM)
+    if command.discards_signals and state.machine_version < DISCARDED_SIGNALS_FROM:
+        return too_early(state.machine_version, "discarding signals", DISCARDED_SIGNALS_FROM)
     task = lookups.named_task(state, command.namespace, command.task_id)
     if task is None:
         return leases.unknown(command.task_id)
@@ -111,7 +112,9 @@ def remove_dead(state: State, command: RemoveDead) -> Removed | Refused:
     return Removed(task.id)
 
 
-@handles(DeleteTask, code=60, since=4, traffic=UPKEEP, scope=of_task, describe=all_fields)
+@handles(
+    DeleteTask, code=60, since=DELETING_FROM, traffic=UPKEEP, scope=of_task, describe=all_fields
+)
 def delete_task(state: State, command: DeleteTask) -> Removed | Refused:
     """Remove a task permanently, as a bulk deletion would."""
     task = lookups.named_task(state, command.namespace, command.task_id)

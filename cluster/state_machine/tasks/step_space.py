@@ -14,10 +14,10 @@ from quorate.cluster.state_machine.records.steps import (
     outcome_weight,
 )
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
+from quorate.cluster.state_machine.rule_versions import STEP_SPACE_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import CANCEL
 
-SPACE_FROM: Final = 5  # The first state machine version with weights and room for compensations.
 RESERVE_PARTS: Final = 64  # Copied results leave one in this many bytes of the disk quota free.
 
 
@@ -25,24 +25,28 @@ def used(state: State, own: Steps | None) -> int:
     """How much of `STEPS_BYTES_MAX` a task's steps take."""
     if own is None:
         return 0
-    return own.weight if state.machine_version >= SPACE_FROM else own.size
+    return own.weight if state.machine_version >= STEP_SPACE_FROM else own.size
 
 
 def of_body(state: State, content: bytes | None) -> int:
     """How much of it a command's body will take."""
     size = payloads.size_of(content)
-    return body_weight(size) if state.machine_version >= SPACE_FROM else size
+    return body_weight(size) if state.machine_version >= STEP_SPACE_FROM else size
 
 
 def of_outcome(state: State, outcome: StepOutcome) -> int:
     """How much of it another task's outcome will take."""
-    return outcome_weight(outcome) if state.machine_version >= SPACE_FROM else outcome_size(outcome)
+    return (
+        outcome_weight(outcome)
+        if state.machine_version >= STEP_SPACE_FROM
+        else outcome_size(outcome)
+    )
 
 
 def disk_for_copies(state: State) -> int:
     """How far the results of children and dependencies may fill the disk quota."""
     room = state.disk.room
-    return room - room // RESERVE_PARTS if state.machine_version >= SPACE_FROM else room
+    return room - room // RESERVE_PARTS if state.machine_version >= STEP_SPACE_FROM else room
 
 
 def disk_parts(state: State, task: Task) -> int:
@@ -53,10 +57,10 @@ def disk_parts(state: State, task: Task) -> int:
     """
     own = steps_of(task)
     may_undo = own is not None and (own.failed > 0 or CANCEL in own.by_name)
-    is_allowed = may_undo and state.machine_version >= SPACE_FROM
+    is_allowed = may_undo and state.machine_version >= STEP_SPACE_FROM
     return disk_quota.PARTS if is_allowed else disk_quota.PARTS_KEPT
 
 
 def survives_full_cluster(state: State, task: Task) -> bool:
     """Whether only the step fails if the cluster has no room for a result."""
-    return task.spec.has_steps and state.machine_version >= SPACE_FROM
+    return task.spec.has_steps and state.machine_version >= STEP_SPACE_FROM

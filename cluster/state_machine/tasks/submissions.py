@@ -23,16 +23,19 @@ from quorate.cluster.state_machine.new_task import (
 )
 from quorate.cluster.state_machine.queue_patterns import Patterns, matches
 from quorate.cluster.state_machine.records import keys, sizes
-from quorate.cluster.state_machine.records.idempotency import KEY_RETENTION_FROM, KEYS_MAX
+from quorate.cluster.state_machine.records.idempotency import KEYS_MAX
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, blank_task
-from quorate.cluster.state_machine.records.type_options import (
-    HIDDEN_OPTIONS_FROM,
-    QUEUE_LEFT_OUT,
-    hidden_option_error,
-)
+from quorate.cluster.state_machine.records.type_options import QUEUE_LEFT_OUT, hidden_option_error
 from quorate.cluster.state_machine.records.unique_tasks import UniqueKey, unique_key
 from quorate.cluster.state_machine.registry import SUBMISSION, UPKEEP, handles
+from quorate.cluster.state_machine.rule_versions import (
+    DATES_FROM,
+    HIDDEN_OPTIONS_FROM,
+    KEY_RETENTION_FROM,
+    PAST_DATES_FROM,
+    SUBMIT_EACH_FROM,
+)
 from quorate.cluster.state_machine.scheduling import scheduler
 from quorate.cluster.state_machine.scope import (
     all_queues,
@@ -53,8 +56,6 @@ from quorate.cluster.state_machine.tasks.commands import (
     Submitted,
     SubmittedTask,
 )
-
-SUBMIT_EACH_FROM: Final = 3  # The first state machine version that has `SubmitEach`.
 
 _new: Final = tuple.__new__  # Creates a NamedTuple three times as fast as its constructor.
 
@@ -446,8 +447,8 @@ def _new_task(state: State, new: NewTask, spec: SharedSpec) -> Task:
         is_early = False
     else:
         is_early = run_at_ms > now.wall_ms + state.calendar_offset_ms
-        is_dated = is_early and state.machine_version >= calendar.DATES_FROM
-        is_past_date = not is_early and state.machine_version >= calendar.PAST_DATES_FROM
+        is_dated = is_early and state.machine_version >= DATES_FROM
+        is_past_date = not is_early and state.machine_version >= PAST_DATES_FROM
     state.newest_number = number = state.newest_number + 1
     kept = uploads.take_data(state, new) if new.spec.is_large else state.store(payload)
     if kept is not payload:

@@ -20,8 +20,6 @@ the task on trial becomes a dead letter after `DELIVERIES_KILLED_MAX` such losse
 
 from __future__ import annotations
 
-from typing import Final
-
 from quorate.cluster.state_machine.model import (
     DELIVERIES_KILLED_MAX,
     PENDING,
@@ -34,8 +32,6 @@ from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, step_attempts, transitions
 
-SUSPECTS_FROM = 3  # The first state machine version in which a lost worker's tasks become suspects.
-HALVING_FROM: Final = 4  # The first state machine version with the rules of this module.
 LOSSES_SUSPECTED = 2  # A task becomes a suspect when it has lost this many workers in a row.
 # The same for a worker whose handlers run in child processes. They seldom crash the worker itself,
 # but they can, for example by using up the memory of its container.

@@ -34,7 +34,7 @@ from quorate.cluster.state_machine.records.tasks import (
     key_of,
     steps_of,
 )
-from quorate.cluster.state_machine.records.workflows import CHILDREN_KEPT_FROM
+from quorate.cluster.state_machine.rule_versions import CHILDREN_KEPT_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import StepStatus
 from quorate.cluster.state_machine.tasks import counting, duplicates

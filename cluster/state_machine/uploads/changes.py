@@ -12,10 +12,10 @@ from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import PROCESSING
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
-from quorate.cluster.state_machine.payloads import LARGE_FROM
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.uploads import Upload, Uploads
 from quorate.cluster.state_machine.registry import SUBMISSION, UPKEEP, handles
+from quorate.cluster.state_machine.rule_versions import LARGE_FROM
 from quorate.cluster.state_machine.scope import Scope, UsesTask, no_queue
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import uploads

@@ -22,6 +22,7 @@ from quorate.cluster.state_machine.records.steps import (
 )
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.registry import UPKEEP, handles
+from quorate.cluster.state_machine.rule_versions import STEPS_FROM
 from quorate.cluster.state_machine.scope import Scope, new_tasks, of_task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
@@ -30,7 +31,6 @@ from quorate.cluster.state_machine.step_values import (
     FIRST_REPLAY,
     OPEN,
     STEPS_BYTES_MAX,
-    STEPS_FROM,
     STEPS_MAX,
     StepKind,
     StepStatus,

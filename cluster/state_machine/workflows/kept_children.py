@@ -30,8 +30,8 @@ from quorate.cluster.state_machine.parts import (
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.steps import Step
 from quorate.cluster.state_machine.records.tasks import Task
-from quorate.cluster.state_machine.records.workflows import CHILDREN_KEPT_FROM
 from quorate.cluster.state_machine.registry import UPKEEP, answers, handles
+from quorate.cluster.state_machine.rule_versions import CHILDREN_KEPT_FROM
 from quorate.cluster.state_machine.scope import Hides, all_queues
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import StepStatus

@@ -16,15 +16,10 @@ from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.steps import Steps, children_of
 from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.registry import UPKEEP, handles
+from quorate.cluster.state_machine.rule_versions import STEPS_FROM
 from quorate.cluster.state_machine.scope import of_task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import (
-    CANCEL,
-    SIGNAL_PREFIX,
-    STEPS_FROM,
-    StepKind,
-    signal_step,
-)
+from quorate.cluster.state_machine.step_values import CANCEL, SIGNAL_PREFIX, StepKind, signal_step
 from quorate.cluster.state_machine.tasks import (
     cancellation,
     exceptions,

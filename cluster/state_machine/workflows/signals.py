@@ -13,12 +13,12 @@ from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.steps import Step, StepOutcome, Steps
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.registry import SUBMISSION, handles
+from quorate.cluster.state_machine.rule_versions import STEPS_FROM
 from quorate.cluster.state_machine.scope import of_task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
     SIGNAL_IDS_MAX,
     STEPS_BYTES_MAX,
-    STEPS_FROM,
     STEPS_MAX,
     StepKind,
     StepStatus,

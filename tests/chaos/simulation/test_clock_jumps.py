@@ -9,7 +9,7 @@ import pytest
 
 from quorate.chaos.simulation.hosts.node import SimulatedNode
 from quorate.cluster.clock import ANSWER_MS, TOLERANCE_MS
-from quorate.cluster.state_machine.calendar import DATES_FROM
+from quorate.cluster.state_machine.rule_versions import DATES_FROM
 from quorate.cluster.state_machine.searches.queries import GetTask
 from tests.chaos.simulation.findings_stage import Stage
 

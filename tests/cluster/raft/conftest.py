@@ -21,7 +21,7 @@ from quorate.cluster.raft.interfaces import Start, Timing
 from quorate.cluster.raft.log import Log
 from quorate.cluster.raft.membership import unformed
 from quorate.cluster.raft.storage import Directory
-from quorate.cluster.state_machine.versions import NEWEST_VERSION
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.transport.auth import Security
 from quorate.cluster.transport.wire import WIRE_VERSION, Channel, Greeting
 from tests.cluster.raft.stands import MakeStand, Stand

@@ -2,8 +2,9 @@
 
 import pytest
 
-from quorate.cluster.state_machine.calendar import SET_BACKS_FROM, SET_BACKS_MAX, SetBack, was_early
+from quorate.cluster.state_machine.calendar import SET_BACKS_MAX, SetBack, was_early
 from quorate.cluster.state_machine.commands import RaiseVersion, SetCalendar, Tick
+from quorate.cluster.state_machine.rule_versions import SET_BACKS_FROM
 from tests.cluster.state_machine.copying import copy_of
 
 HOUR_MS = 3_600_000

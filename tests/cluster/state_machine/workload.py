@@ -19,7 +19,6 @@ from quorate.cluster.state_machine.archiving.removals import (
     RestoreRows,
 )
 from quorate.cluster.state_machine.archiving.repairs import RebuildPage
-from quorate.cluster.state_machine.calendar import DATES_FROM
 from quorate.cluster.state_machine.commands import (
     Command,
     NoteChange,
@@ -67,6 +66,7 @@ from quorate.cluster.state_machine.owners.disowning import Disown, Kind
 from quorate.cluster.state_machine.records.archive import ArchiveSettings
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.rule_versions import CODE_VERSIONS_FROM, DATES_FROM
 from quorate.cluster.state_machine.schedules.commands import (
     DeleteSchedule,
     PauseSchedule,
@@ -92,7 +92,6 @@ from quorate.cluster.state_machine.scheduling.commands import (
     SuspendNode,
 )
 from quorate.cluster.state_machine.scheduling.queries import ListWorkers, WorkerLeases
-from quorate.cluster.state_machine.scheduling.workers import CODE_VERSIONS_FROM
 from quorate.cluster.state_machine.store.commands import ClearBucket, DeleteKey, PutKey
 from quorate.cluster.state_machine.tasks.commands import (
     Cancel,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 
-from quorate.cluster.state_machine.versions import NEWEST_VERSION
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.transport.auth import Security
 from quorate.cluster.transport.mesh import Mesh
 from quorate.cluster.transport.wire import WIRE_VERSION, Greeting

@@ -5,8 +5,8 @@ import pytest_asyncio
 
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.new_task import TypeOptions
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
-from quorate.cluster.state_machine.versions import NEWEST_VERSION
 from quorate.gateway.client.client import Client
 from quorate.gateway.wire.ids import new_id
 from tests.gateway.access.conftest import bearer

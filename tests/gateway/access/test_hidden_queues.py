@@ -13,8 +13,8 @@ from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.new_task import TypeOptions
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
-from quorate.cluster.state_machine.versions import NEWEST_VERSION
 from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.app import create_app, open_app
 from quorate.gateway.client.connection import Connection

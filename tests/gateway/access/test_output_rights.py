@@ -3,7 +3,7 @@
 import pytest
 
 from quorate.cluster.state_machine.commands import RaiseVersion
-from quorate.cluster.state_machine.versions import NEWEST_VERSION
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from tests.gateway.access.conftest import bearer
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

@@ -7,7 +7,7 @@ import pytest
 import pytest_asyncio
 
 from quorate.cluster.state_machine.commands import RaiseVersion
-from quorate.cluster.state_machine.versions import NEWEST_VERSION
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.gateway.wire.ids import new_id
 from tests.gateway.access.conftest import bearer
 from tests.gateway.calls import call

@@ -8,7 +8,7 @@ import pytest
 from quorate import Client
 from quorate.cluster.snapshots.restore import read_backup, restore
 from quorate.cluster.state_machine.commands import RaiseVersion, Tick
-from quorate.cluster.state_machine.records.statistics import STATISTICS_FROM
+from quorate.cluster.state_machine.rule_versions import STATISTICS_FROM
 from quorate.node.local.cluster import wait_until
 from tests.cluster.conftest import cluster  # noqa: F401 - A fixture.
 from tests.cluster.snapshots.test_restore import back_up

@@ -5,7 +5,7 @@ import pytest
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.flow_control.commands import SetLimit, SetQueue
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings
-from quorate.cluster.state_machine.versions import NEWEST_VERSION
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from tests.cluster.state_machine.conftest import Driver
 
 

@@ -10,10 +10,10 @@ import pytest
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.records.task_index import PAGE_BITS
+from quorate.cluster.state_machine.rule_versions import SUSPECTS_FROM
 from quorate.cluster.state_machine.scheduling.commands import Leave
 from quorate.cluster.state_machine.sorted_records import BLOCK_RECORDS
 from quorate.cluster.state_machine.tasks.commands import Cancel
-from quorate.cluster.state_machine.tasks.suspects import SUSPECTS_FROM
 from tests.cluster.state_machine.replaying import ENTRIES, SEED, step
 from tests.cluster.state_machine.workload import entries
 

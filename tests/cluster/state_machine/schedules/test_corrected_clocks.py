@@ -3,8 +3,8 @@
 import pytest
 
 from quorate.cluster.state_machine.archiving.part import SetArchive
-from quorate.cluster.state_machine.calendar import SET_BACKS_FROM
 from quorate.cluster.state_machine.commands import RaiseVersion, SetCalendar
+from quorate.cluster.state_machine.rule_versions import SET_BACKS_FROM
 from quorate.cluster.state_machine.schedules.records import CatchUp, Overlap, Schedules
 from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask
 from tests.cluster.state_machine.archive.archiving import TINY, with_rows

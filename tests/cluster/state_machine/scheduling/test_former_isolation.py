@@ -6,6 +6,7 @@ from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.flow_control.commands import SetLimit
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
 from quorate.cluster.state_machine.records.settings import LimitSettings
+from quorate.cluster.state_machine.rule_versions import SUSPECTS_FROM
 from quorate.cluster.state_machine.scheduling import former_isolation
 from quorate.cluster.state_machine.scheduling.commands import (
     Drain,
@@ -18,7 +19,6 @@ from quorate.cluster.state_machine.scheduling.commands import (
     SuspendNode,
 )
 from quorate.cluster.state_machine.tasks.commands import Cancel, Release, Retry
-from quorate.cluster.state_machine.tasks.suspects import SUSPECTS_FROM
 
 LEASE_MS = 15_000
 BACKOFF_MS = 10_000

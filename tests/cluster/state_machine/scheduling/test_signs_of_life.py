@@ -3,9 +3,9 @@
 import pytest
 
 from quorate.cluster.state_machine.commands import RaiseVersion, Refusal
+from quorate.cluster.state_machine.rule_versions import WHOLE_LEASES_FROM
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Offer, Renewed
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Release, Report
-from quorate.cluster.state_machine.tasks.leases import WHOLE_LEASES_FROM
 
 LEASE_MS = 15_000
 

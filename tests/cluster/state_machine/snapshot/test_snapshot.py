@@ -40,6 +40,7 @@ from quorate.cluster.state_machine.records.worker_groups import (
 )
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.records.workflows import Workflows
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.schedules.part import COUNTS
 from quorate.cluster.state_machine.schedules.records import Schedules
 from quorate.cluster.state_machine.scheduling.commands import Leave, PauseQueue
@@ -47,7 +48,6 @@ from quorate.cluster.state_machine.snapshot.reader import UnknownVersion
 from quorate.cluster.state_machine.snapshot.writer import dump
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks.commands import Cancel
-from quorate.cluster.state_machine.versions import NEWEST_VERSION
 from tests.cluster.state_machine.copying import NUMBERS, TALLY, copy_of, load, msgpacked
 from tests.cluster.state_machine.forms import sources_only
 

@@ -4,7 +4,8 @@ import pytest
 
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.handlers import QUERIES
-from quorate.cluster.state_machine.records.statistics import OTHER, STATISTICS_FROM, merged
+from quorate.cluster.state_machine.records.statistics import OTHER, merged
+from quorate.cluster.state_machine.rule_versions import STATISTICS_FROM
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
 from quorate.cluster.state_machine.scope import UsesQueue
 from quorate.cluster.state_machine.statistics.queries import GetStatistics

@@ -7,10 +7,10 @@ from quorate.cluster.state_machine.new_task import NewTask, Policy
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm, Offer, Register
 from quorate.cluster.state_machine.searches.queries import ListTasks
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Submit
-from quorate.cluster.state_machine.versions import NEWEST_VERSION
 from quorate.cluster.state_machine.workflows.commands import (
     AddSteps,
     NewStep,

@@ -6,12 +6,12 @@ from quorate.cluster.state_machine.commands import RaiseVersion, Refusal
 from quorate.cluster.state_machine.new_task import Unique, UniqueAmong
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
 from quorate.cluster.state_machine.records.settings import Rate
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.schedules.records import Overlap
 from quorate.cluster.state_machine.scheduling.commands import Offer
 from quorate.cluster.state_machine.tasks.commands import Fail
 from quorate.cluster.state_machine.tasks.outcomes import UNSTARTED_MAX
 from quorate.cluster.state_machine.tasks.queries import GetCounts
-from quorate.cluster.state_machine.versions import NEWEST_VERSION
 from quorate.cluster.state_machine.workflows.commands import AddSteps, Suspend
 from tests.cluster.state_machine.schedules.schedules import MINUTE_MS, Planner
 from tests.cluster.state_machine.workflows.conftest import LEASE_MS, new, saved, sleep

@@ -1,0 +1,176 @@
+"""The version of the rules from which each feature exists, or each behaviour differs.
+
+The version is part of the state, so every node switches at the same log entry (`versions.py`).
+Until then, every entry must give the same replies, events and snapshots as with the previous
+release. Quorate 0.1.0 supports versions up to 2, 0.2.0 up to 3, and 0.3.0 up to 4.
+
+`snapshot/format.py` says which format of snapshots each version has, and the table of task options
+in the gateway says which version brought each option.
+
+This module imports nothing of Quorate. Prefer a change that needs no new constant here.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+NEWEST_VERSION: Final = 5  # The newest version that this program supports.
+
+# Features. Under earlier rules, their commands and fields are refused or ignored, and their records
+# stay empty. Code that only finds such a record need not ask for the version.
+
+# Short tasks are prefetched for workers that ask for it (`scheduler.lease_ahead`).
+AHEAD_FROM: Final = 3
+# One command accepts many results (`outcomes.complete_batch`).
+BATCHES_FROM: Final = 3
+# Heartbeats say how many slots of a worker are blocked. These get no tasks (`workers.heartbeat`).
+BLOCKED_SLOTS_FROM: Final = 3
+# Workers state the version of their code (`workers.register`).
+CODE_VERSIONS_FROM: Final = 3
+# The state counts how long tasks of each type wait and run (`tasks/durations.py`).
+DURATIONS_FROM: Final = 3
+# A task keeps the exceptions of its failed attempts (`tasks/exceptions.py`).
+EXCEPTIONS_KEPT_FROM: Final = 3
+# The state counts the failed attempts of each worker (`outcomes.fail_attempt`).
+FAILURES_COUNTED_FROM: Final = 3
+# One command retries, cancels or deletes all tasks that match a filter (`filtered_actions.py`).
+FILTERS_FROM: Final = 3
+# Tasks can have keys, tenants and limits, and can be unique (`flow_control/`).
+FLOW_CONTROL_FROM: Final = 3
+# Workers set default options for their task types (`type_options.py`).
+OPTIONS_KEPT_FROM: Final = 3
+# Schedules submit tasks (`schedules/`).
+SCHEDULES_FROM: Final = 3
+# Events of manual actions record the user (`commands.Signed`).
+SIGNED_FROM: Final = 3
+# One command carries many submissions, each with its own reply (`SubmitEach`).
+SUBMIT_EACH_FROM: Final = 3
+
+# Ended tasks and idempotency keys move to the archive on disk (`archive/`, `archiving/`).
+ARCHIVE_FROM: Final = 4
+# A worker can choose when a task runs again, without using an attempt (`outcomes.snooze`).
+CHOSEN_RETRIES_FROM: Final = 4
+# A task that is not a dead letter can be deleted (`DeleteTask`).
+DELETING_FROM: Final = 4
+# The smallest of the members' disk quotas limits the tasks (`memory/disk_quota.py`).
+DISK_QUOTA_FROM: Final = 4
+# The leader sets how long idempotency keys are kept (`SetKeyRetention`).
+KEY_RETENTION_FROM: Final = 4
+# Data and results can be uploaded in chunks (`uploads/`). Such data goes only to workers that
+# register for it.
+LARGE_FROM: Final = 4
+# Runs can emit values and keep their logs with the task (`output/`).
+OUTPUT_FROM: Final = 4
+# Limits, the settings of queues and schedules have owners (`records/owners.py`), and a limit can be
+# set only if it is missing.
+OWNERS_FROM: Final = 4
+# A failed run can pause one of its task's limits (`flow_control/pauses.py`).
+PAUSES_FROM: Final = 4
+# The state keeps a week of statistics (`statistics/`).
+STATISTICS_FROM: Final = 4
+# Tasks can have steps, children, dependencies and a notification (`tasks/steps.py`, `workflows/`),
+# and can be cancelled by force (`tasks/cancellation.py`).
+STEPS_FROM: Final = 4
+# The store keeps values by bucket and key (`store/`).
+STORE_FROM: Final = 4
+# The state records where recent terms start (`State.term_starts`).
+TERMS_FROM: Final = 4
+
+# A deletion can select the tasks whose bodies no member has, and counts those of the lost blocks
+# that it drops (`lost_blocks.py`).
+DAMAGED_FROM: Final = 5
+# A retry from a step can discard the signals that arrived after it (`later_signals.py`).
+DISCARDED_SIGNALS_FROM: Final = 5
+# An operator can hold the cluster in maintenance mode, refuse a task type (`maintenance/`), and
+# cancel an operation (`bulk_operations.cancel`).
+MAINTENANCE_FROM: Final = 5
+# A workflow keeps the version by which it is replayed, and goes only to workers that have it
+# (`TaskSpec.replay`). With the second version of replays:
+# - A function can be an open step with its own attempts. A timeout or a crash fails that step, and
+#   not the task (`tasks/step_attempts.py`, `tasks/step_failures.py`).
+# - A step can be a compensation, which a request to cancel leaves alone, and which a retry does not
+#   forget (`tasks/cancellation.py`, `tasks/step_retries.py`).
+# - Steps keep a digest of their inputs, and tasks keep warnings (`workflows/warning_texts.py`).
+REPLAY_FROM: Final = 5
+
+# Changed behaviour. Under earlier rules, the same command has another effect, so the code has both.
+
+# A run's progress is kept for the next run (`leases.grant`).
+PROGRESS_KEPT_FROM: Final = 2
+
+# Delays, retries, expiries and removals use elapsed time; only `run_at` uses the calendar
+# (`calendar.py`).
+DATES_FROM: Final = 3
+# When a worker is lost, each of its tasks is retried in isolation. The loss is counted against a
+# task only if the worker had no other task (`former_isolation.py`).
+SUSPECTS_FROM: Final = 3
+# A run whose handler could not start does not count as an attempt (`outcomes.fail_unstarted`).
+UNSTARTED_RETRIED_FROM: Final = 3
+# A worker keeps each task for at least `lease_ms`, and all its messages renew the session
+# (`leases.renew`).
+WHOLE_LEASES_FROM: Final = 3
+
+# With `CatchUp.ALL`, missed occurrences run one after the other (`Schedule.backlog`).
+BACKLOG_FROM: Final = 4
+# Many sub-queues with a common limit wait for it together (`records/bundles.py`).
+BUNDLES_FROM: Final = 4
+# Duplicates depend on the tenant and on the queues that the submitter may see, and the period of a
+# unique task ends when it is cancelled or deleted (`duplicates.py`). A task without a queue is
+# refused if its submitter may not see that of its type (`Submit`).
+DUPLICATE_SCOPES_FROM: Final = 4
+# The tasks of a lost worker run again side by side. Repeated losses narrow the suspects by halves,
+# and a worker is reserved for one task for a minute at most (`suspects.py`, `isolation.py`).
+HALVING_FROM: Final = 4
+# The hash covers codes, and no messages or layouts of replies (`hashing.py`).
+HASHED_CODES_FROM: Final = 4
+# A task with a key is prefetched, unless other tasks wait for the key (`scheduler.lease_ahead`).
+KEYS_AHEAD_FROM: Final = 4
+# A limit opens for its waiters one by one (`flow_control/lines.py`).
+LINES_FROM: Final = 4
+# A run that has timed out keeps its key and its limits while it goes on (`overruns.py`).
+OVERRUNS_FROM: Final = 4
+# A past `run_at` stays a date while the calendar is ahead of wall time (`calendar.py`).
+PAST_DATES_FROM: Final = 4
+# Under fair scheduling, the least loaded worker of a pool chooses for all its groups.
+POOLS_FROM: Final = 4
+# An empty partition behaves exactly like a new one, so a node that has loaded a snapshot agrees
+# with the others on a task that arrives just as the limit of its queue opens (`Ready.head_for`).
+RENEWED_PARTITIONS_FROM: Final = 4
+# A limiter that is postponed for suspects is reopened only once they have had their chance, and not
+# if it was discarded (`flow_control/usage.py`).
+REOPENING_FROM: Final = 4
+# Freed units of a limit are saved for the first task in line (`flow_control/savings.py`).
+SAVINGS_FROM: Final = 4
+# The state remembers from where the clocks were set back. When they are corrected, schedules do not
+# catch up on occurrences that they have handled (`calendar.py`). They restart in the order of their
+# names.
+SET_BACKS_FROM: Final = 4
+# A bulk action that searches for a text, an error or metadata examines no more tasks in one entry
+# than a query does (`filtered_actions.advance`).
+SHORT_SEARCHES_FROM: Final = 4
+# Large bodies are kept outside the state, and no entry reads them (`payloads.py`). The reply to an
+# `Offer` has none, and the leader searches them for bulk actions (`text_matches.py`).
+STORED_FROM: Final = 4
+# Tenants take turns at a limit even if their workers differ.
+TENANT_TURNS_FROM: Final = 4
+# The events of a schedule have the queue of its task's type (`due_occurrences.happened`).
+TYPE_QUEUES_FROM: Final = 4
+
+# Blocks of the archive are bounded by their encoded size, and sealing slows down or waits on a full
+# disk (`archiving/sealing.py`). Larger blocks give up rows to be rewritten (`removals.py`), and
+# lost pages of the index are rebuilt (`repairs.py`). A submission needs room for the `meta` that
+# its tasks get from their type (`quota.claim`), and a snapshot has that only once.
+BOUNDED_BLOCKS_FROM: Final = 5
+# A unique task has no duplicates once its cancellation is requested (`duplicates.py`).
+CANCELLED_UNIQUE_FROM: Final = 5
+# A failed child is kept while its parent is unfinished or a dead letter (`kept_children.py`).
+CHILDREN_KEPT_FROM: Final = 5
+# A task is refused if its type's `notify` or `meta` is hidden from its submitter (`Submit`).
+HIDDEN_OPTIONS_FROM: Final = 5
+# A task's key and schedule stay busy until its descendants have stopped (`holds.py`).
+HOLDS_FROM: Final = 5
+# A task with `notify` starts only if its notification has room (`memory/notification_room.py`).
+NOTIFICATION_ROOM_FROM: Final = 5
+# All stored results of steps count with a part of their size. One without room in the cluster
+# fails only its step, and leaves room for the compensation (`step_space.py`).
+STEP_SPACE_FROM: Final = 5
