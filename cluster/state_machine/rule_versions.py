@@ -112,7 +112,7 @@ WHOLE_LEASES_FROM: Final = 3
 
 # With `CatchUp.ALL`, missed occurrences run one after the other (`Schedule.backlog`).
 BACKLOG_FROM: Final = 4
-# Many sub-queues with a common limit wait for it together (`records/bundles.py`).
+# Many sub-queues with a common limit wait for it together (`records/ready/bundles.py`).
 BUNDLES_FROM: Final = 4
 # Duplicates depend on the tenant and on the queues that the submitter may see, and the period of a
 # unique task ends when it is cancelled or deleted (`duplicates.py`). A task without a queue is
@@ -134,7 +134,7 @@ PAST_DATES_FROM: Final = 4
 # Under fair scheduling, the least loaded worker of a pool chooses for all its groups.
 POOLS_FROM: Final = 4
 # An empty partition behaves exactly like a new one, so a node that has loaded a snapshot agrees
-# with the others on a task that arrives just as the limit of its queue opens (`Ready.head_for`).
+# with the others on a task that arrives just as the limit of its queue opens (`Ready.list_for`).
 RENEWED_PARTITIONS_FROM: Final = 4
 # A limiter that is postponed for suspects is reopened only once they have had their chance, and not
 # if it was discarded (`flow_control/usage.py`).

@@ -26,13 +26,13 @@ from quorate.cluster.state_machine.records.idempotency import Keys
 from quorate.cluster.state_machine.records.limit_registry import FlowControl
 from quorate.cluster.state_machine.records.maintenance import Maintenance
 from quorate.cluster.state_machine.records.namespaces import Namespace
-from quorate.cluster.state_machine.records.ready_tasks import Ready
+from quorate.cluster.state_machine.records.ready.partitions import Ready
+from quorate.cluster.state_machine.records.ready.worker_groups import WorkerGroups
 from quorate.cluster.state_machine.records.sizes import UNBOUNDED_BYTES
 from quorate.cluster.state_machine.records.statistics import Statistics
 from quorate.cluster.state_machine.records.tasks import EntryStamp, SharedSpec, SharedSpecs, Task
 from quorate.cluster.state_machine.records.type_options import OptionsByType
 from quorate.cluster.state_machine.records.unique_tasks import UniqueTasks
-from quorate.cluster.state_machine.records.worker_groups import WorkerGroups
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.records.workflows import Workflows
 from quorate.cluster.state_machine.rule_versions import STORED_FROM

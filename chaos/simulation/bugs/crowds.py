@@ -8,7 +8,7 @@ from quorate.chaos.simulation.bugs.patching import constant, planted, replace
 from quorate.cluster.replication import idle_heartbeats
 from quorate.cluster.replication.idle_heartbeats import IdleHeartbeats
 from quorate.cluster.state_machine.flow_control import lines
-from quorate.cluster.state_machine.records.sub_queues import Bundle
+from quorate.cluster.state_machine.records.ready.sub_queues import Bundle
 from quorate.cluster.state_machine.scheduling import agenda
 
 PROFILE = "crowded"
@@ -37,7 +37,11 @@ def _old_lease_lists(stack: ExitStack) -> None:
 @planted("bundles-unlimited", removes="a bundle waits for its common limits", profile=PROFILE)
 def _bundles_unlimited(stack: ExitStack) -> None:
     def next_sort_key(self: Bundle) -> int | None:
-        return None if self.heads.first is None or self.is_yielding else self.heads.first.sort_key
+        return (
+            None
+            if self.in_order.first is None or self.is_yielding
+            else self.in_order.first.sort_key
+        )
 
     replace(stack, Bundle, "next_sort_key", lambda _: next_sort_key)
 

@@ -17,8 +17,8 @@ from quorate.cluster.state_machine.commands import Noted
 from quorate.cluster.state_machine.flow_control import savings, usage
 from quorate.cluster.state_machine.records import keys
 from quorate.cluster.state_machine.records.limiters import Limiter
-from quorate.cluster.state_machine.records.shares import Tenant
 from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.records.turns import Tenant
 from quorate.cluster.state_machine.tasks import duplicates, outcomes, overruns, transitions
 from quorate.cluster.state_machine.tasks.commands import SetKeyRetention
 

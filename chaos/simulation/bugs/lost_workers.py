@@ -6,8 +6,8 @@ from contextlib import ExitStack
 from typing import Any
 
 from quorate.chaos.simulation.bugs.patching import constant, planted, replace
+from quorate.cluster.state_machine.records.ready.worker_groups import WorkerGroups
 from quorate.cluster.state_machine.records.tasks import Run, Task
-from quorate.cluster.state_machine.records.worker_groups import WorkerGroups
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.scheduling import isolation, workers
 from quorate.cluster.state_machine.state import State

@@ -19,10 +19,11 @@ from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.operations import bulk_operations
 from quorate.cluster.state_machine.operations.records import Operation, OperationKind
-from quorate.cluster.state_machine.records import ready_tasks, type_options
-from quorate.cluster.state_machine.records.sub_queues import SubQueue
+from quorate.cluster.state_machine.records import type_options
+from quorate.cluster.state_machine.records.ready.partitions import Ready
+from quorate.cluster.state_machine.records.ready.sub_queues import SubQueue
+from quorate.cluster.state_machine.records.ready.worker_groups import by_load
 from quorate.cluster.state_machine.records.tasks import Task
-from quorate.cluster.state_machine.records.worker_groups import by_load
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.scheduling import scheduler
 from quorate.cluster.state_machine.scheduling.commands import Drain, Draining, ResumeNode
@@ -68,7 +69,7 @@ def _silence_for_ever(stack: ExitStack) -> None:
     "paused-queues-served", removes="tasks of a paused queue are not delivered", profile=PROFILE
 )
 def _paused_queues_served(stack: ExitStack) -> None:
-    replace(stack, ready_tasks.Ready, "set_paused", constant(None))
+    replace(stack, Ready, "set_paused", constant(None))
 
 
 @planted("draining-workers-served", removes="a draining worker gets no new tasks", profile=PROFILE)

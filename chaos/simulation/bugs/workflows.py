@@ -18,7 +18,7 @@ from quorate.chaos.simulation.bugs.patching import (
 from quorate.cluster.state_machine.model import BLOCKED, PROCESSING
 from quorate.cluster.state_machine.new_task import LEFT_OUT_BITS
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
-from quorate.cluster.state_machine.records import precedence, worker_groups
+from quorate.cluster.state_machine.records.ready import precedence, worker_groups
 from quorate.cluster.state_machine.records.sources import Source, Sources
 from quorate.cluster.state_machine.records.steps import StepOutcome, Steps, children_of
 from quorate.cluster.state_machine.scheduling.commands import Register

@@ -145,7 +145,7 @@ class RetryPromises:
     def _check_savings(self) -> Iterator[Finding]:
         state = self._machine.state
         for task in state.namespace(DEFAULT_NAMESPACE).listing:
-            head = task.spec.head
+            head = task.spec.task_list
             if head is None or head.tasks.first is not task or not usage.is_free(state, task.spec):
                 continue
             saving = savings.saving_against(state, task)

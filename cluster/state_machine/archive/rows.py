@@ -149,7 +149,7 @@ def class_of(task: Task) -> TaskClass:
 @lru_cache(maxsize=1_024)
 def _spec(packed: bytes) -> SharedSpec:
     plain = TaskSpec.of_plain(packing.unpack(packed))
-    return SharedSpec(plain, _NO_NAMESPACE, Queue(plain.queue, _NO_NAMESPACE.queues.shares))
+    return SharedSpec(plain, _NO_NAMESPACE, Queue(plain.queue, _NO_NAMESPACE.queues.turns))
 
 
 def _values_of_steps(own: Steps) -> list[tuple[Any, ...]]:

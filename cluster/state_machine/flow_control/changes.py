@@ -23,8 +23,12 @@ from quorate.cluster.state_machine.records.limit_registry import (
 from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.owners import Owners, claim, described
 from quorate.cluster.state_machine.records.queues import Queue
+from quorate.cluster.state_machine.records.ready.sub_queues import (
+    LimitedSubQueue,
+    SubQueue,
+    TaskList,
+)
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS
-from quorate.cluster.state_machine.records.sub_queues import Head, LimitedSubQueue, SubQueue
 from quorate.cluster.state_machine.records.tasks import SharedSpec
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import FLOW_CONTROL_FROM, OWNERS_FROM
@@ -158,9 +162,9 @@ def _replace_limit(
     elif known is not None:
         pauses.drop_all(state, known)
     for spec in _running(state, command.namespace):
-        for name, share in spec.limits:
+        for name, units in spec.limits:
             if name == command.name:
-                _count(state, limit.limiter(spec.tenant), share)
+                _count(state, limit.limiter(spec.tenant), units)
     _ask_again(state, key)
     state.happened_to_cluster("limit_changed", error=f"limit {command.name}")
     return SettingsChanged(command.name, is_new=known is None)
@@ -218,8 +222,13 @@ def limit_queue(state: State, namespace: str, queue: Queue) -> None:
 def recount_tenants(state: State) -> None:
     """Restore the tenants' limiters that version 3 may have lost: see `usage.reopen_postponed`."""
     flow = state.flow
-    heads = [head for each in state.ready.partitions.values() for head in each.task_lists()]
-    known = [*flow.timers, *[limiter for head in heads for limiter, _ in head.limiters]]
+    in_order = [
+        task_list for each in state.ready.partitions.values() for task_list in each.task_lists()
+    ]
+    known = [
+        *flow.timers,
+        *[limiter for task_list in in_order for limiter, _ in task_list.limiters],
+    ]
     flow.retire([limiter for limiter in known if not limiter.is_kept])
     stored = [limit.limiters for limit in flow.listing if limit.settings.per_tenant]
     stored += [
@@ -229,14 +238,14 @@ def recount_tenants(state: State) -> None:
     for limiter in limiters:
         limiter.used = 0
     for spec in [spec for namespace in state.namespaces for spec in _running(state, namespace)]:
-        for limiter, share in flow.limiters_of(spec):
+        for limiter, units in flow.limiters_of(spec):
             if limiter.siblings is not None:
-                _count(state, limiter, share)
+                _count(state, limiter, units)
     for limiter in limiters:
         flow.settle(limiter)
-    for head in [head for head in heads if head.limiters]:
-        state.ready.attach(head)
-        head.refresh()
+    for task_list in [task_list for task_list in in_order if task_list.limiters]:
+        state.ready.attach(task_list)
+        task_list.refresh()
     state.groups.look_again(state.groups.by_profile.values())
 
 
@@ -250,8 +259,8 @@ def _keep_rates(
         state.flow.settle(new)
 
 
-def _count(state: State, limiter: Limiter, share: int) -> None:
-    limiter.used += share
+def _count(state: State, limiter: Limiter, units: int) -> None:
+    limiter.used += units
     state.flow.settle(limiter)
 
 
@@ -275,7 +284,7 @@ def _ask_again(state: State, key: LimitKey) -> None:
 def _wait_anew(state: State, namespace: str, sub_queue: SubQueue) -> None:
     """Attach a sub-queue to the limiters of the limits that currently apply to it."""
     flow = state.flow
-    lanes: Iterable[Head] = (sub_queue,)
+    lanes: Iterable[TaskList] = (sub_queue,)
     if isinstance(sub_queue, LimitedSubQueue):
         lanes = sub_queue.lanes.values()
         flow.attach_own(namespace, sub_queue)

@@ -10,8 +10,8 @@ from quorate.cluster.state_machine.model import BLOCKED, FAILED, PENDING, PROCES
 from quorate.cluster.state_machine.records.limit_registry import by_timer
 from quorate.cluster.state_machine.records.limiters import Limiter, Waiter
 from quorate.cluster.state_machine.records.queues import Queue
+from quorate.cluster.state_machine.records.ready.sub_queues import TaskList
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS
-from quorate.cluster.state_machine.records.sub_queues import Head
 from quorate.cluster.state_machine.records.tasks import Task, key_of
 from quorate.cluster.state_machine.state import State
 
@@ -95,10 +95,10 @@ def _waiters(state: State) -> Iterator[str]:
     for limiter in _all_limiters(state):
         if limiter.blocked_waiters != sum(is_closed for _, is_closed in limiter.waiters.values()):
             yield f"limiter {limiter.key} counts {limiter.blocked_waiters} blocked waiters"
-        for waiter, (share, is_closed) in limiter.waiters.items():
-            if is_closed is limiter.admits(share, state.flow.now_ms):
+        for waiter, (units, is_closed) in limiter.waiters.items():
+            if is_closed is limiter.admits(units, state.flow.now_ms):
                 yield f"limiter {limiter.key} has the wrong open/closed state for a waiter"
-            if (limiter, share) not in waiter.limiters:
+            if (limiter, units) not in waiter.limiters:
                 yield f"limiter {limiter.key} lists a waiter whose limiters do not include it"
 
 
@@ -145,18 +145,18 @@ def _all_waiters(state: State) -> Iterator[Waiter]:
 
 
 def _tenants(state: State) -> Iterator[str]:
-    """Each tenant with waiting tasks is in `queue.tenants`, with the correct `heads`."""
+    """Each tenant with waiting tasks is in `queue.tenants`, with the correct `lists`."""
     for namespace, namespace_record in state.namespaces.items():
         for queue in namespace_record.queues:
-            heads: defaultdict[str | None, dict[Head, None]] = defaultdict(dict)
+            lists: defaultdict[str | None, dict[TaskList, None]] = defaultdict(dict)
             for partition in state.ready.by_queue.get((namespace, queue.name), ()):
-                for head in partition.task_lists():
-                    heads[head.tenant][head] = None
-                    tenant = queue.tenants and queue.tenants.by_name.get(head.tenant)
-                    if head.share is not tenant:
-                        yield f"queue {queue.name}: tenant {head.tenant} is not registered"
+                for task_list in partition.task_lists():
+                    lists[task_list.tenant][task_list] = None
+                    tenant = queue.tenants and queue.tenants.by_name.get(task_list.tenant)
+                    if task_list.turn is not tenant:
+                        yield f"queue {queue.name}: tenant {task_list.tenant} is not registered"
             if queue.tenants is None:
-                if any(tenant is not None for tenant in heads):
+                if any(tenant is not None for tenant in lists):
                     yield f"queue {queue.name}: tasks have tenants, but queue.tenants is None"
-            elif {name: each.heads for name, each in queue.tenants.by_name.items()} != heads:
+            elif {name: each.lists for name, each in queue.tenants.by_name.items()} != lists:
                 yield f"queue {queue.name}: its tenants do not match the waiting tasks"

@@ -12,14 +12,14 @@ from typing import Final
 
 from quorate.cluster.state_machine.records.limiters import Limiter, Waiter
 from quorate.cluster.state_machine.records.queues import Queue
-from quorate.cluster.state_machine.records.sub_queues import Head, Lane
-from quorate.cluster.state_machine.records.turn_order import Walk
+from quorate.cluster.state_machine.records.ready.sub_queues import Lane, TaskList
+from quorate.cluster.state_machine.records.ready.turn_order import Walk
 
 LINE_MIN = 4  # A shorter line opens for all its waiters at once.
 _STEPS_PER_WAITER: Final = 4  # Opening and closing a waiter costs more than these steps of a walk.
 
 
-class Line:
+class LimitLine:
     """Blocked waiters of a limiter, each of which needs one unit."""
 
     __slots__ = ("limiter", "now_ms")
@@ -30,14 +30,14 @@ class Line:
 
     @abstractmethod
     def first_order(self) -> int | None:
-        """The `Head.order` at which the front must open; None if no unit or waiter is left."""
+        """The `TaskList.order` at which the front must open; None if no unit or waiter is left."""
 
     @abstractmethod
     def open_front(self) -> list[Waiter]:
         """Open the front that `first_order` has found. Return the waiters that may start now."""
 
 
-class PlainLine(Line):
+class PlainLine(LimitLine):
     """The waiters of queues without tenants, by sort key."""
 
     __slots__ = ()
@@ -52,7 +52,7 @@ class PlainLine(Line):
         return self.limiter.update([first], self.now_ms)
 
 
-class TenantLine(Line):
+class TenantLine(LimitLine):
     """The waiters of one queue, in the order of its tenants' turns.
 
     That order changes with each lease. So the waiters are not sorted, but found by a walk through
@@ -72,54 +72,54 @@ class TenantLine(Line):
             return None
         if not self._walk.is_valid:
             self._walk = _walk_for(self.limiter, self.queue)
-        while (head := self._walk.head()) is not None:
-            if not self._steps_left or self._waiters_of(head):
+        while (task_list := self._walk.task_list()) is not None:
+            if not self._steps_left or self._waiters_of(task_list):
                 return self._walk.order()
-            self._step(head)
+            self._step(task_list)
         return None
 
     def open_front(self) -> list[Waiter]:
-        head = self._walk.head()
-        assert head is not None, "a line that has an order must have a front"
-        front = self._waiters_of(head) or list(self.limiter.tenant_lines[self.queue])
+        task_list = self._walk.task_list()
+        assert task_list is not None, "a line that has an order must have a front"
+        front = self._waiters_of(task_list) or list(self.limiter.tenant_lines[self.queue])
         return self.limiter.update(front, self.now_ms)
 
     def ahead_of(self, order: int) -> list[Waiter]:
         """At least the waiters with a task before *order* whose tenant may start one."""
         found: dict[Waiter, None] = {}
-        while (head := self._walk.head()) is not None and self._walk.order() < order:
+        while (task_list := self._walk.task_list()) is not None and self._walk.order() < order:
             if not self._steps_left:
                 return list(self.limiter.tenant_lines[self.queue])
-            for waiter in self._waiters_of(head):
+            for waiter in self._waiters_of(task_list):
                 found[waiter] = None
-            self._step(head)
+            self._step(task_list)
         return list(found)
 
-    def _waiters_of(self, head: Head) -> list[Waiter]:
+    def _waiters_of(self, task_list: TaskList) -> list[Waiter]:
         line = self.limiter.tenant_lines[self.queue]
-        return [each for each in waiters_of(head) if each in line]
+        return [each for each in waiters_of(task_list) if each in line]
 
-    def _step(self, head: Head) -> None:
+    def _step(self, task_list: TaskList) -> None:
         self._steps_left -= 1
         limiters = self.queue.tenant_limiters
         is_full = (
             limiters is not None
             and self.limiter.siblings is None
-            and not limiters[head.tenant].admits(1, self.now_ms)
+            and not limiters[task_list.tenant].admits(1, self.now_ms)
         )
         self._walk.step(skips_tenant=is_full)
 
 
-def waiters_of(head: Head) -> list[Waiter]:
+def waiters_of(task_list: TaskList) -> list[Waiter]:
     """A task list and all that contains it. Each waits for some of the limiters of its tasks."""
-    offered = head.offered_in()
+    offered = task_list.offered_in()
     found: list[Waiter] = [offered, offered.partition]
-    if isinstance(head, Lane):
-        found.append(head)
-        if head.sub_queue is not offered:
-            found.append(head.sub_queue)
-        if head.bundled_in is not None:
-            found.append(head.bundled_in)
+    if isinstance(task_list, Lane):
+        found.append(task_list)
+        if task_list.sub_queue is not offered:
+            found.append(task_list.sub_queue)
+        if task_list.bundled_in is not None:
+            found.append(task_list.bundled_in)
     return found
 
 

@@ -22,7 +22,7 @@ from quorate.cluster.state_machine.records.limit_registry import FlowControl, Li
 from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS, LimitSettings, QueueSettings
-from quorate.cluster.state_machine.records.shares import Tenant, Tenants
+from quorate.cluster.state_machine.records.turns import Tenant, Tenants
 from quorate.cluster.state_machine.state import State
 
 
@@ -54,7 +54,7 @@ def _load_limit_rates(loading: Loading, *rows: Row) -> None:
 
 def _queues(state: State, namespace: Namespace) -> Iterator[Row]:
     """Each queue's settings and fair scheduling counters, unless it has neither."""
-    clock = namespace.queues.shares.clock
+    clock = namespace.queues.turns.clock
     for queue in namespace.queues:
         if clock or queue.settings != NO_SETTINGS:
             rates = _rates(state, {} if queue.limiter is None else {None: queue.limiter})
@@ -67,7 +67,7 @@ def _load_queues(loading: Loading, *rows: Row) -> None:
     there = loading.namespace_record.queues
     for name, settings, clock, served, free_from in rows:
         queue = there.open(name)
-        there.shares.clock = clock
+        there.turns.clock = clock
         queue.served = served
         there.set_settings(queue, QueueSettings.of_plain(settings))
         limit_queue(state, loading.namespace, queue)

@@ -12,7 +12,7 @@ from typing import Final
 
 from quorate.cluster.state_machine.flow_control import lines
 from quorate.cluster.state_machine.records.limiters import Limiter, Waiter
-from quorate.cluster.state_machine.records.sub_queues import Head, QueuePartition
+from quorate.cluster.state_machine.records.ready.sub_queues import QueuePartition, TaskList
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
 from quorate.cluster.state_machine.rule_versions import LINES_FROM, REOPENING_FROM, SAVINGS_FROM
 from quorate.cluster.state_machine.state import State
@@ -29,17 +29,17 @@ def take(state: State, task: Task) -> None:
     queue = spec.queue_record
     if queue.tenants is not None:
         queue.tenants.serve(spec.tenant)
-    if queue.shares.weighted:
-        queue.served = queue.shares.serve(queue.served, queue.settings.weight)
+    if queue.turns.weighted:
+        queue.served = queue.turns.serve(queue.served, queue.settings.weight)
     if not spec.has_limiters:
         return
     flow = state.flow
     if spec.limits:
         flow.note_unknown(task.id, spec)
-    for limiter, share in flow.limiters_of(spec):
+    for limiter, units in flow.limiters_of(spec):
         if state.machine_version >= SAVINGS_FROM:
             limiter.last_sort_key = task.sort_key
-        if not limiter.take(share, flow.now_ms):
+        if not limiter.take(units, flow.now_ms):
             continue
         if limiter.rate is None and state.machine_version >= REOPENING_FROM:
             _close(state, limiter)
@@ -49,8 +49,8 @@ def take(state: State, task: Task) -> None:
 
 def give(state: State, spec: SharedSpec) -> None:
     """Free the units that a task used, because its lease has ended."""
-    for limiter, share in state.flow.limiters_of(spec):
-        is_awaited = limiter.give(share)  # This depends on empty partitions, so on the node.
+    for limiter, units in state.flow.limiters_of(spec):
+        is_awaited = limiter.give(units)  # This depends on empty partitions, so on the node.
         if state.ready.suspects and (is_awaited or state.machine_version >= REOPENING_FROM):
             # Suspects (tasks whose worker was lost) get the freed units first. Otherwise ordinary
             # tasks would starve them.
@@ -61,15 +61,15 @@ def give(state: State, spec: SharedSpec) -> None:
 
 def count(state: State, spec: SharedSpec) -> None:
     """Count a run against its concurrency limits without starting it, such as in a snapshot."""
-    for limiter, share in state.flow.limiters_of(spec):
-        limiter.used += share
+    for limiter, units in state.flow.limiters_of(spec):
+        limiter.used += units
         reopen(state, limiter)
 
 
 def is_free(state: State, spec: SharedSpec) -> bool:
     """Whether all concurrency and rate limits allow a task of this *spec* to start now."""
     return all(
-        limiter.admits(share, state.flow.now_ms) for limiter, share in state.flow.limiters_of(spec)
+        limiter.admits(units, state.flow.now_ms) for limiter, units in state.flow.limiters_of(spec)
     )
 
 
@@ -86,15 +86,15 @@ def reopen(state: State, limiter: Limiter) -> None:
     state.flow.settle(limiter)
 
 
-def begin_opening(state: State) -> list[lines.Line]:
+def begin_opening(state: State) -> list[lines.LimitLine]:
     """The lines that a scheduler pass must open. Call `end_opening` after the pass."""
-    found: list[lines.Line] = []
+    found: list[lines.LimitLine] = []
     for limiter in state.flow.opening:
         # Started work may take the turn of any task in a line, so all must be open. Otherwise
         # only open those that have left their line since `reopen`.
         is_for_all = state.ready.started > 0 and any(map(_has_started_work, limiter.unsorted))
         _update(state, limiter, limiter.waiters if is_for_all else limiter.unsorted)
-        if state.namespace(limiter.key[1]).queues.shares.weighted:
+        if state.namespace(limiter.key[1]).queues.turns.weighted:
             _update(state, limiter, limiter.line)  # Weights go before sort keys.
         elif limiter.line.first is not None:
             found.append(lines.PlainLine(limiter, state.flow.now_ms))
@@ -137,7 +137,7 @@ def _close(state: State, limiter: Limiter) -> None:
 
 
 def _has_started_work(waiter: Waiter) -> bool:
-    found = waiter.offered_in().partition if isinstance(waiter, Head) else waiter
+    found = waiter.offered_in().partition if isinstance(waiter, TaskList) else waiter
     assert isinstance(found, QueuePartition), "only partitions, lanes and sub-queues have limiters"
     return found.started_priority is not None and found.count > 0
 
@@ -156,5 +156,5 @@ def _show(state: State, waiter: Waiter) -> None:
         if waiter.count:
             groups.look_at_all(waiter, state.ready)
         return
-    assert isinstance(waiter, Head), "only partitions, lanes and sub-queues have limiters"
+    assert isinstance(waiter, TaskList), "only partitions, lanes and sub-queues have limiters"
     groups.look_at(waiter.offered_in(), state.ready)

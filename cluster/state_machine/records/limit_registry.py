@@ -16,7 +16,7 @@ from quorate.cluster.state_machine.sorted_records import Ordered
 
 if TYPE_CHECKING:
     from quorate.cluster.state_machine.records.queues import Queue
-    from quorate.cluster.state_machine.records.sub_queues import LimitedSubQueue
+    from quorate.cluster.state_machine.records.ready.sub_queues import LimitedSubQueue
     from quorate.cluster.state_machine.records.tasks import SharedSpec
 
 LimitKey = tuple[str, str]  # Namespace and name.
@@ -191,10 +191,10 @@ class FlowControl:
     def shared_limiters(self, namespace: str, limits: Limits) -> Limiters:
         """The limiters for *limits*, excluding per-tenant limits."""
         found = []
-        for name, share in limits:
+        for name, units in limits:
             limit = self.by_key.get((namespace, name))
             if limit is not None and not limit.settings.per_tenant:
-                found.append((limit.limiter(None), share))
+                found.append((limit.limiter(None), units))
         return tuple(found)
 
     def tenant_limiters(
@@ -204,10 +204,10 @@ class FlowControl:
         if queue.tenant_limiters is None and not limits:
             return ()
         found = []
-        for name, share in limits:
+        for name, units in limits:
             limit = self.by_key.get((namespace, name))
             if limit is not None and limit.settings.per_tenant:
-                found.append((limit.limiter(tenant), share))
+                found.append((limit.limiter(tenant), units))
         if queue.tenant_limiters is not None:
             found.append((tenant_limiter(namespace, queue, tenant), 1))
         return tuple(found)

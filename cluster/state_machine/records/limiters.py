@@ -1,7 +1,7 @@
 """Limiters, which enforce concurrency and rate limits by holding back pending tasks.
 
 A limiter is a counting semaphore combined with a rate limit. Each running task uses some of the
-limiter's units (the task's *share*). The limiter is *open* for a task if enough units are free, the
+limiter's *units*. The limiter is *open* for a task if enough units are free, the
 rate limit allows another task to start, and the limiter is not paused.
 
 A `Waiter` is a group of pending tasks that need the same limiters. While one of these limiters is
@@ -35,7 +35,7 @@ _by_line_key: Final = attrgetter("line_key")
 
 
 class Waiter:
-    """A group of pending tasks that are subject to the same limits and need equal shares."""
+    """A group of pending tasks that are subject to the same limits and need equally many units."""
 
     __slots__ = ("closed_limiters", "limiters", "line_key", "line_queue")
 
@@ -70,9 +70,9 @@ class Waiter:
             limiter.remove(self)
         self.limiters = limiters
         self.closed_limiters = 0
-        for limiter, share in limiters:
-            is_closed = not limiter.admits(share, now_ms)
-            limiter.add(self, share, is_closed=is_closed)
+        for limiter, units in limiters:
+            is_closed = not limiter.admits(units, now_ms)
+            limiter.add(self, units, is_closed=is_closed)
             self.closed_limiters += is_closed
 
     def line_up(self, line_key: int | None, queue: Queue | None) -> None:
@@ -168,47 +168,47 @@ class Limiter:
             ahead = (former.free_from - now) * self._interval
             self.free_from = now - -ahead // former._interval
 
-    def admits(self, share: int, now_ms: int) -> bool:
-        """Whether a task that needs *share* units may start now."""
+    def admits(self, units: int, now_ms: int) -> bool:
+        """Whether a task that needs *units* units may start now."""
         if self.paused_until_ms is not None:
             return False
-        return self.has_room(share) and (self.rate is None or self.opens_ms() <= now_ms)
+        return self.has_room(units) and (self.rate is None or self.opens_ms() <= now_ms)
 
-    def has_room(self, share: int) -> bool:
-        """Whether at least *share* units of the concurrency limit are free."""
-        return self.concurrency is None or self.used + share <= self.concurrency
+    def has_room(self, units: int) -> bool:
+        """Whether at least *units* units of the concurrency limit are free."""
+        return self.concurrency is None or self.used + units <= self.concurrency
 
     def opens_ms(self) -> int:
         """The earliest cluster time at which the rate limit lets another task start."""
         return 0 if self.rate is None else -(-(self.free_from - self._slack) // _STEPS_PER_MS)
 
-    def reopens_ms(self, share: int, now_ms: int) -> int:
-        """What `opens_ms` would return if a task that needs *share* units started now."""
-        free_from = max(self.free_from, now_ms * _STEPS_PER_MS) + share * self._interval
+    def reopens_ms(self, units: int, now_ms: int) -> int:
+        """What `opens_ms` would return if a task that needs *units* units started now."""
+        free_from = max(self.free_from, now_ms * _STEPS_PER_MS) + units * self._interval
         return 0 if self.rate is None else -(-(free_from - self._slack) // _STEPS_PER_MS)
 
     def idle_from_ms(self) -> int:
         """The cluster time at which earlier task starts stop counting against the rate limit."""
         return 0 if self.rate is None else -(-self.free_from // _STEPS_PER_MS)
 
-    def take(self, share: int, now_ms: int) -> bool:
+    def take(self, units: int, now_ms: int) -> bool:
         """Count a task that starts. Call `update` afterwards if this returns True."""
-        self.used += share
+        self.used += units
         if self.rate is not None:
             now = now_ms * _STEPS_PER_MS
-            self.free_from = max(self.free_from, now) + share * self._interval
+            self.free_from = max(self.free_from, now) + units * self._interval
             return True
         return not self.waiters or not self.has_room(self.largest)
 
-    def give(self, share: int) -> bool:
+    def give(self, units: int) -> bool:
         """Count a task whose lease has ended. Call `update` afterwards if this returns True."""
-        self.used -= share
+        self.used -= units
         return self.blocked_waiters > 0 or not self.waiters
 
-    def add(self, waiter: Waiter, share: int, *, is_closed: bool) -> None:
-        """Add a waiter whose tasks need *share* units each."""
-        self.waiters[waiter] = (share, is_closed)
-        self.largest = max(self.largest, share)
+    def add(self, waiter: Waiter, units: int, *, is_closed: bool) -> None:
+        """Add a waiter whose tasks need *units* units each."""
+        self.waiters[waiter] = (units, is_closed)
+        self.largest = max(self.largest, units)
         self.blocked_waiters += is_closed
         self.enlist(waiter)
 
@@ -219,8 +219,8 @@ class Limiter:
 
     def enlist(self, waiter: Waiter) -> None:
         """Put a waiter into a line, or into `unsorted`."""
-        share, is_closed = self.waiters[waiter]
-        is_in_line = is_closed and share == 1
+        units, is_closed = self.waiters[waiter]
+        is_in_line = is_closed and units == 1
         if is_in_line and waiter.line_key is not None:
             self.line.add(waiter)
         elif is_in_line and waiter.line_queue is not None:
@@ -244,10 +244,10 @@ class Limiter:
         """Open or close the limiter for each of *waiters*. Return those that may start now."""
         opened: list[Waiter] = []
         for waiter in list(waiters):
-            share, was_closed = self.waiters[waiter]
-            if self.admits(share, now_ms) is not was_closed:
+            units, was_closed = self.waiters[waiter]
+            if self.admits(units, now_ms) is not was_closed:
                 continue
-            self.waiters[waiter] = (share, not was_closed)
+            self.waiters[waiter] = (units, not was_closed)
             change = -1 if was_closed else 1
             self.blocked_waiters += change
             waiter.closed_limiters += change

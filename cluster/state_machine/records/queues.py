@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING
 from quorate.cluster.state_machine.model import WAITING, TaskStatus, arrival_of, by_sort_key
 from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS, QueueSettings
-from quorate.cluster.state_machine.records.shares import QueueShares, Tenants
 from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.records.turns import QueueTurns, Tenants
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 if TYPE_CHECKING:
@@ -41,15 +41,15 @@ class Queue:
         "pending",
         "served",
         "settings",
-        "shares",
         "size",
         "tenant_limiters",
         "tenant_weights",
         "tenants",
+        "turns",
         "workflows_waiting",
     )
 
-    def __init__(self, name: str, shares: QueueShares) -> None:
+    def __init__(self, name: str, turns: QueueTurns) -> None:
         self.name = name
         self.settings = NO_SETTINGS
         self.owners: tuple[str, ...] = ()  # Of the settings: see `owners.py`.
@@ -69,8 +69,8 @@ class Queue:
         ] = {}  # The keys that these runs keep, with their task ids.
         self.overrun_tasks: dict[str, None] = {}  # The tasks that wait for their own earlier run.
         # The state of fair scheduling between queues. All queues of a namespace share it.
-        self.shares = shares
-        self.served = shares.first()  # This queue's counter for fair scheduling between queues.
+        self.turns = turns
+        self.served = turns.first()  # This queue's counter for fair scheduling between queues.
         self.is_paused = False  # If true, workers get no tasks from this queue.
         self.by_status: dict[TaskStatus, int] = _NO_TASKS.copy()
         self.size = 0  # Number of tasks.
@@ -82,7 +82,7 @@ class Queue:
     @property
     def is_shared_fairly(self) -> bool:
         """Whether fair scheduling applies, either between this queue's tenants or among queues."""
-        return self.tenants is not None or self.shares.weighted > 0
+        return self.tenants is not None or self.turns.weighted > 0
 
     @property
     def waiting(self) -> int:
@@ -118,11 +118,11 @@ class Queue:
 class Queues:
     """All queues, found by name and listed in the order of their names."""
 
-    __slots__ = ("_listing", "by_name", "paused", "shares", "with_settings")
+    __slots__ = ("_listing", "by_name", "paused", "turns", "with_settings")
 
     def __init__(self) -> None:
         self.by_name: dict[str, Queue] = {}
-        self.shares = QueueShares()
+        self.turns = QueueTurns()
         self.paused = 0  # Number of paused queues.
         self.with_settings = 0  # Number of queues with settings.
         self._listing: Ordered[Queue] = Ordered(_by_name)
@@ -134,7 +134,7 @@ class Queues:
         """Return the queue with this name; if there is none, create it."""
         queue = self.by_name.get(name)
         if queue is None:
-            queue = self.by_name[name] = Queue(name, self.shares)
+            queue = self.by_name[name] = Queue(name, self.turns)
             self._listing.add(queue)
         return queue
 
@@ -149,7 +149,7 @@ class Queues:
         This does not apply new concurrency or rate limits. `limit_queue` does that.
         """
         self.with_settings += (settings != NO_SETTINGS) - (queue.settings != NO_SETTINGS)
-        self.shares.weighted += (settings.weight != 1) - (queue.settings.weight != 1)
+        self.turns.weighted += (settings.weight != 1) - (queue.settings.weight != 1)
         queue.settings = NO_SETTINGS if settings == NO_SETTINGS else settings
         queue.tenant_weights = dict(settings.tenant_weights)
         if queue.tenants is not None:

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from quorate.cluster.state_machine.records.limiters import Limiter
     from quorate.cluster.state_machine.records.namespaces import Namespace
     from quorate.cluster.state_machine.records.queues import Queue
-    from quorate.cluster.state_machine.records.sub_queues import Head, PartitionKey
+    from quorate.cluster.state_machine.records.ready.sub_queues import PartitionKey, TaskList
 
 
 @dataclass(slots=True, eq=False)
@@ -59,7 +59,6 @@ class SharedSpec:
         "content_type",
         "durations",
         "has_steps",
-        "head",
         "holds_key",
         "is_child",
         "is_limited",
@@ -79,6 +78,7 @@ class SharedSpec:
         "queue_record",
         "requires",
         "schedule",
+        "task_list",
         "tasks",
         "tenant",
         "type",
@@ -116,7 +116,7 @@ class SharedSpec:
         self.durations: TypeDurations | None = None
         # The list (`SubQueue` or `Lane`) in which these tasks wait while they are pending. The
         # reference is valid only while at least one of them waits there.
-        self.head: Head | None = None
+        self.task_list: TaskList | None = None
         # A cache of the limiters that apply to these tasks. It is
         # valid while `limiters_version` equals `FlowControl.version`.
         self.limiters: tuple[tuple[Limiter, int], ...] = ()

@@ -11,12 +11,16 @@ from heapq import heappop, heappush
 from typing import Final
 
 from quorate.cluster.state_machine.flow_control import savings
-from quorate.cluster.state_machine.flow_control.lines import Line, TenantLine
+from quorate.cluster.state_machine.flow_control.lines import LimitLine, TenantLine
 from quorate.cluster.state_machine.records.limiters import Waiter
 from quorate.cluster.state_machine.records.queues import Queue
-from quorate.cluster.state_machine.records.sub_queues import Head, QueuePartition, SubQueue
-from quorate.cluster.state_machine.records.worker_groups import WorkerGroup
-from quorate.cluster.state_machine.records.worker_pools import Pool
+from quorate.cluster.state_machine.records.ready.sub_queues import (
+    QueuePartition,
+    SubQueue,
+    TaskList,
+)
+from quorate.cluster.state_machine.records.ready.worker_groups import WorkerGroup
+from quorate.cluster.state_machine.records.ready.worker_pools import Pool
 from quorate.cluster.state_machine.rule_versions import TENANT_TURNS_FROM
 from quorate.cluster.state_machine.state import State
 
@@ -27,7 +31,7 @@ _Heap = list[tuple[int, int]]  # Keys, each with the position of an item. A key 
 
 
 class _Turns:
-    """The sources and lines whose next task is in one queue with tenants, by `Head.order`."""
+    """The sources and lines whose next task is in one queue with tenants, by `TaskList.order`."""
 
     __slots__ = ("at", "heap", "sort_key")
 
@@ -43,13 +47,13 @@ class Agenda:
     __slots__ = ("_has_savings", "_heap", "_items", "_sources", "_state", "_taken", "_turns")
 
     def __init__(
-        self, state: State, sources: list[Source], lines: list[Line], *, has_savings: bool
+        self, state: State, sources: list[Source], lines: list[LimitLine], *, has_savings: bool
     ) -> None:
         """*has_savings* says whether any task has yielded in the last pass."""
         self._has_savings = has_savings
         self._state = state
         self._sources = sources
-        self._items: list[Source | Line | _Turns] = []
+        self._items: list[Source | LimitLine | _Turns] = []
         self._heap: _Heap = []
         self._turns: dict[Queue, _Turns] = {}
         self._taken = 0
@@ -101,7 +105,7 @@ class Agenda:
     def _visit(self, key: int, at: int) -> SubQueue | None:
         """Take a source, or open a line's front. If *key* is outdated, only list the item anew."""
         item = self._item(at)
-        if isinstance(item, Line):
+        if isinstance(item, LimitLine):
             if key == item.first_order():
                 opened = sources_of(self._state, _offered(item.open_front()))
                 self._sources.extend(opened)
@@ -114,19 +118,19 @@ class Agenda:
             self._push(self._key_of(sub_queue), at, sub_queue.queue, sub_queue.sort_key or 0)
         return None
 
-    def _add(self, items: Iterable[Source | Line]) -> None:
+    def _add(self, items: Iterable[Source | LimitLine]) -> None:
         for item in items:
             self._items.append(item)
             self._list(len(self._items) - 1)
 
-    def _item(self, at: int) -> Source | Line:
+    def _item(self, at: int) -> Source | LimitLine:
         item = self._items[at]
         assert not isinstance(item, _Turns), "turns do not contain other turns"
         return item
 
     def _list(self, at: int) -> None:
         item = self._item(at)
-        if isinstance(item, Line):
+        if isinstance(item, LimitLine):
             queue = item.queue if isinstance(item, TenantLine) else None
             self._push(item.first_order(), at, queue, _AT_ONCE)
         elif (sub_queue := item.best()) is not None:
@@ -201,7 +205,7 @@ def without_pools(sources: list[Source]) -> list[SubQueue | WorkerGroup]:
     left: list[SubQueue | WorkerGroup] = []
     for source in sources:
         if isinstance(source, Pool):
-            left.extend(source.partition.sorted_heads())
+            left.extend(source.partition.sorted_sub_queues())
         else:
             left.append(source)
     return left
@@ -232,9 +236,11 @@ def _offered(opened: list[Waiter]) -> list[SubQueue | WorkerGroup]:
     found: list[SubQueue | WorkerGroup] = []
     for waiter in opened:
         if isinstance(waiter, QueuePartition):
-            has_few = len(waiter.heads) <= len(waiter.groups)
-            found.extend(waiter.sorted_heads() if has_few else waiter.groups)
+            has_few = len(waiter.in_order) <= len(waiter.groups)
+            found.extend(waiter.sorted_sub_queues() if has_few else waiter.groups)
         else:
-            assert isinstance(waiter, Head), "only partitions, lanes and sub-queues have limiters"
+            assert isinstance(waiter, TaskList), (
+                "only partitions, lanes and sub-queues have limiters"
+            )
             found.append(waiter.offered_in())
     return found

@@ -17,9 +17,9 @@ from __future__ import annotations
 from heapq import heapify, heappop, heappush
 
 from quorate.cluster.state_machine.model import DELIVERIES_KILLED_MAX, PENDING, TaskStatus
-from quorate.cluster.state_machine.records.sub_queues import SubQueue
+from quorate.cluster.state_machine.records.ready.sub_queues import SubQueue
+from quorate.cluster.state_machine.records.ready.worker_groups import WorkerGroup
 from quorate.cluster.state_machine.records.tasks import Run, Task
-from quorate.cluster.state_machine.records.worker_groups import WorkerGroup
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.scheduling.isolation import (
     by_last_lease,

@@ -13,20 +13,20 @@ from quorate.cluster.state_machine.model import (
     by_sort_key,
 )
 from quorate.cluster.state_machine.records import keys
-from quorate.cluster.state_machine.records.ready_tasks import partition_key
-from quorate.cluster.state_machine.records.sub_queues import (
+from quorate.cluster.state_machine.records.ready.partitions import partition_key
+from quorate.cluster.state_machine.records.ready.sub_queues import (
     Bundle,
-    Head,
+    BundleEntry,
     Lane,
-    LaneList,
     LimitedSubQueue,
     QueuePartition,
     SubQueue,
+    TaskList,
     by_order,
 )
+from quorate.cluster.state_machine.records.ready.worker_groups import Profile, WorkerGroup, by_load
+from quorate.cluster.state_machine.records.ready.worker_pools import Ranked, Ranking
 from quorate.cluster.state_machine.records.tasks import key_of
-from quorate.cluster.state_machine.records.worker_groups import Profile, WorkerGroup, by_load
-from quorate.cluster.state_machine.records.worker_pools import Ranked, Ranking
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.rule_versions import HALVING_FROM
 from quorate.cluster.state_machine.scheduling import former_isolation, isolation
@@ -48,8 +48,8 @@ def _pending(state: State) -> Iterator[str]:
     """Each pending task is in exactly one sub-queue, unless its key or an overrun holds it back."""
     waiting = Counter[int]()
     for partition in state.ready.partitions.values():
-        for head in (*partition.task_lists(), *partition.suspects.values()):
-            waiting.update(task.number for task in head.tasks)
+        for task_list in (*partition.task_lists(), *partition.suspects.values()):
+            waiting.update(task.number for task in task_list.tasks)
     pending = [task for task in state.all_tasks() if task.status is TaskStatus.PENDING]
     for task in pending:
         is_ready = (task.has_key or key_of(task) is None) and not keys.is_held_back(task)
@@ -75,8 +75,8 @@ def _partitions(state: State) -> Iterator[str]:
         if partition.count != len(partition.every()):
             yield f"queue partition {key} counts {partition.count} sub-queues, which is wrong"
         ready = [each for each in _offered(partition) if each.sort_key is not None]
-        if sorted(ready, key=by_order) != list(partition.heads):
-            yield f"queue partition {partition.key}: its heads list does not match its sub-queues"
+        if sorted(ready, key=by_order) != list(partition.in_order):
+            yield f"queue partition {partition.key}: its order does not match its sub-queues"
         yield from _sub_queues(partition)
         yield from _bundles(partition)
         yield from _pools(partition)
@@ -102,13 +102,15 @@ def _bundles(partition: QueuePartition) -> Iterator[str]:
             yield f"{name} lacks a member"
         for bundle in bundles.by_key.values():
             members = [each for each in sub_queues if each.bundle is bundle]
-            lists: list[LaneList] = [*members, *bundle.groups.values()]
-            lists = [each for each in lists if each.heads.first and not each.heads.first.is_hidden]
+            lists: list[BundleEntry] = [*members, *bundle.groups.values()]
+            lists = [
+                each for each in lists if each.in_order.first and not each.in_order.first.is_hidden
+            ]
             lists.sort(key=by_order)
-            heads = [each for each in lists if not each.is_blocked]
+            in_order = [each for each in lists if not each.is_blocked]
             blocked = [each for each in lists if each.is_blocked]
-            found = bundle.size, list(bundle.blocked), list(bundle.heads), bundle.sort_key
-            if not members or found != (len(members), blocked, heads, bundle.next_sort_key()):
+            found = bundle.size, list(bundle.blocked), list(bundle.in_order), bundle.sort_key
+            if not members or found != (len(members), blocked, in_order, bundle.next_sort_key()):
                 yield f"{name} does not match its members"
             if not _is_grouped_correctly(bundle, members) or not all(map(_has_its_order, lists)):
                 yield f"{name} has a lane in the wrong place"
@@ -117,18 +119,18 @@ def _bundles(partition: QueuePartition) -> Iterator[str]:
 def _is_grouped_correctly(bundle: Bundle, members: list[LimitedSubQueue]) -> bool:
     expected: defaultdict[object, list[Lane]] = defaultdict(list)
     for lane in sorted([lane for each in members for lane in each.grouped], key=by_sort_key):
-        expected[lane.share, lane.sub_queue.is_blocked].append(lane)
+        expected[lane.turn, lane.sub_queue.is_blocked].append(lane)
     lanes = [lane for each in members for lane in each.lanes.values()]
     for tenant, bundled in bundle.by_tenant.items():
         own = [lane for lane in lanes if lane.tenant == tenant]
         loose = dict.fromkeys(lane for lane in own if lane.group is None)
         if [lane.bundled_in for lane in own] != [bundled] * bundled.size or bundled.loose != loose:
             return False
-    return expected == {key: list(group.heads) for key, group in bundle.groups.items()}
+    return expected == {key: list(group.in_order) for key, group in bundle.groups.items()}
 
 
-def _has_its_order(listed: LaneList) -> bool:
-    lane = next(iter(listed.heads))
+def _has_its_order(listed: BundleEntry) -> bool:
+    lane = next(iter(listed.in_order))
     outdated = lane.sub_queue.partition.outdated
     return (lane.group or lane) in outdated or listed.order == lane.order_of(lane.sort_key or 0)
 
@@ -173,10 +175,10 @@ def _lanes(partition: QueuePartition, sub_queue: LimitedSubQueue, type_: str) ->
     name = f"sub-queue {type_} of {partition.key}"
     lanes = [lane for lane in sub_queue.lanes.values() if lane not in sub_queue.grouped]
     if sorted([lane for lane in lanes if lane.sort_key is not None], key=by_order) != list(
-        sub_queue.heads
+        sub_queue.in_order
     ):
-        yield f"{name}: its heads list does not match its lanes"
-    first = sub_queue.heads.first
+        yield f"{name}: its order does not match its lanes"
+    first = sub_queue.in_order.first
     position: tuple[int | None, int | None] = (None, None)
     if first is not None and not sub_queue.closed_limiters:
         position = first.sort_key, first.order
@@ -189,19 +191,29 @@ def _lanes(partition: QueuePartition, sub_queue: LimitedSubQueue, type_: str) ->
 
 
 def _tasks(
-    partition: QueuePartition, head: Head, type_: str, *, is_apart: bool = False
+    partition: QueuePartition, task_list: TaskList, type_: str, *, is_apart: bool = False
 ) -> Iterator[str]:
     """The tasks in a `SubQueue` or `Lane` are sorted, and no task is in the wrong list."""
     name = f"sub-queue {type_} of {partition.key}"
-    tasks = list(head.tasks)
-    is_ranked = head not in partition.outdated and not (isinstance(head, Lane) and head.group)
+    tasks = list(task_list.tasks)
+    is_ranked = task_list not in partition.outdated and not (
+        isinstance(task_list, Lane) and task_list.group
+    )
     sort_keys = [task.sort_key for task in tasks]
     if sort_keys != sorted(sort_keys):
         yield f"{name} is not sorted by sort key"
-    is_hidden = is_apart or (isinstance(head, Lane) and head.group is None and head.is_hidden)
-    if not tasks or head.sort_key != (None if is_hidden or head.closed_limiters else sort_keys[0]):
+    is_hidden = is_apart or (
+        isinstance(task_list, Lane) and task_list.group is None and task_list.is_hidden
+    )
+    if not tasks or task_list.sort_key != (
+        None if is_hidden or task_list.closed_limiters else sort_keys[0]
+    ):
         yield f"{name}: its sort key differs from its first task's"
-    elif head.sort_key is not None and is_ranked and head.order != head.order_of(head.sort_key):
+    elif (
+        task_list.sort_key is not None
+        and is_ranked
+        and task_list.order != task_list.order_of(task_list.sort_key)
+    ):
         yield f"{name}: its order does not match its tenant's rank"
     for task in tasks:
         if is_apart != (task.run is not None and task.run.is_suspect):
@@ -210,8 +222,8 @@ def _tasks(
             yield f"task {task.id} is in the sub-queue of another type"
         if task.status is not TaskStatus.PENDING:
             yield f"task {task.id} is {task.status}, but in a sub-queue"
-        if not is_apart and task.spec.head is not head:
-            yield f"task {task.id} is not in the sub-queue or lane that spec.head points to"
+        if not is_apart and task.spec.task_list is not task_list:
+            yield f"task {task.id} is not in the sub-queue or lane that spec.task_list points to"
 
 
 def _groups(state: State) -> Iterator[str]:

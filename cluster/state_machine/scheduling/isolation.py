@@ -17,9 +17,9 @@ from typing import Final
 
 from quorate.cluster.state_machine.flow_control import usage
 from quorate.cluster.state_machine.model import ARRIVALS_PER_MS, arrival_of
-from quorate.cluster.state_machine.records.sub_queues import SubQueue
+from quorate.cluster.state_machine.records.ready.sub_queues import SubQueue
+from quorate.cluster.state_machine.records.ready.worker_groups import WorkerGroup, by_load
 from quorate.cluster.state_machine.records.tasks import Run, Task
-from quorate.cluster.state_machine.records.worker_groups import WorkerGroup, by_load
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, transitions

@@ -20,13 +20,13 @@ from quorate.cluster.state_machine.parts import (
     batches,
 )
 from quorate.cluster.state_machine.records import sizes
-from quorate.cluster.state_machine.records.bundles import bundle_all
 from quorate.cluster.state_machine.records.limiters import Waiter
 from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.queues import Queues
-from quorate.cluster.state_machine.records.ready_tasks import Ready
-from quorate.cluster.state_machine.records.sub_queues import Bundle, LimitedSubQueue, SubQueue
-from quorate.cluster.state_machine.records.worker_groups import (
+from quorate.cluster.state_machine.records.ready.bundles import bundle_all
+from quorate.cluster.state_machine.records.ready.partitions import Ready
+from quorate.cluster.state_machine.records.ready.sub_queues import Bundle, LimitedSubQueue, SubQueue
+from quorate.cluster.state_machine.records.ready.worker_groups import (
     WorkerGroup,
     WorkerGroups,
     WorkerNode,
@@ -245,14 +245,18 @@ def _found(state: State, source: Row | None) -> SubQueue | WorkerGroup:
 def _free_sub_queues(state: State) -> Iterator[None]:
     """Break the reference cycles between sub-queues, partitions, worker groups and limiters."""
     for partition in state.ready.partitions.values():
-        for head in (*partition.task_lists(), *partition.every(), *partition.suspects.values()):
-            yield from head.tasks.drain()
-            _detach(head)
-            head.share = None
-            if isinstance(head, LimitedSubQueue):
-                head.lanes.clear()
-                head.grouped.clear()
-                yield from head.heads.drain()
+        for task_list in (
+            *partition.task_lists(),
+            *partition.every(),
+            *partition.suspects.values(),
+        ):
+            yield from task_list.tasks.drain()
+            _detach(task_list)
+            task_list.turn = None
+            if isinstance(task_list, LimitedSubQueue):
+                task_list.lanes.clear()
+                task_list.grouped.clear()
+                yield from task_list.in_order.drain()
         for bundle in partition.every_bundle():
             _detach(bundle)
             for lanes in bundle.by_tenant.values():
@@ -260,16 +264,16 @@ def _free_sub_queues(state: State) -> Iterator[None]:
                 lanes.loose.clear()
             bundle.by_tenant.clear()
             for group in bundle.groups.values():
-                group.share.heads.clear()
-                group.share.ranked.clear()
-                yield from group.heads.drain()
+                group.turn.lists.clear()
+                group.turn.ranked.clear()
+                yield from group.in_order.drain()
             bundle.groups.clear()
-            yield from bundle.heads.drain()
+            yield from bundle.in_order.drain()
             yield from bundle.blocked.drain()
         for pool in partition.pools.values():
             pool.free()
         _detach(partition)
-        yield from partition.heads.drain()
+        yield from partition.in_order.drain()
         partition.sub_queues.clear()
         partition.limited.clear()
         partition.suspects.clear()

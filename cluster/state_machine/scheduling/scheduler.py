@@ -18,9 +18,9 @@ from quorate.cluster.state_machine.flow_control import savings, usage
 from quorate.cluster.state_machine.memory import notification_room
 from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.state_machine.records import keys
-from quorate.cluster.state_machine.records.sub_queues import Head, Lane, SubQueue
+from quorate.cluster.state_machine.records.ready.sub_queues import Lane, SubQueue, TaskList
+from quorate.cluster.state_machine.records.ready.worker_groups import WorkerGroup, by_load
 from quorate.cluster.state_machine.records.tasks import Task
-from quorate.cluster.state_machine.records.worker_groups import WorkerGroup, by_load
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.rule_versions import HALVING_FROM, KEYS_AHEAD_FROM, POOLS_FROM
 from quorate.cluster.state_machine.scheduling import isolation
@@ -42,7 +42,7 @@ AHEAD_EXPIRY_MS: Final = 1_000  # A task that expires within this time is not pr
 
 # The task lists that are hidden in the current pass, each with the saving to which it yields.
 # A list without one waits for room for notifications.
-_Hidden = list[tuple[Head, savings.Saving | None]]
+_Hidden = list[tuple[TaskList, savings.Saving | None]]
 
 
 def match(state: State) -> None:
@@ -102,10 +102,10 @@ def _skip_pass(state: State) -> None:
 
 def _show_again(hidden: _Hidden, to_check: dict[SubQueue | WorkerGroup, None]) -> None:
     """Show the task lists that have yielded, and add their sub-queues to *to_check*."""
-    for head, _ in hidden:
-        head.is_yielding = False
-        head.refresh()
-        to_check[head.offered_in()] = None
+    for task_list, _ in hidden:
+        task_list.is_yielding = False
+        task_list.refresh()
+        to_check[task_list.offered_in()] = None
 
 
 def _serve(state: State, sub_queue: SubQueue, token_max: int, hidden: _Hidden) -> bool:
@@ -146,33 +146,39 @@ def _yields(state: State, task: Task, sub_queue: SubQueue, hidden: _Hidden) -> b
     saving = savings.saving_against(state, task, hidden[-1][1] if hidden else None)
     if saving is None:
         return False
-    head = task.spec.head
-    assert head is not None, "a pending task must have a sub-queue or lane"
-    if saving.limiter.siblings is None and isinstance(head, Lane):
+    task_list = task.spec.task_list
+    assert task_list is not None, "a pending task must have a sub-queue or lane"
+    if saving.limiter.siblings is None and isinstance(task_list, Lane):
         # The other members of a bundle do not need this member's own limits.
-        head = head.sub_queue if head.sub_queue in saving.limiter.waiters else sub_queue
-    elif isinstance(head, Lane) and head.bundled_in and head.bundled_in in saving.limiter.waiters:
-        head.bundled_in.yields_from = task.sort_key
-        head = head.bundled_in
-    _hide(head, saving, hidden)
+        task_list = (
+            task_list.sub_queue if task_list.sub_queue in saving.limiter.waiters else sub_queue
+        )
+    elif (
+        isinstance(task_list, Lane)
+        and task_list.bundled_in
+        and task_list.bundled_in in saving.limiter.waiters
+    ):
+        task_list.bundled_in.yields_from = task.sort_key
+        task_list = task_list.bundled_in
+    _hide(task_list, saving, hidden)
     return True
 
 
 def _notification_behind(state: State, task: Task, hidden: _Hidden) -> Task | None:
     """The notification for which *task* waits, if it is in the same list. Else hide that list."""
-    head = task.spec.head
-    assert head is not None, "a pending task must have a sub-queue or lane"
+    task_list = task.spec.task_list
+    assert task_list is not None, "a pending task must have a sub-queue or lane"
     newest = notification_room.unfinished_newest(state)
-    if newest is not None and head.tasks.get(newest.sort_key) is newest:
+    if newest is not None and task_list.tasks.get(newest.sort_key) is newest:
         return newest
-    _hide(head, None, hidden)
+    _hide(task_list, None, hidden)
     return None
 
 
-def _hide(head: Head, saving: savings.Saving | None, hidden: _Hidden) -> None:
-    head.is_yielding = True
-    head.refresh()
-    hidden.append((head, saving))
+def _hide(task_list: TaskList, saving: savings.Saving | None, hidden: _Hidden) -> None:
+    task_list.is_yielding = True
+    task_list.refresh()
+    hidden.append((task_list, saving))
 
 
 def _suspect_before(state: State, task: Task, worker: Worker) -> Task | None:

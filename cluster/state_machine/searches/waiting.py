@@ -11,9 +11,9 @@ from quorate.cluster.state_machine.memory import notification_room
 from quorate.cluster.state_machine.model import BLOCKED, PENDING, RETRYING, TaskStatus
 from quorate.cluster.state_machine.records import keys
 from quorate.cluster.state_machine.records.limiters import Limiter
+from quorate.cluster.state_machine.records.ready.worker_groups import WorkerGroup
 from quorate.cluster.state_machine.records.steps import Steps
 from quorate.cluster.state_machine.records.tasks import Run, SharedSpec, Task, key_of, steps_of
-from quorate.cluster.state_machine.records.worker_groups import WorkerGroup
 from quorate.cluster.state_machine.rule_versions import HALVING_FROM
 from quorate.cluster.state_machine.scheduling import isolation
 from quorate.cluster.state_machine.state import State
@@ -182,29 +182,29 @@ def _for_limiter(state: State, spec: SharedSpec) -> Waiting | None:
     """Return the limit that blocks the task: a named limit, or a limit of its queue or tenant."""
     now_ms = state.flow.now_ms
     closed = [
-        (limiter, share)
-        for limiter, share in state.flow.limiters_of(spec)
-        if not limiter.admits(share, now_ms)
+        (limiter, units)
+        for limiter, units in state.flow.limiters_of(spec)
+        if not limiter.admits(units, now_ms)
     ]
     full = [each for each in closed if not each[0].has_room(each[1])]
     for what in ("limit", "queue", "tenant"):
-        for limiter, share in closed if what == "limit" else full:
+        for limiter, units in closed if what == "limit" else full:
             if limiter.key[0] == what:
                 reason = f"limit:{limiter.key[2]}" if what == "limit" else what
-                detail = _why_closed(limiter, share, now_ms)
-                if state.flow.overruns.by_token and not limiter.has_room(share):
+                detail = _why_closed(limiter, units, now_ms)
+                if state.flow.overruns.by_token and not limiter.has_room(units):
                     detail += "; runs that have timed out count until their handlers have stopped"
                 return Waiting(reason, detail)
-    for limiter, share in closed:
-        return Waiting("rate", _why_closed(limiter, share, now_ms))
+    for limiter, units in closed:
+        return Waiting("rate", _why_closed(limiter, units, now_ms))
     return None
 
 
-def _why_closed(limiter: Limiter, share: int, now_ms: int) -> str:
+def _why_closed(limiter: Limiter, units: int, now_ms: int) -> str:
     what, _, name, tenant = limiter.key
     whose = f" of the tenant {tenant}" if tenant else ""
     subject = f"the limit {name}{whose}" if what == "limit" else f"the queue {name}"
-    if limiter.has_room(share):
+    if limiter.has_room(units):
         seconds = -(-(limiter.opens_ms() - now_ms) // 1_000)
         if what == "tenant":
             owner = f"the tenant {tenant}" if tenant else "the tasks without a tenant"
@@ -213,10 +213,10 @@ def _why_closed(limiter: Limiter, share: int, now_ms: int) -> str:
     if what != "limit":
         tasks = f"1 task{whose} runs" if limiter.used == 1 else f"{limiter.used} tasks{whose} run"
         return f"{tasks} in {subject}, which allows {limiter.concurrency}"
-    if limiter.concurrency is not None and share > limiter.concurrency:
-        return f"the task needs {share} units of {subject}, which has only {limiter.concurrency}"
+    if limiter.concurrency is not None and units > limiter.concurrency:
+        return f"the task needs {units} units of {subject}, which has only {limiter.concurrency}"
     in_use = f"{limiter.used} of {limiter.concurrency} units of {subject}"
-    return f"{in_use} are in use, and the task needs {share}"
+    return f"{in_use} are in use, and the task needs {units}"
 
 
 def _for_saving(state: State, task: Task) -> Waiting | None:

@@ -8,9 +8,9 @@ from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.event_history import START
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.model import TaskStatus, WorkerStatus, by_sort_key, sort_key_of
-from quorate.cluster.state_machine.records.sub_queues import QueuePartition, SubQueue
+from quorate.cluster.state_machine.records.ready.sub_queues import QueuePartition, SubQueue
+from quorate.cluster.state_machine.records.ready.worker_groups import WorkerGroup, WorkerNode
 from quorate.cluster.state_machine.records.tasks import Run, SharedSpec
-from quorate.cluster.state_machine.records.worker_groups import WorkerGroup, WorkerNode
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.schedules.records import Schedules
 from quorate.cluster.state_machine.scheduling.commands import Offer
@@ -176,7 +176,7 @@ FAULTS = {
     "two pending tasks have the same sort key": lambda s: setattr(
         task(s, "waits"), "sort_key", task(s, "unserved").sort_key
     ),
-    "its heads list does not match its sub-queues": lambda s: sub_queue(s).partition.heads.remove(
+    "its order does not match its sub-queues": lambda s: sub_queue(s).partition.in_order.remove(
         sub_queue(s)
     ),
     "is not sorted by sort key": lambda s: setattr(task(s, "waits"), "sort_key", 0),
@@ -184,8 +184,8 @@ FAULTS = {
     "waits is in the sub-queue of another type": lambda s: setattr(
         task(s, "waits"), "spec", task(s, "unserved").spec
     ),
-    "sub-queue or lane that spec.head points to": lambda s: setattr(
-        sub_queue(s).tasks.first.spec, "head", None
+    "sub-queue or lane that spec.task_list points to": lambda s: setattr(
+        sub_queue(s).tasks.first.spec, "task_list", None
     ),
     "is failed, but in a sub-queue": lambda s: setattr(
         task(s, "waits"), "status", TaskStatus.FAILED

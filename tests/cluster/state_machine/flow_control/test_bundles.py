@@ -8,7 +8,7 @@ import pytest
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.new_task import NewTask
-from quorate.cluster.state_machine.records import bundles
+from quorate.cluster.state_machine.records.ready import bundles
 from quorate.cluster.state_machine.records.settings import Rate
 from quorate.cluster.state_machine.scheduling import invariants
 from quorate.cluster.state_machine.tasks.commands import Cancel, Submit
@@ -198,9 +198,12 @@ def test_a_sub_queue_that_was_bundled_before_its_turn_obeys_the_common_limit(dri
 @pytest.mark.parametrize(
     ("sentence", "fault"),
     [
-        ("lacks a member", lambda bundle: setattr(bundle.heads.first, "bundle", None)),
-        ("does not match its members", lambda bundle: bundle.heads.remove(bundle.heads.first)),
-        ("in the wrong place", lambda bundle: setattr(bundle.heads.first, "order", 0)),
+        ("lacks a member", lambda bundle: setattr(bundle.in_order.first, "bundle", None)),
+        (
+            "does not match its members",
+            lambda bundle: bundle.in_order.remove(bundle.in_order.first),
+        ),
+        ("in the wrong place", lambda bundle: setattr(bundle.in_order.first, "order", 0)),
     ],
 )
 def test_a_planted_fault_is_found(driver, sentence, fault):

@@ -13,7 +13,7 @@ from quorate.cluster.state_machine.commands import Tick
 from quorate.cluster.state_machine.flow_control import lines
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, SetLimit, SetQueue
 from quorate.cluster.state_machine.new_task import NewTask, Policy
-from quorate.cluster.state_machine.records import bundles
+from quorate.cluster.state_machine.records.ready import bundles
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
 from quorate.cluster.state_machine.scheduling import scheduler
 from quorate.cluster.state_machine.scheduling.commands import (

@@ -99,7 +99,7 @@ FAULTS = {
     "lists a waiter whose limiters do not include it": change(limited, "limiters", ()),
     "queue.tenants is None": change(queue, "tenants", None),
     "tenant acme is not registered": change(
-        lambda state: limited(state).lanes["acme"], "share", None
+        lambda state: limited(state).lanes["acme"], "turn", None
     ),
     "its tenants do not match": lambda state: queue(state).tenants.by_name.popitem(),
     "the index of unfinished unique": lambda state: state.unique_tasks.unfinished.clear(),
@@ -109,7 +109,7 @@ FAULTS = {
     ),
     "counts 7 sub-queues": change(lambda state: limited(state).partition, "count", 7),
     "under the wrong limits": change(limited, "limits", ()),
-    "its heads list does not match its lanes": lambda state: (
+    "its order does not match its lanes": lambda state: (
         limited(state).lanes["acme"].__setattr__("sort_key", 5)
     ),
     "its sort key differs from that of its first lane": change(limited, "sort_key", 5),

@@ -20,24 +20,24 @@ from quorate.cluster.state_machine.records.limit_registry import FlowControl, Li
 from quorate.cluster.state_machine.records.limiters import Limiter, Waiter
 from quorate.cluster.state_machine.records.namespaces import Namespace, Tally
 from quorate.cluster.state_machine.records.queues import Queue, Queues
-from quorate.cluster.state_machine.records.ready_tasks import Ready
-from quorate.cluster.state_machine.records.shares import QueueShares, Tenant, Tenants
-from quorate.cluster.state_machine.records.steps import Steps
-from quorate.cluster.state_machine.records.streams import Stream
-from quorate.cluster.state_machine.records.sub_queues import (
-    Head,
+from quorate.cluster.state_machine.records.ready.partitions import Ready
+from quorate.cluster.state_machine.records.ready.sub_queues import (
     LimitedSubQueue,
     QueuePartition,
     SubQueue,
+    TaskList,
 )
-from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.records.tasks import EntryStamp, Run, Task
-from quorate.cluster.state_machine.records.unique_tasks import UniqueTasks
-from quorate.cluster.state_machine.records.worker_groups import (
+from quorate.cluster.state_machine.records.ready.worker_groups import (
     WorkerGroup,
     WorkerGroups,
     WorkerNode,
 )
+from quorate.cluster.state_machine.records.steps import Steps
+from quorate.cluster.state_machine.records.streams import Stream
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.records.tasks import EntryStamp, Run, Task
+from quorate.cluster.state_machine.records.turns import QueueTurns, Tenant, Tenants
+from quorate.cluster.state_machine.records.unique_tasks import UniqueTasks
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.records.workflows import Workflows
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
@@ -95,17 +95,17 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
     }  # fmt: skip
     assert set(QueuePartition.__slots__) == {
         "bundles", "outdated", "pools",
-        "count", "groups", "heads", "is_paused", "key", "limited", "sub_queues", "suspects",
+        "count", "groups", "in_order", "is_paused", "key", "limited", "sub_queues", "suspects",
         "is_main", "started_priority",
     }  # fmt: skip
     assert set(Waiter.__slots__) == {"closed_limiters", "limiters", "line_key", "line_queue"}
-    assert set(Head.__slots__) == {
+    assert set(TaskList.__slots__) == {
         "queue", "order", "share", "tasks", "tenant", "sort_key",
         "is_yielding",  # It is false between scheduler passes.
     }  # fmt: skip
     assert set(SubQueue.__slots__) == {"partition", "type"}
     assert set(LimitedSubQueue.__slots__) == {
-        "bundle", "grouped", "heads", "lanes", "limits", "listed_in",
+        "bundle", "grouped", "in_order", "lanes", "limits", "listed_in",
     }  # fmt: skip
     assert set(Limiter.__slots__) == {
         "last_sort_key", "tenant_lines",
@@ -121,8 +121,8 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
         "unknown_uses",  # It serves only for warnings.
     }  # fmt: skip
     assert set(Tenants.__slots__) == {"_order", "by_name", "clock", "starts", "weights"}
-    assert set(Tenant.__slots__) == {"heads", "rank", "ranked", "served", "since"}
-    assert set(QueueShares.__slots__) == {"clock", "weighted"}
+    assert set(Tenant.__slots__) == {"in_order", "rank", "ranked", "served", "since"}
+    assert set(QueueTurns.__slots__) == {"clock", "weighted"}
     assert set(KeyLine.__slots__) == {"owner", "waiting"}
     assert set(UniqueTasks.__slots__) == {"_ends", "recent", "unfinished"}
     assert set(Queues.__slots__) == {"_listing", "by_name", "paused", "shares", "with_settings"}

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Generic, TypeVar
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 if TYPE_CHECKING:
-    from quorate.cluster.state_machine.records.shares import Tenant
-    from quorate.cluster.state_machine.records.sub_queues import Head
+    from quorate.cluster.state_machine.records.ready.sub_queues import TaskList
+    from quorate.cluster.state_machine.records.turns import Tenant
 
 R = TypeVar("R")
 
@@ -50,26 +50,26 @@ class TurnOrder:
     def __init__(self, tenants: Iterable[Tenant]) -> None:
         self.changes = 0  # A `Walk` is valid until this number changes.
         self.tenants: _Keyed[Tenant] = _Keyed()
-        self.lists: dict[Tenant, _Keyed[Head]] = {}
+        self.lists: dict[Tenant, _Keyed[TaskList]] = {}
         for tenant in tenants:
-            for head in tenant.heads:
-                self.place(head)
+            for task_list in tenant.lists:
+                self.place(task_list)
 
-    def place(self, head: Head) -> None:
+    def place(self, task_list: TaskList) -> None:
         """Sort a list by its first task, or remove it if it has none."""
-        tenant, first = head.share, head.tasks.first
+        tenant, first = task_list.turn, task_list.tasks.first
         assert tenant is not None, "each list in a queue with tenants must have a tenant"
         lists = self.lists.get(tenant) or self.lists.setdefault(tenant, _Keyed())
-        if lists.put(head, None if first is None else first.sort_key):
+        if lists.put(task_list, None if first is None else first.sort_key):
             self.place_tenant(tenant)
 
     def place_tenant(self, tenant: Tenant) -> None:
         """Sort a tenant whose rank or lists have changed."""
         self.changes += 1
         lists = self.lists[tenant]
-        head = lists.records.first
-        self.tenants.put(tenant, None if head is None else tenant.rank + lists.keys[head])
-        if head is None:
+        task_list = lists.records.first
+        self.tenants.put(tenant, None if task_list is None else tenant.rank + lists.keys[task_list])
+        if task_list is None:
             del self.lists[tenant]
 
 
@@ -83,7 +83,7 @@ class Walk:
         self._changes = order.changes
         self._tenants: Iterator[Tenant] = iter(order.tenants.records if only is None else [only])
         # For each tenant that was reached: its next list's order, that list, and its later lists.
-        self._heap: list[tuple[int, Head, Iterator[Head]]] = []
+        self._heap: list[tuple[int, TaskList, Iterator[TaskList]]] = []
         self._newest: Tenant | None = None
         self._reach_tenant()
 
@@ -92,20 +92,20 @@ class Walk:
         """Whether the order is still the one in which the walk began."""
         return self._changes == self._order.changes
 
-    def head(self) -> Head | None:
+    def task_list(self) -> TaskList | None:
         """The current list; None at the end."""
         return self._heap[0][1] if self._heap else None
 
     def order(self) -> int:
-        """What `Head.order` of the current list is, or would be if the list were open."""
+        """What `TaskList.order` of the current list is, or would be if the list were open."""
         return self._heap[0][0]
 
     def step(self, *, skips_tenant: bool) -> None:
         """Go to the next list. With *skips_tenant*, leave out the rest of the current tenant."""
-        _, head, later = heappop(self._heap)
+        _, task_list, later = heappop(self._heap)
         if not skips_tenant:
             self._push(later)
-        if head.share is self._newest:
+        if task_list.turn is self._newest:
             self._reach_tenant()
 
     def _reach_tenant(self) -> None:
@@ -113,8 +113,8 @@ class Walk:
         if tenant is not None:
             self._push(iter(self._order.lists[tenant].records))
 
-    def _push(self, lists: Iterator[Head]) -> None:
-        head = next(lists, None)
-        task = None if head is None else head.tasks.first
-        if head is not None and task is not None:
-            heappush(self._heap, (head.order_of(task.sort_key), head, lists))
+    def _push(self, lists: Iterator[TaskList]) -> None:
+        task_list = next(lists, None)
+        task = None if task_list is None else task_list.tasks.first
+        if task_list is not None and task is not None:
+            heappush(self._heap, (task_list.order_of(task.sort_key), task_list, lists))

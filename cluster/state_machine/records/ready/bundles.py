@@ -12,9 +12,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from quorate.cluster.state_machine.records.lane_bundles import attach_lane
 from quorate.cluster.state_machine.records.limit_registry import FlowControl, Limits
-from quorate.cluster.state_machine.records.sub_queues import Bundle, LimitedSubQueue, QueuePartition
+from quorate.cluster.state_machine.records.ready.sub_queues import (
+    Bundle,
+    LimitedSubQueue,
+    QueuePartition,
+)
+from quorate.cluster.state_machine.records.ready.tenant_bundles import attach_lane
 
 BUNDLED_MIN = 8  # Fewer sub-queues of a type are not bundled.
 

@@ -16,10 +16,10 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from quorate.cluster.state_machine.records.limiters import Waiter
-from quorate.cluster.state_machine.records.turn_order import TurnOrder
+from quorate.cluster.state_machine.records.ready.turn_order import TurnOrder
 
 if TYPE_CHECKING:
-    from quorate.cluster.state_machine.records.sub_queues import Head, QueuePartition
+    from quorate.cluster.state_machine.records.ready.sub_queues import QueuePartition, TaskList
 
 _STRIDE = 1 << 20  # How much the counter of a tenant with weight 1 grows for each task.
 # A multiplier for packing several numbers into `Tenant.rank`. It is larger than any counter, and
@@ -30,12 +30,12 @@ _ROUND = 1 << 64
 class Tenant:
     """A tenant that has waiting tasks in a queue."""
 
-    __slots__ = ("heads", "rank", "ranked", "served", "since")
+    __slots__ = ("lists", "rank", "ranked", "served", "since")
 
     def __init__(self, served: int, since: int) -> None:
         # The lists (`SubQueue` or `Lane`) that hold the tenant's pending tasks.
-        self.heads: dict[Head, None] = {}
-        # What is sorted by the current `rank`: such lists, or a `LaneGroup` for many of them.
+        self.lists: dict[TaskList, None] = {}
+        # What is sorted by the current `rank`: such lists, or a `TenantGroup` for many of them.
         self.ranked: dict[Waiter, QueuePartition] = {}
         self.set(served, since)
 
@@ -77,26 +77,26 @@ class Tenants:
         self.by_name: dict[str | None, Tenant] = {}
         self._order: TurnOrder | None = None
 
-    def join(self, name: str | None, head: Head) -> Tenant:
-        """Record that the task list *head* belongs to the tenant *name*. Return the tenant."""
+    def join(self, name: str | None, task_list: TaskList) -> Tenant:
+        """Record that the task list *task_list* belongs to the tenant *name*. Return the tenant."""
         tenant = self.by_name.get(name)
         if tenant is None:
             tenant = self.by_name[name] = Tenant(self.clock + self._step(name), self.starts)
-        tenant.heads[head] = None
+        tenant.lists[task_list] = None
         return tenant
 
-    def leave(self, name: str | None, head: Head) -> None:
-        """Remove the task list *head*, which has become empty, from the tenant *name*."""
+    def leave(self, name: str | None, task_list: TaskList) -> None:
+        """Remove the task list *task_list*, which has become empty, from the tenant *name*."""
         tenant = self.by_name[name]
-        del tenant.heads[head]
-        if not tenant.heads:
+        del tenant.lists[task_list]
+        if not tenant.lists:
             del self.by_name[name]
 
     def serve(self, name: str | None) -> None:
         """Advance a tenant's counter when one of its tasks starts.
 
         Call this before removing the task from its sub-queue. Suspects (tasks whose worker was
-        lost) wait in separate sub-queues, which are not in `Tenant.heads`.
+        lost) wait in separate sub-queues, which are not in `Tenant.lists`.
         """
         tenant = self.by_name.get(name)
         if tenant is None:
@@ -120,16 +120,16 @@ class Tenants:
             self._order = TurnOrder(self.by_name.values())
         return self._order
 
-    def note_tasks(self, head: Head) -> None:
+    def note_tasks(self, task_list: TaskList) -> None:
         """Record that a task list has gained or lost tasks."""
         if self._order is not None:
-            self._order.place(head)
+            self._order.place(task_list)
 
     def _step(self, name: str | None) -> int:
         return _STRIDE // (self.weights.get(name, 1) if name is not None else 1)
 
 
-class QueueShares:
+class QueueTurns:
     """The fair scheduling state of a namespace's queues.
 
     It is used only if at least one queue has a weight other than 1.

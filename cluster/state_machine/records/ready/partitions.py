@@ -7,20 +7,20 @@ it has acquired the lock on that key (see `records/keys.py`).
 
 from __future__ import annotations
 
-from quorate.cluster.state_machine.records.lane_bundles import attach_lane, leave_bundle
 from quorate.cluster.state_machine.records.limit_registry import FlowControl
 from quorate.cluster.state_machine.records.queues import Queue
-from quorate.cluster.state_machine.records.shares import Tenants
-from quorate.cluster.state_machine.records.sub_queues import (
-    Head,
+from quorate.cluster.state_machine.records.ready.sub_queues import (
     Lane,
     LimitedSubQueue,
     PartitionKey,
     QueuePartition,
     SubQueue,
     SuspectsKey,
+    TaskList,
 )
+from quorate.cluster.state_machine.records.ready.tenant_bundles import attach_lane, leave_bundle
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
+from quorate.cluster.state_machine.records.turns import Tenants
 from quorate.cluster.state_machine.rule_versions import RENEWED_PARTITIONS_FROM
 
 QueueKey = tuple[str, str]  # Namespace and queue.
@@ -81,7 +81,7 @@ class Ready:
         if not neighbours:
             del self.by_queue[partition.key[:2]]
 
-    def head_for(self, spec: SharedSpec, partition: QueuePartition) -> Head:
+    def list_for(self, spec: SharedSpec, partition: QueuePartition) -> TaskList:
         """Return the `SubQueue` or `Lane` for tasks of *spec*, creating it if necessary.
 
         These lists must never stay empty, so the caller must add a task to a new one.
@@ -94,13 +94,15 @@ class Ready:
             return self._lane(partition, spec)
         return partition.sub_queues.get(spec.type) or self._sub_queue(partition, spec)
 
-    def attach(self, head: Head) -> None:
+    def attach(self, task_list: TaskList) -> None:
         """Make a task list wait for its tenant's current limiters. Refresh it afterwards."""
-        if isinstance(head, Lane):
-            attach_lane(self.flow, head)
+        if isinstance(task_list, Lane):
+            attach_lane(self.flow, task_list)
         else:
-            namespace = head.offered_in().partition.key[0]
-            self.flow.attach(head, self.flow.tenant_limiters(namespace, head.queue, None, ()))
+            namespace = task_list.offered_in().partition.key[0]
+            self.flow.attach(
+                task_list, self.flow.tenant_limiters(namespace, task_list.queue, None, ())
+            )
 
     def remove(self, task: Task) -> None:
         """Remove *task*, which is no longer pending."""
@@ -108,15 +110,15 @@ class Ready:
         if run is not None and run.is_suspect:
             self._remove_suspect(task)
             return
-        head = task.spec.head
-        assert head is not None, "a pending task must have a sub-queue or lane"
-        head.tasks.remove(task)
-        if head.queue.tenants is not None:
-            head.queue.tenants.note_tasks(head)
-        if task.sort_key == head.sort_key:
-            head.refresh()
-        if head.tasks.first is None:
-            self._close(task.spec, head)
+        task_list = task.spec.task_list
+        assert task_list is not None, "a pending task must have a sub-queue or lane"
+        task_list.tasks.remove(task)
+        if task_list.queue.tenants is not None:
+            task_list.queue.tenants.note_tasks(task_list)
+        if task.sort_key == task_list.sort_key:
+            task_list.refresh()
+        if task_list.tasks.first is None:
+            self._close(task.spec, task_list)
 
     def _sub_queue(self, partition: QueuePartition, spec: SharedSpec) -> SubQueue:
         sub_queue = partition.sub_queues[spec.type] = SubQueue(
@@ -146,34 +148,34 @@ class Ready:
             self._join(lane, spec)
         return lane
 
-    def _join(self, head: Head, spec: SharedSpec) -> None:
+    def _join(self, task_list: TaskList, spec: SharedSpec) -> None:
         """Register a new task list for fair scheduling, and attach it to its tenant's limits."""
         self.started += spec.is_child or spec.has_steps
-        if head.queue.tenants is not None:
-            head.share = head.queue.tenants.join(head.tenant, head)
+        if task_list.queue.tenants is not None:
+            task_list.turn = task_list.queue.tenants.join(task_list.tenant, task_list)
         if spec.has_limiters:
-            self.attach(head)
+            self.attach(task_list)
 
     def _begin_sharing(self, queue: Queue, key: QueueKey) -> None:
         """Start fair scheduling in a queue that has just received its first task with a tenant."""
         tenants = queue.tenants = Tenants(queue.tenant_weights)
         for partition in self.by_queue[key]:
-            for head in partition.task_lists():
-                head.share = tenants.join(head.tenant, head)
-                head.refresh()
+            for task_list in partition.task_lists():
+                task_list.turn = tenants.join(task_list.tenant, task_list)
+                task_list.refresh()
 
-    def _close(self, spec: SharedSpec, head: Head) -> None:
+    def _close(self, spec: SharedSpec, task_list: TaskList) -> None:
         """Remove a `SubQueue` or `Lane` that has become empty."""
-        spec.head = None
+        spec.task_list = None
         self.started -= spec.is_child or spec.has_steps
         partition = self.partitions[spec.partition_key]
         queue = spec.queue_record
         if queue.tenants is not None:
-            queue.tenants.leave(head.tenant, head)
+            queue.tenants.leave(task_list.tenant, task_list)
             if not queue.tenants.by_name:
                 queue.tenants = None
-        if head.limiters:
-            self.flow.attach(head, ())
+        if task_list.limiters:
+            self.flow.attach(task_list, ())
         if spec.is_limited:
             sub_queue = partition.limited[spec.type][spec.limits]
             leave_bundle(self.flow, sub_queue.lanes.pop(spec.tenant))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from quorate.cluster.state_machine.model import by_sort_key
 from quorate.cluster.state_machine.records.queues import Queue
-from quorate.cluster.state_machine.records.sub_queues import SubQueue
+from quorate.cluster.state_machine.records.ready.sub_queues import SubQueue
 from quorate.cluster.state_machine.records.tasks import Task
 
 
@@ -17,7 +17,7 @@ def next_of(found: list[SubQueue]) -> SubQueue:
     with the lowest counter comes first.
     """
     firsts = _first_of_each_queue(found)
-    if found[0].queue.shares.weighted:
+    if found[0].queue.turns.weighted:
         return _first_by_weight(firsts)
     return min(firsts, key=by_sort_key)
 
@@ -52,7 +52,7 @@ def _may_replace(started: SubQueue, chosen: SubQueue) -> bool:
         return False
     if started.queue is chosen.queue:
         return True
-    return not chosen.queue.shares.weighted and one.spec.tenant == other.spec.tenant
+    return not chosen.queue.turns.weighted and one.spec.tenant == other.spec.tenant
 
 
 def _has_turn(sub_queue: SubQueue, found: list[SubQueue]) -> bool:
@@ -80,4 +80,4 @@ def _first_by_weight(found: list[SubQueue]) -> SubQueue:
 def weighted_order(task: Task) -> tuple[int, int, int]:
     """The sort key of a pending task among the tasks of other queues, if queues have weights."""
     queue = task.spec.queue_record
-    return -task.spec.priority, max(queue.served, queue.shares.clock), task.sort_key
+    return -task.spec.priority, max(queue.served, queue.turns.clock), task.sort_key

@@ -13,22 +13,22 @@ from collections.abc import Iterable
 from operator import attrgetter
 from typing import Final
 
-from quorate.cluster.state_machine.records.bundles import bundle_new
-from quorate.cluster.state_machine.records.precedence import next_of, started_first
-from quorate.cluster.state_machine.records.ready_tasks import QueueKey, Ready
-from quorate.cluster.state_machine.records.sub_queues import (
+from quorate.cluster.state_machine.records.ready.bundles import bundle_new
+from quorate.cluster.state_machine.records.ready.partitions import QueueKey, Ready
+from quorate.cluster.state_machine.records.ready.precedence import next_of, started_first
+from quorate.cluster.state_machine.records.ready.sub_queues import (
     LimitedSubQueue,
     QueuePartition,
     SubQueue,
 )
-from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
-from quorate.cluster.state_machine.records.worker_pools import (
+from quorate.cluster.state_machine.records.ready.worker_pools import (
     Pool,
     PoolKey,
     Ranked,
     Ranking,
     TeamKey,
 )
+from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
 from quorate.cluster.state_machine.records.workers import Worker, ability_tags
 from quorate.cluster.state_machine.rule_versions import BUNDLES_FROM, POOLS_FROM
 from quorate.cluster.state_machine.sorted_records import Ordered
@@ -103,7 +103,7 @@ class WorkerGroup(Ranked):
         oldest: SubQueue | None = None  # Correct only without fair scheduling.
         is_fair = has_started = False
         for partition in partitions:
-            best = None if partition.heads.first is None else partition.best(self.types)
+            best = None if partition.in_order.first is None else partition.best(self.types)
             if best is None:
                 continue
             found.append(best)
@@ -285,22 +285,21 @@ class WorkerGroups:
         The next scheduler pass needs to include them only if a worker has free slots now. When a
         worker frees a slot later, the scheduler runs again anyway.
         """
-        head = spec.head
-        # If the cached list `head` is empty, it has already been removed from its partition and
-        # cannot be reused.
-        if head is None or head.tasks.first is None:
+        task_list = spec.task_list
+        # If the cached list is empty, it has already been removed from its partition.
+        if task_list is None or task_list.tasks.first is None:
             partition = ready.partitions.get(spec.partition_key) or self._open(spec, ready)
-            head = spec.head = ready.head_for(spec, partition)
-        head.tasks.extend(tasks)
-        if head.queue.tenants is not None:
-            head.queue.tenants.note_tasks(head)
-        if head.sort_key is None or tasks[0].sort_key < head.sort_key:
-            head.refresh()
-        sub_queue = head.offered_in()
+            task_list = spec.task_list = ready.list_for(spec, partition)
+        task_list.tasks.extend(tasks)
+        if task_list.queue.tenants is not None:
+            task_list.queue.tenants.note_tasks(task_list)
+        if task_list.sort_key is None or tasks[0].sort_key < task_list.sort_key:
+            task_list.refresh()
+        sub_queue = task_list.offered_in()
         if ready.version >= BUNDLES_FROM and isinstance(sub_queue, LimitedSubQueue):
             for moved in bundle_new(ready.flow, sub_queue):
                 self.look_at(moved.offered_in(), ready)
-            sub_queue = head.offered_in()
+            sub_queue = task_list.offered_in()
         self.look_at(sub_queue, ready)
 
     def look_at(self, sub_queue: SubQueue, ready: Ready) -> None:
@@ -316,8 +315,8 @@ class WorkerGroups:
 
     def look_at_all(self, partition: QueuePartition, ready: Ready) -> None:
         """Like `look_at` for a whole partition: check its sub-queues, or its groups if fewer."""
-        if ready.version >= POOLS_FROM and len(partition.heads) < len(partition.groups):
-            for sub_queue in partition.sorted_heads():
+        if ready.version >= POOLS_FROM and len(partition.in_order) < len(partition.groups):
+            for sub_queue in partition.sorted_sub_queues():
                 self.look_at(sub_queue, ready)
         else:
             self.look_again([each for each in partition.groups if each.available.first is not None])

@@ -1,17 +1,23 @@
 """Lets the lanes of one tenant in a bundle wait together for the limits of that tenant.
 
 A tenant with tasks for many hosts has a lane for each host. If each lane waited for the tenant's
-limiter by itself, that limiter would close and reopen all of them. Instead, one `LaneBundle` waits
-for the queue's per-tenant limits and for the bundle's. A lane waits only for its other ones.
+limiter by itself, that limiter would close and reopen all of them. Instead, one `TenantBundle`
+waits for the queue's per-tenant limits and for the bundle's. A lane waits only for its other ones.
 """
 
 from __future__ import annotations
 
 from quorate.cluster.state_machine.records.limit_registry import FlowControl
-from quorate.cluster.state_machine.records.sub_queues import Bundle, Head, Lane, LaneGroup, SubQueue
+from quorate.cluster.state_machine.records.ready.sub_queues import (
+    Bundle,
+    Lane,
+    SubQueue,
+    TaskList,
+    TenantGroup,
+)
 
 
-class LaneBundle(Head):
+class TenantBundle(TaskList):
     """Hides its lanes while one of its limiters is closed. It is removed with its last lane."""
 
     __slots__ = ("bundle", "loose", "size", "yields_from")
@@ -37,13 +43,13 @@ class LaneBundle(Head):
         else:
             self.loose.pop(lane, None)
 
-    def groups(self) -> list[LaneGroup]:
+    def groups(self) -> list[TenantGroup]:
         """The groups that hold those of its lanes that are not `loose`."""
         tenants = self.queue.tenants
         if tenants is None:
             return []
-        share = tenants.by_name[self.tenant]
-        found = [self.bundle.groups.get((share, is_blocked)) for is_blocked in (False, True)]
+        turn = tenants.by_name[self.tenant]
+        found = [self.bundle.groups.get((turn, is_blocked)) for is_blocked in (False, True)]
         return [group for group in found if group is not None]
 
     def refresh(self) -> None:
@@ -71,7 +77,7 @@ def attach_lane(flow: FlowControl, lane: Lane) -> None:
 
 
 def leave_bundle(flow: FlowControl, lane: Lane) -> None:
-    """Take a lane out of its `LaneBundle`, if it has one."""
+    """Take a lane out of its `TenantBundle`, if it has one."""
     left = lane.bundled_in
     if left is None:
         return
@@ -83,7 +89,7 @@ def leave_bundle(flow: FlowControl, lane: Lane) -> None:
         flow.attach(left, ())
 
 
-def _bundle_for(flow: FlowControl, lane: Lane) -> LaneBundle | None:
+def _bundle_for(flow: FlowControl, lane: Lane) -> TenantBundle | None:
     bundle = lane.sub_queue.bundle
     if bundle is None:
         return None
@@ -92,7 +98,7 @@ def _bundle_for(flow: FlowControl, lane: Lane) -> LaneBundle | None:
         return None
     found = bundle.by_tenant.get(lane.tenant)
     if found is None:
-        found = bundle.by_tenant[lane.tenant] = LaneBundle(bundle, lane.tenant)
+        found = bundle.by_tenant[lane.tenant] = TenantBundle(bundle, lane.tenant)
     if found.limiters != limiters:
         flow.attach(found, limiters)
         found.refresh()

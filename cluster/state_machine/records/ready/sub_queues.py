@@ -24,16 +24,16 @@ from typing import TYPE_CHECKING, Any
 from quorate.cluster.state_machine.model import by_sort_key
 from quorate.cluster.state_machine.records.limit_registry import Limits
 from quorate.cluster.state_machine.records.limiters import Waiter
-from quorate.cluster.state_machine.records.shares import Tenant
 from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.records.turns import Tenant
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 if TYPE_CHECKING:
-    from quorate.cluster.state_machine.records.bundles import Bundles
-    from quorate.cluster.state_machine.records.lane_bundles import LaneBundle
     from quorate.cluster.state_machine.records.queues import Queue
-    from quorate.cluster.state_machine.records.worker_groups import WorkerGroup
-    from quorate.cluster.state_machine.records.worker_pools import Pool, PoolKey
+    from quorate.cluster.state_machine.records.ready.bundles import Bundles
+    from quorate.cluster.state_machine.records.ready.tenant_bundles import TenantBundle
+    from quorate.cluster.state_machine.records.ready.worker_groups import WorkerGroup
+    from quorate.cluster.state_machine.records.ready.worker_pools import Pool, PoolKey
 
 # Namespace, queue and required tags. For started work, the priority follows.
 PartitionKey = tuple[Any, ...]
@@ -42,17 +42,17 @@ SuspectsKey = tuple[str, str | None, Limits, int]  # Type, tenant, limits and `R
 by_order = attrgetter("order")
 
 
-class Head(Waiter):
+class TaskList(Waiter):
     """The base class of sub-queues and lanes: a sorted list of one tenant's pending tasks."""
 
-    __slots__ = ("is_yielding", "order", "queue", "share", "sort_key", "tasks", "tenant")
+    __slots__ = ("is_yielding", "order", "queue", "sort_key", "tasks", "tenant", "turn")
 
     def __init__(self, queue: Queue, tenant: str | None) -> None:
         super().__init__()
         self.queue = queue
         self.tenant = tenant
         # The tenant's fair scheduling state; None if the queue has no tenants.
-        self.share: Tenant | None = None
+        self.turn: Tenant | None = None
         self.tasks: Ordered[Task] = Ordered(by_sort_key)
         # The sort key of the next task; None if no task may be leased.
         self.sort_key: int | None = None
@@ -74,10 +74,10 @@ class Head(Waiter):
 
     def order_of(self, sort_key: int) -> int:
         """Combine the next task's *sort_key* with the tenant's rank, if there is one."""
-        return sort_key if self.share is None else self.share.rank + sort_key
+        return sort_key if self.turn is None else self.turn.rank + sort_key
 
 
-class SubQueue(Head):
+class SubQueue(TaskList):
     """Pending tasks that the same workers can run. A sub-queue without tasks is removed."""
 
     __slots__ = ("partition", "type")
@@ -107,7 +107,7 @@ class SubQueue(Head):
         """
         if self.sort_key is None or not self.partition.is_open:
             return None
-        self.partition.sorted_heads()
+        self.partition.sorted_sub_queues()
         return self
 
     def next_task(self) -> Task | None:
@@ -124,19 +124,19 @@ class SubQueue(Head):
         # A single sub-queue needs no sorting.
         must_move = sort_key is None or self.sort_key is None or partition.count != 1
         if must_move and self.sort_key is not None:
-            partition.heads.remove(self)
+            partition.in_order.remove(self)
         self.sort_key = sort_key
         if sort_key is not None:
             self.order = self.order_of(sort_key)
             if must_move:
-                partition.heads.add(self)
-        if self.share is not None:
-            self.share.note_sorted(self, partition, sort_key)
+                partition.in_order.add(self)
+        if self.turn is not None:
+            self.turn.note_sorted(self, partition, sort_key)
         if partition.closed_limiters:
             partition.refresh()
 
 
-class Lane(Head):
+class Lane(TaskList):
     """The tasks of one tenant in a `LimitedSubQueue`. It is removed when it becomes empty."""
 
     __slots__ = ("bundled_in", "group", "sub_queue")
@@ -144,12 +144,14 @@ class Lane(Head):
     def __init__(self, sub_queue: LimitedSubQueue, tenant: str | None) -> None:
         super().__init__(sub_queue.queue, tenant)
         self.sub_queue = sub_queue
-        self.group: LaneGroup | None = None  # If set, it lists this lane in place of the sub-queue.
-        self.bundled_in: LaneBundle | None = None
+        self.group: TenantGroup | None = (
+            None  # If set, it lists this lane in place of the sub-queue.
+        )
+        self.bundled_in: TenantBundle | None = None
 
     @property
     def is_hidden(self) -> bool:
-        """Whether its `LaneBundle` hides it. In a group, it then still has a `sort_key`."""
+        """Whether its `TenantBundle` hides it. In a group, it then still has a `sort_key`."""
         first = self.tasks.first
         return (
             self.bundled_in is not None
@@ -177,23 +179,23 @@ class Lane(Head):
 
     def place(self) -> None:
         """Sort this lane among those of its tenant or of its sub-queue, whichever has more."""
-        sub_queue, share = self.sub_queue, self.share
+        sub_queue, turn = self.sub_queue, self.turn
         if self.group is not None:
             self.group.remove(self)
         elif self.sort_key is not None:
-            sub_queue.heads.remove(self)
+            sub_queue.in_order.remove(self)
         self.sort_key = sort_key = self.next_sort_key()
         if sort_key is not None:
             bundle = sub_queue.bundle
-            if bundle is not None and share is not None and len(share.heads) > len(sub_queue.lanes):
-                bundle.group_of(share, is_blocked=sub_queue.is_blocked).add(self)
+            if bundle is not None and turn is not None and len(turn.lists) > len(sub_queue.lanes):
+                bundle.group_of(turn, is_blocked=sub_queue.is_blocked).add(self)
             elif self.is_hidden:
                 self.sort_key = sort_key = None
             else:
                 self.order = self.order_of(sort_key)
-                sub_queue.heads.add(self)
-        if share is not None:
-            share.note_sorted(self, sub_queue.partition, sort_key if self.group is None else None)
+                sub_queue.in_order.add(self)
+        if turn is not None:
+            turn.note_sorted(self, sub_queue.partition, sort_key if self.group is None else None)
         if self.bundled_in is not None:
             self.bundled_in.note_placed(self)
 
@@ -204,17 +206,17 @@ class LimitedSubQueue(SubQueue):
     It has one task list (`Lane`) for each tenant.
     """
 
-    __slots__ = ("bundle", "grouped", "heads", "lanes", "limits", "listed_in")
+    __slots__ = ("bundle", "grouped", "in_order", "lanes", "limits", "listed_in")
 
     def __init__(self, partition: QueuePartition, type_: str, queue: Queue, limits: Limits) -> None:
         super().__init__(partition, type_, queue)
         self.limits = limits
         self.lanes: dict[str | None, Lane] = {}  # By tenant.
         # The lanes whose tasks are not blocked by a per-tenant limit, in scheduling order.
-        self.heads: Ordered[Lane] = Ordered(by_order)
-        self.grouped: dict[Lane, LaneGroup] = {}  # The open lanes that are in a group instead.
+        self.in_order: Ordered[Lane] = Ordered(by_order)
+        self.grouped: dict[Lane, TenantGroup] = {}  # The open lanes that are in a group instead.
         self.bundle: Bundle | None = None
-        self.listed_in: Ordered[LaneList] | None = None  # One of the lists of its bundle.
+        self.listed_in: Ordered[BundleEntry] | None = None  # One of the lists of its bundle.
 
     @property
     def is_blocked(self) -> bool:
@@ -223,8 +225,8 @@ class LimitedSubQueue(SubQueue):
 
     def first_lane(self) -> Lane | None:
         """The open lane that is next in scheduling order, whether or not it is in a group."""
-        self.partition.sorted_heads()
-        first = self.heads.first
+        self.partition.sorted_sub_queues()
+        first = self.in_order.first
         for lane in self.grouped:
             is_earlier = first is None or _current_order(lane) < _current_order(first)
             if is_earlier and not lane.is_hidden:
@@ -247,10 +249,10 @@ class LimitedSubQueue(SubQueue):
         self.withdraw()
         if self.grouped:
             self.regroup()
-        lane = self.heads.first
+        lane = self.in_order.first
         if lane is not None:
             self.sort_key, self.order = self.next_sort_key(), lane.order
-            self.listed_in = bundle.blocked if self.sort_key is None else bundle.heads
+            self.listed_in = bundle.blocked if self.sort_key is None else bundle.in_order
             self.listed_in.add(self)
         bundle.refresh()
 
@@ -262,7 +264,7 @@ class LimitedSubQueue(SubQueue):
                 lane.place()
 
     def next_line_key(self) -> int | None:
-        lane = self.heads.first
+        lane = self.in_order.first
         is_sorted = self.bundle is None and self.goes_by_sort_key
         return lane.sort_key if lane is not None and is_sorted else None
 
@@ -274,81 +276,81 @@ class LimitedSubQueue(SubQueue):
         if self.listed_in is not None:
             self.listed_in.remove(self)
         elif self.sort_key is not None:
-            self.partition.heads.remove(self)
+            self.partition.in_order.remove(self)
         self.sort_key = self.listed_in = None
 
     def next_task(self) -> Task | None:
-        lane = self.heads.first
+        lane = self.in_order.first
         return None if lane is None else lane.tasks.first
 
     def next_sort_key(self) -> int | None:
-        lane = self.heads.first
+        lane = self.in_order.first
         return None if lane is None or self.closed_limiters or self.is_yielding else lane.sort_key
 
     def order_of(self, sort_key: int) -> int:
-        lane = self.heads.first
+        lane = self.in_order.first
         return sort_key if lane is None else lane.order
 
 
-class LaneGroup(Waiter):
+class TenantGroup(Waiter):
     """Lanes of one tenant in a bundle: those of its blocked members, or those of the others.
 
     A tenant's rank changes with each of its tasks that starts. That moves only the group, because
     the order of its lanes stays the same. Whether a lane is in a group affects no decision.
     """
 
-    __slots__ = ("bundle", "heads", "is_blocked", "order", "share", "sort_key")
+    __slots__ = ("bundle", "in_order", "is_blocked", "order", "sort_key", "turn")
 
-    def __init__(self, bundle: Bundle, share: Tenant, *, is_blocked: bool) -> None:
+    def __init__(self, bundle: Bundle, turn: Tenant, *, is_blocked: bool) -> None:
         super().__init__()
         self.bundle = bundle
-        self.share = share
+        self.turn = turn
         self.is_blocked = is_blocked
-        self.heads: Ordered[Lane] = Ordered(by_sort_key)
-        self.sort_key: int | None = None  # This and `order` are as in `Head`.
+        self.in_order: Ordered[Lane] = Ordered(by_sort_key)
+        self.sort_key: int | None = None  # This and `order` are as in `TaskList`.
         self.order = 0
 
     def add(self, lane: Lane) -> None:
         """Add an open lane. Refresh the bundle afterwards."""
         lane.group = lane.sub_queue.grouped[lane] = self
-        self.heads.add(lane)
-        if self.heads.first is lane:
+        self.in_order.add(lane)
+        if self.in_order.first is lane:
             self._sort()
 
     def remove(self, lane: Lane) -> None:
         """Undo `add`. The group is removed with its last lane."""
         lane.group = None
         del lane.sub_queue.grouped[lane]
-        was_first = self.heads.first is lane
-        self.heads.remove(lane)
+        was_first = self.in_order.first is lane
+        self.in_order.remove(lane)
         if was_first:
             self._sort()
-        if self.heads.first is None:
-            del self.bundle.groups[self.share, self.is_blocked]
+        if self.in_order.first is None:
+            del self.bundle.groups[self.turn, self.is_blocked]
 
     def refresh(self) -> None:
         self._sort()
         self.bundle.refresh()
 
     def _sort(self) -> None:
-        listed_in = self.bundle.blocked if self.is_blocked else self.bundle.heads
+        listed_in = self.bundle.blocked if self.is_blocked else self.bundle.in_order
         if self.sort_key is not None:
             listed_in.remove(self)
-        lane = self.heads.first
+        lane = self.in_order.first
         self.sort_key = None
         if lane is not None and not lane.is_hidden:
             self.sort_key, self.order = lane.sort_key, _current_order(lane)
             listed_in.add(self)
-        self.share.note_sorted(self, self.bundle.partition, self.sort_key)
+        self.turn.note_sorted(self, self.bundle.partition, self.sort_key)
 
 
-LaneList = LimitedSubQueue | LaneGroup  # Its `heads` are open lanes in scheduling order.
+BundleEntry = LimitedSubQueue | TenantGroup  # Its `in_order` are open lanes in scheduling order.
 
 
 class Bundle(SubQueue):
     """Sub-queues that wait together for their common *limits*. An empty bundle is removed."""
 
-    __slots__ = ("blocked", "by_tenant", "demand", "groups", "heads", "limits", "size")
+    __slots__ = ("blocked", "by_tenant", "demand", "groups", "in_order", "limits", "size")
 
     def __init__(self, like: SubQueue, limits: Limits, demand: int) -> None:
         super().__init__(like.partition, like.type, like.queue)
@@ -357,33 +359,33 @@ class Bundle(SubQueue):
         self.size = 0  # The number of members.
         # The members and groups that list a lane, in scheduling order: those that wait only for the
         # common limits, and those that a member's own limits block.
-        self.heads: Ordered[LaneList] = Ordered(by_order)
-        self.blocked: Ordered[LaneList] = Ordered(by_order)
-        self.groups: dict[tuple[Tenant, bool], LaneGroup] = {}
-        self.by_tenant: dict[str | None, LaneBundle] = {}  # Of the tenants that have limiters.
+        self.in_order: Ordered[BundleEntry] = Ordered(by_order)
+        self.blocked: Ordered[BundleEntry] = Ordered(by_order)
+        self.groups: dict[tuple[Tenant, bool], TenantGroup] = {}
+        self.by_tenant: dict[str | None, TenantBundle] = {}  # Of the tenants that have limiters.
 
-    def group_of(self, share: Tenant, *, is_blocked: bool) -> LaneGroup:
+    def group_of(self, turn: Tenant, *, is_blocked: bool) -> TenantGroup:
         """Return a tenant's group, creating it if necessary. The caller must add a lane."""
-        group = self.groups.get((share, is_blocked))
+        group = self.groups.get((turn, is_blocked))
         if group is None:
-            group = self.groups[share, is_blocked] = LaneGroup(self, share, is_blocked=is_blocked)
+            group = self.groups[turn, is_blocked] = TenantGroup(self, turn, is_blocked=is_blocked)
         return group
 
     def first_lane(self) -> Lane | None:
         """The next lane among those that wait only for the common limits."""
-        first = self.heads.first
-        return None if first is None else first.heads.first
+        first = self.in_order.first
+        return None if first is None else first.in_order.first
 
     def next_task(self) -> Task | None:
         lane = self.first_lane()
         return None if lane is None else lane.tasks.first
 
     def next_sort_key(self) -> int | None:
-        first = self.heads.first
+        first = self.in_order.first
         return None if first is None or self.closed_limiters or self.is_yielding else first.sort_key
 
     def order_of(self, sort_key: int) -> int:
-        member = self.heads.first
+        member = self.in_order.first
         return sort_key if member is None else member.order
 
 
@@ -397,7 +399,7 @@ class QueuePartition(Waiter):
         "bundles",
         "count",
         "groups",
-        "heads",
+        "in_order",
         "is_main",
         "is_paused",
         "key",
@@ -418,11 +420,11 @@ class QueuePartition(Waiter):
         self.sub_queues: dict[str, SubQueue] = {}  # By type.
         self.limited: dict[str, dict[Limits, LimitedSubQueue]] = {}  # By type and limits.
         self.bundles: dict[str, Bundles] = {}  # For the types with many sub-queues in `limited`.
-        # The sub-queues of suspects (tasks that may have crashed a worker), not in `heads`.
+        # The sub-queues of suspects (tasks that may have crashed a worker), not in `in_order`.
         self.suspects: dict[SuspectsKey, SubQueue] = {}
         self.count = 0  # The number of sub-queues, not counting sub-queues of suspects.
-        self.heads: Ordered[SubQueue] = Ordered(by_order)
-        # The lists whose tenant's rank has changed since they were sorted: see `sorted_heads`.
+        self.in_order: Ordered[SubQueue] = Ordered(by_order)
+        # The lists whose tenant's rank has changed since they were sorted: see `sorted_sub_queues`.
         self.outdated: dict[Waiter, None] = {}
         # The worker groups that serve this queue and have the required tags. Some may serve only
         # certain types.
@@ -443,7 +445,7 @@ class QueuePartition(Waiter):
         self.keep_in_line()
 
     def next_line_key(self) -> int | None:
-        first = self.heads.first
+        first = self.in_order.first
         # Tasks with limits could be in another line too, or save units (`savings.py`).
         if first is None or self.limited or not first.goes_by_sort_key:
             return None
@@ -452,16 +454,16 @@ class QueuePartition(Waiter):
     def next_line_queue(self) -> Queue | None:
         for by_limits in self.limited.values():
             return next(iter(by_limits.values())).queue_of_turns()
-        return None if self.heads.first is None else self.heads.first.queue_of_turns()
+        return None if self.in_order.first is None else self.in_order.first.queue_of_turns()
 
-    def sorted_heads(self) -> Ordered[SubQueue]:
-        """`heads`, after all lists of this partition are sorted by their tenants' current ranks.
+    def sorted_sub_queues(self) -> Ordered[SubQueue]:
+        """`in_order`, after all lists of this partition are sorted by their tenants' current ranks.
 
         That is left until the order is needed, so a turn costs nothing in the other partitions.
         """
         while self.outdated:
             self.outdated.popitem()[0].refresh()
-        return self.heads
+        return self.in_order
 
     def every(self) -> list[SubQueue]:
         """All sub-queues, except those in `suspects`."""
@@ -484,9 +486,9 @@ class QueuePartition(Waiter):
                 return True
         return False
 
-    def task_lists(self) -> list[Head]:
+    def task_lists(self) -> list[TaskList]:
         """All lists that directly hold tasks: plain sub-queues and lanes, but not `suspects`."""
-        task_lists: list[Head] = [*self.sub_queues.values()]
+        task_lists: list[TaskList] = [*self.sub_queues.values()]
         for by_limits in self.limited.values():
             for sub_queue in by_limits.values():
                 task_lists.extend(sub_queue.lanes.values())
@@ -499,11 +501,11 @@ class QueuePartition(Waiter):
         """
         if self.is_paused or self.closed_limiters:
             return None
-        first = (self.sorted_heads() if self.outdated else self.heads).first
+        first = (self.sorted_sub_queues() if self.outdated else self.in_order).first
         if first is None or not types or first.type in types:
             return first
         if self.count < len(types):  # Go through the shorter of the two lists.
-            for sub_queue in self.heads:
+            for sub_queue in self.in_order:
                 if sub_queue.type in types:
                     return sub_queue
             return None

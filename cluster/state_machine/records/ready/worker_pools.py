@@ -20,8 +20,8 @@ from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 if TYPE_CHECKING:
-    from quorate.cluster.state_machine.records.sub_queues import QueuePartition, SubQueue
-    from quorate.cluster.state_machine.records.worker_groups import WorkerGroup, WorkerNode
+    from quorate.cluster.state_machine.records.ready.sub_queues import QueuePartition, SubQueue
+    from quorate.cluster.state_machine.records.ready.worker_groups import WorkerGroup, WorkerNode
 
 
 PoolKey = tuple[tuple[str, ...], str]  # Types and node.
