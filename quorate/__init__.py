@@ -19,7 +19,7 @@ Start a local cluster with workers, and run the program in a second terminal:
 Where to read on, for example with help(quorate.task):
 
     task, schedule, Limit, Queue      declare handlers, and when they may run
-    Context, Step                     progress, cancellation and workflows, inside a handler
+    Context, Step, Signal             progress, cancellation and workflows, inside a handler
     resource, middleware              what handlers share, and code that runs around them
     configure                         the cluster that `submit` uses; by default QUORATE_URL
     Client, BlockingClient, Handle    submit, find, cancel and retry tasks
@@ -60,6 +60,7 @@ if _typing.TYPE_CHECKING:
     from quorate.gateway.client.errors import TaskFailed as TaskFailed
     from quorate.gateway.client.errors import TaskUnknown as TaskUnknown
     from quorate.gateway.client.handles import Handle as Handle
+    from quorate.gateway.client.signals import Signal as Signal
     from quorate.gateway.client.store import BlockingBucket as BlockingBucket
     from quorate.gateway.client.store import Bucket as Bucket
     from quorate.gateway.client.store import Entry as Entry

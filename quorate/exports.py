@@ -26,6 +26,7 @@ _TABLE = {
         "TaskExpired", "TaskFailed", "TaskUnknown",
     ),
     "gateway.client.handles": ("Handle",),
+    "gateway.client.signals": ("Signal",),
     "gateway.client.store": ("BlockingBucket", "Bucket", "Entry", "Written"),
     "gateway.client.submissions": ("Submission",),
     "node.worker.context": ("Context", "GiveUp"),
@@ -42,7 +43,9 @@ _TABLE = {
 # The module of each name, without `quorate.`.
 HOMES = {name: home for home, names in _TABLE.items() for name in names}
 # With these, `import *` would replace what a program has imported before, such as `queue.Queue`.
-_COMMON = {"BlockingBucket", "Bucket", "Entry", "Queue", "Written", "middleware", "resource"}
+_COMMON = {
+    "BlockingBucket", "Bucket", "Entry", "Queue", "Signal", "Written", "middleware", "resource",
+}  # fmt: skip
 
 
 def starred(homes: Mapping[str, str]) -> list[str]:

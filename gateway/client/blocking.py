@@ -8,9 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import atexit
-import sys
 import threading
-import warnings
 import weakref
 from collections.abc import Callable, Coroutine, Iterable, Iterator
 from pathlib import Path
@@ -19,10 +17,13 @@ from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Self, TypeVar, Unpack
 
 from quorate.gateway.client.blocking_methods import blocking, iterating
 from quorate.gateway.client.client import Client, many_tasks, one_task
+from quorate.gateway.client.failover import Object
 from quorate.gateway.client.following import OnGap, OnRestart, OnRewind
 from quorate.gateway.client.handles import Handle
+from quorate.gateway.client.mistakes import warn
 from quorate.gateway.client.portal import Portal
 from quorate.gateway.client.schedules import BlockingSchedules
+from quorate.gateway.client.signals import Signal
 from quorate.gateway.client.store import BlockingBucket
 from quorate.gateway.client.submissions import Submission, SubmitOptions, Submittable, submission_of
 from quorate.gateway.client.topics import Message
@@ -32,6 +33,7 @@ if TYPE_CHECKING:
     from quorate.gateway.client.sendable import Sendable
 
 P = ParamSpec("P")
+T = TypeVar("T")
 R = TypeVar("R")
 
 _BLOCKS_LOOP = (
@@ -88,12 +90,27 @@ class BlockingHandle(Generic[R]):
                 notice()
             yield from page.values
 
+    @overload
+    def signal(self, name: str, data: Sendable = None, *, id: str | None = None) -> Object: ...
+    @overload
+    def signal(self, name: Signal[None], *, id: str | None = None) -> Object: ...
+    @overload
+    def signal(self, name: Signal[T], data: T, *, id: str | None = None) -> Object: ...
+    def signal(
+        self,
+        name: Signal[Any] | str,
+        data: Any = None,
+        *,
+        id: str | None = None,  # noqa: A002 - The field's own name.
+    ) -> Object:
+        """Send a signal to the task, as `Client.signal` does."""
+        return self._portal.run(self._original.signal(name, data, id=id))
+
     watch = iterating(Handle.watch)
     ended = blocking(Handle.ended)
     task = blocking(Handle.task)
     status = blocking(Handle.status)
     steps = blocking(Handle.steps)
-    signal = blocking(Handle.signal)
     cancel = blocking(Handle.cancel)
     retry = blocking(Handle.retry)
     later_signals = blocking(Handle.later_signals)
@@ -191,6 +208,27 @@ class BlockingClient(BlockingSchedules):
         """Return a handle for a task that was submitted earlier, as `Client.handle` does."""
         return self._wrap(Handle(self._original, task_id, returns=getattr(task, "returns", None)))
 
+    @overload
+    def signal(
+        self, task_id: str, name: str, data: Sendable = None, *, id: str | None = None
+    ) -> Object: ...
+    @overload
+    def signal(self, task_id: str, name: Signal[None], *, id: str | None = None) -> Object: ...
+    @overload
+    def signal(
+        self, task_id: str, name: Signal[T], data: T, *, id: str | None = None
+    ) -> Object: ...
+    def signal(
+        self,
+        task_id: str,
+        name: Signal[Any] | str,
+        data: Any = None,
+        *,
+        id: str | None = None,  # noqa: A002 - The field's own name.
+    ) -> Object:
+        """Send a signal to a task, as `Client.signal` does."""
+        return self._portal.run(self._original.signal(task_id, name, data, id=id))
+
     def bucket(self, name: str) -> BlockingBucket:
         """Return a bucket of the store, as `Client.bucket` does."""
         return BlockingBucket(self._original.bucket(name), self._portal, self)
@@ -220,7 +258,6 @@ class BlockingClient(BlockingSchedules):
     cancel = blocking(Client.cancel)
     retry = blocking(Client.retry)
     later_signals = blocking(Client.later_signals)
-    signal = blocking(Client.signal)
     steps = blocking(Client.steps)
     steps_page = blocking(Client.steps_page)
     failures = blocking(Client.failures)
@@ -295,7 +332,7 @@ class _WarningPortal(Portal):
         if not self._has_warned and asyncio._get_running_loop() is not None:
             self._has_warned = True
             try:
-                warnings.warn(_BLOCKS_LOOP, RuntimeWarning, stacklevel=_level_of_program())
+                warn(_BLOCKS_LOOP, RuntimeWarning)
             except RuntimeWarning:  # The program has turned warnings into errors.
                 work.close()
                 raise
@@ -305,14 +342,6 @@ class _WarningPortal(Portal):
             if self.is_exiting and threading.current_thread().daemon:
                 raise SystemExit from None  # This ends a thread without a traceback.
             raise
-
-
-def _level_of_program() -> int:
-    """The `stacklevel` of the nearest frame outside Quorate, as the calling function counts."""
-    level, frame = 1, sys._getframe(1)
-    while frame.f_back is not None and frame.f_globals.get("__name__", "").startswith("quorate."):
-        level, frame = level + 1, frame.f_back
-    return level
 
 
 def _close(client: Client, portal: Portal) -> None:

@@ -10,12 +10,13 @@ from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing
 from os import PathLike
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, BinaryIO, Literal, TypedDict, Unpack
+from typing import TYPE_CHECKING, Any, BinaryIO, Literal, TypedDict, TypeVar, Unpack, overload
 
 from quorate.gateway.client.callers import Callers, DefaultCallers
 from quorate.gateway.client.events import EventSource
 from quorate.gateway.client.failover import ANSWER_SECONDS, Caller, Object
 from quorate.gateway.client.large_values import download
+from quorate.gateway.client.signals import Signal, as_sent
 from quorate.gateway.wire.ids import new_id
 from quorate.gateway.wire.timestamps import Duration, PointInTime, of_caller, seconds_to_wait
 
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
     from quorate.cluster.snapshots.targets import Target
     from quorate.gateway.client.sendable import Sendable
 
+T = TypeVar("T")
 log = logging.getLogger(__name__)
 
 SignalChoice = Literal["keep", "discard"]
@@ -250,11 +252,23 @@ class Pages(Calls):
         """Delete a task permanently, unless it is running."""
         await self.call("delete_task", {"id": task_id})
 
+    @overload
+    async def signal(
+        self, task_id: str, name: str, data: Sendable = None, *, id: str | None = None
+    ) -> Object: ...
+    @overload
+    async def signal(
+        self, task_id: str, name: Signal[None], *, id: str | None = None
+    ) -> Object: ...
+    @overload
+    async def signal(
+        self, task_id: str, name: Signal[T], data: T, *, id: str | None = None
+    ) -> Object: ...
     async def signal(
         self,
         task_id: str,
-        name: str,
-        data: Sendable = None,
+        name: Signal[Any] | str,
+        data: Any = None,
         *,
         id: str | None = None,  # noqa: A002 - The field's own name.
     ) -> Object:
@@ -263,8 +277,10 @@ class Pages(Calls):
         A signal with the *id* of one of the task's newest 1,000 signals is not stored again.
 
         Raises:
+            TypeError: *name* is a `Signal`, and *data* do not fit its type.
             TaskEnded, StepsFull: the signal was not stored.
         """
+        name, data = as_sent(name, data)
         signal = {"name": name, "data": data, "id": new_id() if id is None else id}
         return await self.call("signal", {"task_id": task_id, **signal})
 

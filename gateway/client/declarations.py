@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Literal, Required, TypedDict, Unpack
 
 from quorate.cluster.constants import COUNT_MAX, LENGTH_MAX, TENANTS_WEIGHTED_MAX, WEIGHT_MAX
+from quorate.gateway.client.mistakes import suggestion
 from quorate.gateway.validation import field_types
 from quorate.gateway.wire.timestamps import Duration, in_seconds
 
@@ -120,6 +121,7 @@ class Queue(Declaration):
         if unknown := sorted(settings.keys() - known):
             raise TypeError(
                 f"Queue {name!r}: unknown setting {unknown[0]}; there are {', '.join(known)}"
+                + suggestion(unknown[:1], known)
             )
         super().__init__(name, settings)
 

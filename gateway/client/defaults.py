@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, TypedDict, Unpack, cast
 
 from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.client.credentials import Credentials
+from quorate.gateway.client.mistakes import suggestion
 from quorate.gateway.client.urls import parse_urls
 from quorate.gateway.wire.timestamps import Duration
 
@@ -98,8 +99,11 @@ def configure(
         TypeError: an option is unknown, or *before_submit* is not a list of plain functions.
     """
     if unknown := options.keys() - ClientOptions.__annotations__.keys():
-        known = ", ".join(["urls", "before_submit", *ClientOptions.__annotations__])
-        raise TypeError(f"unknown option {min(unknown)!r} of configure, expected one of: {known}")
+        known = ["urls", "before_submit", *ClientOptions.__annotations__]
+        raise TypeError(
+            f"unknown option {min(unknown)!r} of configure, expected one of: {', '.join(known)}"
+            + suggestion([min(unknown)], known)
+        )
     if urls is None and before_submit is None and not options:
         sources.configured, sources.before_submit = ClientSettings(), ()
         return

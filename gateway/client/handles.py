@@ -8,7 +8,7 @@ import logging
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Generator
 from contextlib import AbstractContextManager, aclosing, nullcontext
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast, overload
 
 from quorate.cluster.errors import NotCommitted, OutcomeUnknown
 from quorate.gateway.client.calls import SignalChoice
@@ -22,6 +22,7 @@ from quorate.gateway.client.following import (
     changes,
     output_pages,
 )
+from quorate.gateway.client.signals import Signal
 from quorate.gateway.conversion.annotations import Annotation, Misfit
 from quorate.gateway.wire.timestamps import Duration, seconds_to_wait
 
@@ -30,6 +31,7 @@ if TYPE_CHECKING:
     from quorate.gateway.client.failover import Object
     from quorate.gateway.client.sendable import Sendable
 
+T = TypeVar("T")
 R = TypeVar("R")
 
 log = logging.getLogger(__name__)
@@ -228,10 +230,18 @@ class Handle(Generic[R]):
         """Return all steps of the task, in the order in which they were added."""
         return await self._client.steps(self.id)
 
+    @overload
+    async def signal(
+        self, name: str, data: Sendable = None, *, id: str | None = None
+    ) -> Object: ...
+    @overload
+    async def signal(self, name: Signal[None], *, id: str | None = None) -> Object: ...
+    @overload
+    async def signal(self, name: Signal[T], data: T, *, id: str | None = None) -> Object: ...
     async def signal(
         self,
-        name: str,
-        data: Sendable = None,
+        name: Signal[Any] | str,
+        data: Any = None,
         *,
         id: str | None = None,  # noqa: A002 - The field's own name.
     ) -> Object:

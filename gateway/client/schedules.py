@@ -48,6 +48,8 @@ class Schedules(Calls):
         body = schedule_body(name, task, options)
         return await self.call("put_schedule", body | {"dry_run": True} if dry_run else body)
 
+    set_schedule = put_schedule  # The name that matches `set_queue` and `set_limit`.
+
     async def schedules(self) -> list[Object]:
         """Return every schedule, sorted by name."""
         return [schedule async for schedule in self._all("schedules", "schedules", {})]
@@ -76,7 +78,7 @@ class Schedules(Calls):
 class BlockingSchedules:
     """The same operations, for `BlockingClient`."""
 
-    put_schedule = blocking(Schedules.put_schedule)
+    put_schedule = set_schedule = blocking(Schedules.put_schedule)
     schedules = blocking(Schedules.schedules)
     schedule = blocking(Schedules.schedule)
     pause_schedule = blocking(Schedules.pause_schedule)

@@ -19,6 +19,7 @@ from typing import (
 import msgpack
 
 from quorate.gateway.client.declarations import LimitUnits, Queue, name_of, units_by_name
+from quorate.gateway.client.mistakes import suggestion, warn
 from quorate.gateway.conversion.annotations import Annotation, shown
 from quorate.gateway.conversion.values import from_text, simplified, to_text
 from quorate.gateway.wire.ids import new_id
@@ -98,6 +99,18 @@ class SubmitOptions(TaskOptions, total=False):
     on_dependency: Literal["cancel", "run"]  # What happens if one of them does not complete.
 
 
+# A node also accepts the request's other fields, as in `client.submit("add", data=[1, 2])`.
+_ACCEPTED = frozenset({*SubmitOptions.__annotations__, "argument", "data", "type"})
+
+
+def warn_of_unknown(type_: str, options: Mapping[str, object]) -> None:
+    """Warn if an option is unknown. The task may be submitted much later, and is refused then."""
+    if not _ACCEPTED.issuperset(options):
+        unknown = sorted(options.keys() - _ACCEPTED)
+        meant = suggestion(unknown, SubmitOptions.__annotations__)
+        warn(f"unknown options for task type {type_!r}: {', '.join(unknown)}{meant}")
+
+
 _SENT_AS_GIVEN = frozenset({"id", "idempotency_key", "key", "meta", "priority", "queue", "tenant"})
 
 
@@ -154,6 +167,8 @@ class Submission(Generic[R_co]):
         /,
         **options: Unpack[SubmitOptions],
     ) -> None:
+        if options:
+            warn_of_unknown(type_, options)
         self.type = type_
         self.data = data
         self.options = options

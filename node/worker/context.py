@@ -18,17 +18,24 @@ from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, Literal, NoReturn, ParamSpec, Protocol, TypeVar, overload
 
 from quorate.gateway.client.current_run import log_fields
+from quorate.gateway.client.signals import Signal, hint_of
 from quorate.node.worker.resources import Resource
 from quorate.node.worker.steps import compensation
 from quorate.node.worker.steps.errors import is_saved
+from quorate.node.worker.steps.step import Step
 
 if TYPE_CHECKING:
     from quorate.gateway.client.submissions import Submission, Submittable
-    from quorate.node.worker.steps.step import Step
     from quorate.node.worker.steps.workflow import Workflow
 
 T = TypeVar("T")
 P = ParamSpec("P")
+T1 = TypeVar("T1")
+T2 = TypeVar("T2")
+T3 = TypeVar("T3")
+T4 = TypeVar("T4")
+T5 = TypeVar("T5")
+T6 = TypeVar("T6")
 
 # The last two end a run with steps: it waits or restarts, or one of its steps fails the attempt.
 StopReason = Literal["cancelled", "timeout", "lease lost", "shutdown", "suspended", "failed"]
@@ -194,7 +201,7 @@ class Context:
 
     A test can also pass these:
         resources: the value of each resource, as in `Context(resources={http: fake})`.
-        signals: the data of the signals of each name, oldest first.
+        signals: for each name or `Signal`, the data of its signals, oldest first.
         dependencies: the result of each dependency, or the exception of a failed one.
         on_progress, on_checkpoint, on_emit: functions that get what the handler reports.
     """
@@ -221,7 +228,7 @@ class Context:
     on_progress: Callable[[Any], None] = ignore
     on_checkpoint: Callable[[Any], None] = ignore
     on_emit: Callable[[Any], None] = ignore
-    signals: Mapping[str, Sequence[Any]] = field(default_factory=dict, repr=False)
+    signals: Mapping[Any, Sequence[Any]] = field(default_factory=dict, repr=False)
     # Only the worker uses these two. They are fields so that `dataclasses.replace` copies them.
     _source: WorkflowSource | None = field(default=None, repr=False, compare=False)
     _workflow: Workflow | None = field(default=None, repr=False, compare=False)
@@ -345,6 +352,8 @@ class Context:
         return self._open_workflow().sleep(name, duration)
 
     @overload
+    def signal(self, name: Signal[T], /, *, timeout: SleepTime | None = None) -> Step[T]: ...
+    @overload
     def signal(
         self, name: str, /, annotation: builtins.type[T], timeout: SleepTime | None = None
     ) -> Step[T]: ...
@@ -353,20 +362,54 @@ class Context:
         self, name: str, /, annotation: object = ..., timeout: SleepTime | None = None
     ) -> Step[Any]: ...
     def signal(
-        self, name: str, /, annotation: object = Any, timeout: SleepTime | None = None
+        self, name: Signal[Any] | str, /, annotation: object = Any, timeout: SleepTime | None = None
     ) -> Step[Any]:
         """Read the data of the oldest unread signal of this name, or wait for one.
 
-        The wait raises `TimeoutError`, or `ValueError` if the data do not fit *annotation*.
+        Pass a `Signal`, or a name and the type of its data. The wait raises `TimeoutError`, or
+        `ValueError` if the data do not fit that type.
         """
+        if isinstance(name, Signal):
+            if annotation is not Any:
+                raise TypeError(f"{name!r} has its type: remove {annotation!r}, or write timeout=…")
+            annotation, name = hint_of(name), name.name
         return self._open_workflow().signal(name, annotation, timeout)
 
-    def all(self, steps: Iterable[Step[T]]) -> Step[list[T]]:
-        """Run *steps* at the same time, and return their results in the given order.
+    @overload
+    def all(self, steps: Iterable[Step[T]]) -> Step[list[T]]: ...
+    @overload
+    def all(self, a: Step[T1], /) -> Step[tuple[T1]]: ...
+    @overload
+    def all(self, a: Step[T1], b: Step[T2], /) -> Step[tuple[T1, T2]]: ...
+    @overload
+    def all(self, a: Step[T1], b: Step[T2], c: Step[T3], /) -> Step[tuple[T1, T2, T3]]: ...
+    @overload
+    def all(
+        self, a: Step[T1], b: Step[T2], c: Step[T3], d: Step[T4], /
+    ) -> Step[tuple[T1, T2, T3, T4]]: ...
+    @overload
+    def all(
+        self, a: Step[T1], b: Step[T2], c: Step[T3], d: Step[T4], e: Step[T5], /
+    ) -> Step[tuple[T1, T2, T3, T4, T5]]: ...
+    @overload
+    def all(
+        self, a: Step[T1], b: Step[T2], c: Step[T3], d: Step[T4], e: Step[T5], f: Step[T6], /
+    ) -> Step[tuple[T1, T2, T3, T4, T5, T6]]: ...
+    @overload
+    def all(self, *members: Step[T]) -> Step[tuple[T, ...]]: ...
+    def all(self, *members: Any, steps: Any = None) -> Step[Any]:
+        """Run steps at the same time, and return their results in the given order.
 
+        `all(a, b)` gives a tuple, in which each result keeps its type. `all(steps)` gives a list.
         If some fail, the wait raises the error of the first in that order, when all have ended.
         """
-        return self._open_workflow().all(steps)
+        if steps is not None and members:
+            raise TypeError("context.all takes several steps or one iterable of steps, not both")
+        if len(members) == 1 and not isinstance(members[0], Step):
+            return self._open_workflow().all(members[0], list)
+        if steps is not None:
+            return self._open_workflow().all(steps, list)
+        return self._open_workflow().all(members, tuple)
 
     def first(self, *steps: Step[T]) -> Step[Step[T]]:
         """Run *steps* at the same time, return the one that ends first, and cancel the others."""

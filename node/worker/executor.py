@@ -20,6 +20,7 @@ from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.state_machine.step_values import FIRST_REPLAY
 from quorate.gateway.client.current_run import current_run
 from quorate.gateway.client.middleware import Middleware, entered
+from quorate.gateway.conversion.results import of_function
 from quorate.gateway.wire import timestamps
 from quorate.node.worker.context import (
     NO_PROGRESS,
@@ -56,7 +57,6 @@ from quorate.node.worker.steps.journal import is_resumed
 from quorate.node.worker.steps.leased import LeasedWorkflow
 from quorate.node.worker.steps.link import RunLink, WorkerSteps
 from quorate.node.worker.steps.ordered import OrderedWorkflow
-from quorate.node.worker.steps.results import of_function
 from quorate.node.worker.tasks import Handler, kept
 
 END_SECONDS = 3.0  # How long an async handler may clean up when its worker stops.

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple, TypeVar, Unpack
 
 from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.schedule_times import check_cron, zone_of
+from quorate.gateway.client.mistakes import suggestion
 from quorate.gateway.client.schedules import ScheduleOptions
 from quorate.gateway.client.submissions import Submission
 from quorate.node.worker.context import NotStarted
@@ -45,11 +46,12 @@ def schedule(
     """
     if cron is not None:
         options["cron"] = cron
-    if ("cron" in options) == ("every" in options):
-        raise TypeError("a schedule needs either a cron expression or `every`")
     unknown = options.keys() - ScheduleOptions.__annotations__.keys()
     if unknown:
-        raise TypeError(f"unknown options of a schedule: {', '.join(sorted(unknown))}")
+        meant = suggestion(unknown, [*ScheduleOptions.__annotations__, "name", "arguments"])
+        raise TypeError(f"unknown options of a schedule: {', '.join(sorted(unknown))}{meant}")
+    if ("cron" in options) == ("every" in options):
+        raise TypeError("a schedule needs either a cron expression or `every`")
     expressions = options.get("cron", ())
     for each in (expressions,) if isinstance(expressions, str) else expressions:
         try:

@@ -31,12 +31,14 @@ import msgpack
 
 from quorate.cluster.constants import DEFAULT_QUEUE, PAYLOAD_BYTES_MAX
 from quorate.gateway.client.declarations import name_of
+from quorate.gateway.client.mistakes import suggestion
 from quorate.gateway.client.submissions import (
     ALL_ARGUMENTS,
     Submission,
     SubmitOptions,
     TaskOptions,
     requested,
+    warn_of_unknown,
 )
 from quorate.gateway.conversion.annotations import Annotation, Misfit, annotations_of, signature_of
 from quorate.gateway.conversion.sorted_sets import with_sorted_sets
@@ -144,7 +146,11 @@ class Handler(Generic[P, R]):
         return f"<handler of {self.name!r}>"
 
     def using(self, **options: Unpack[SubmitOptions]) -> Self:
-        """Return a copy of the handler with other options: `resize.using(priority="high")`."""
+        """Return a copy of the handler with other options: `resize.using(priority="high")`.
+
+        An unknown option causes a warning here, and `InvalidRequest` when a task is submitted.
+        """
+        warn_of_unknown(self.name, options)
         other = copy(self)
         other.options = {**self.options, **options}
         other.schedules = ()
@@ -167,9 +173,8 @@ class Handler(Generic[P, R]):
 
     def submission(self, /, *args: P.args, **kwargs: P.kwargs) -> Submission[R]:
         """Return the submission of a task that calls the handler with these arguments."""
-        submission: Submission[R] = Submission(
-            self.name, self.encode(*args, **kwargs), **self.options
-        )
+        submission: Submission[R] = Submission(self.name, self.encode(*args, **kwargs))
+        submission.options = self.options.copy()  # `using` has warned of unknown ones.
         is_single = len(self.parameters) == 1
         submission.argument = self.parameters[0].name if is_single else ALL_ARGUMENTS
         submission.returns = self.returns
@@ -286,6 +291,11 @@ class Handler(Generic[P, R]):
         first = next(iter(signature_of(self.function).parameters), None)
         if self.has_context and (len(args) == len(self._positional) + 1 or first in named):
             return f". {first!r} gets the context: if it is for data, write @task(context=False)"
+        unknown = named.keys() - self._names
+        if meant := suggestion(unknown, self._names):
+            return meant
+        if meant := suggestion(unknown, known):
+            return f"{meant} Set options with `{self.function.__name__}.using(…)`"
         return ""
 
     def _written(self, name: str, value: Any) -> Any:
@@ -461,9 +471,10 @@ def task(
         return task(context=context, process=process, match_steps=match_steps, **options)(name)
     if not isinstance(name, str | None):
         raise TypeError(f"@task takes a function or the name of a task type, not {name!r}")
-    if unknown := ", ".join(sorted(options.keys() - TaskOptions.__annotations__.keys())):
+    if unknown := sorted(options.keys() - TaskOptions.__annotations__.keys()):
         owner = "@task" if name is None else f"task type {name!r}"
-        raise TypeError(f"unknown options for {owner}: {unknown}")
+        advice = _advice_for_options(unknown)
+        raise TypeError(f"unknown options for {owner}: {', '.join(unknown)}{advice}")
 
     def decorate(function: Callable[..., Any]) -> Any:
         has_context = takes_context(signature_of(function)) if context is None else context
@@ -506,6 +517,12 @@ def may_be_object(hint: Any) -> bool:
     if origin in (Union, UnionType):
         return any(map(may_be_object, get_args(hint)))
     return not (isinstance(origin, type) and issubclass(origin, _NO_OBJECTS))
+
+
+def _advice_for_options(unknown: list[str]) -> str:
+    if single := [name for name in unknown if name in SubmitOptions.__annotations__]:
+        return f". {single[0]!r} is an option of a single task: set it with `using({single[0]}=…)`"
+    return suggestion(unknown, [*TaskOptions.__annotations__, "context", "process", "match_steps"])
 
 
 def _check_for_process(handler: Handler[..., Any]) -> None:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, Unpack, cast
 from quorate.django.backend import check_arguments
 from quorate.django.interface import Task, normalize_json
 from quorate.django.task import OPTIONS, QuorateTask
+from quorate.gateway.client.mistakes import suggestion
 from quorate.node.worker.tasks import MatchSteps
 
 if TYPE_CHECKING:
@@ -33,8 +34,11 @@ def options(
         InvalidTask: a value is invalid.
     """
     if unknown := given.keys() - OPTIONS:
-        known = ", ".join(sorted({*OPTIONS, "process", "match_steps"}))
-        raise TypeError(f"{min(unknown)} is not an option; the options are: {known}")
+        known = sorted({*OPTIONS, "process", "match_steps"})
+        raise TypeError(
+            f"{min(unknown)} is not an option; the options are: {', '.join(known)}"
+            + suggestion([min(unknown)], known)
+        )
 
     def decorate(task: T) -> T:
         converted = _converted(task, "options")

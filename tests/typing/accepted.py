@@ -7,7 +7,7 @@ from decimal import Decimal
 from typing import Any, assert_type
 from uuid import UUID
 
-from quorate import Step
+from quorate import Signal, Step
 from quorate.gateway import BlockingClient, BlockingHandle, Client, Handle, Submission
 from quorate.gateway.client.flow_control import Rate
 from quorate.node import Context
@@ -149,6 +149,33 @@ async def using_steps(context: Context, order: Order) -> None:
     winner = await context.first(context.signal("a", int), context.sleep("b", 1))
     assert_type(winner, Step[int | None])
     context.restart(1)
+
+
+async def waiting_for_mixed_steps(context: Context, order: Order) -> None:
+    price, text = context.step("a", price_of, order), context.step("b", repr, order)
+    assert_type(await context.all(price), tuple[Decimal])
+    assert_type(await context.all(price, text), tuple[Decimal, str])
+    assert_type(
+        context.all(price, context.all([text]), context.sleep("c", 1)).result(),
+        tuple[Decimal, list[str], None],
+    )
+    assert_type(await context.all(text, text, text, text, text, text, text), tuple[str, ...])
+    assert_type(await context.all((text, text)), list[str])
+    assert_type(await context.all(steps=[text]), list[str])
+
+
+async def using_declared_signals(
+    context: Context, client: Client, blocking: BlockingClient, order: Order
+) -> None:
+    ordered, maybe, stop = Signal[Order]("a"), Signal[Order | None]("b"), Signal[None]("c")
+    assert_type(await context.signal(ordered, timeout=1), Order)
+    assert_type(await context.signal(maybe), Order | None)
+    await client.signal("id", ordered, order, id="a")
+    await client.handle("id").signal(maybe, order)
+    await client.handle("id").signal(stop)
+    blocking.signal("id", stop)
+    blocking.handle("id").signal(ordered, order)
+    Context(signals={ordered: [order], "b": [None]})
 
 
 def dependencies_in_a_test() -> None:

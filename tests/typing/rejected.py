@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import quorate
 from quorate.gateway import BlockingClient, Client
 from quorate.node import Context, task
 from tests.typing.work import add, count, forward, resize, tick, welcome
@@ -100,3 +101,22 @@ async def using_steps(context: Context) -> None:
     await context.step("a", chr, "1")  # E: call-overload
     await context.sleep("a", "1h")  # E: arg-type
     await context.all([resize(context, "http://a")])  # E: arg-type
+    await context.all(context.sleep("a", 1), 3)  # E: call-overload
+    text, _ = await context.all(context.step("a", chr, 1), context.sleep("b", 1))
+    _ = text + 1  # E: operator
+
+
+async def using_declared_signals(context: Context, client: Client, other: BlockingClient) -> None:
+    paid = quorate.Signal[int]("paid")
+    await client.signal("id", paid, "1")  # E: misc
+    await client.handle("id").signal(paid, "1")  # E: misc
+    await client.handle("id").signal(paid)  # E: arg-type
+    other.signal("id", paid, "1")  # E: misc
+    other.handle("id").signal(paid, "1")  # E: misc
+    other.handle("id").signal("paid", object())  # E: call-overload
+    await context.signal(paid, str)  # E: call-overload
+    len(await context.signal(paid))  # E: arg-type
+
+
+def misspelling_an_export() -> None:
+    quorate.Klient()  # E: attr-defined

@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import math
-from collections.abc import Awaitable, Generator, Iterator, Sequence
+from collections.abc import Awaitable, Generator, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from typing import Any, NoReturn
 
 from quorate.cluster.state_machine.step_values import signal_step
+from quorate.gateway.client.signals import as_sent
 from quorate.node.worker.context import Context, GiveUp
 from quorate.node.worker.outcomes import Completed
 from quorate.node.worker.steps.functions import Ended, awaited, called, failure_fields, running_step
@@ -34,9 +35,8 @@ class BareWorkflow(Workflow):
         for step, result in zip(self.dependencies, results, strict=True):
             ended = result if isinstance(result, Exception) else Completed(kept(result))
             self._save(step.name, "task", ended)
-        for name, values in context.signals.items():
-            if not isinstance(values, list | tuple):
-                raise TypeError(f"signals[{name!r}] must be a list of data, not {values!r}")
+        self._signals = _by_name(context.signals)
+        for name, values in self._signals.items():
             for number, value in enumerate(values, start=1):
                 self._save(signal_step(name, number), "signal", Completed(kept(value)))
 
@@ -62,9 +62,7 @@ class BareWorkflow(Workflow):
     def restart(self, checkpoint: Any) -> NoReturn:
         context, read = self.context, self.replay.read
         context.last_checkpoint = kept(checkpoint)
-        context.signals = {
-            name: each[read.get(name, 0) :] for name, each in context.signals.items()
-        }
+        context.signals = {name: each[read.get(name, 0) :] for name, each in self._signals.items()}
         context._workflow = BareWorkflow(context, self._results)
         context._workflow.replay.journal.restarts = self.replay.journal.restarts + 1
         raise asyncio.CancelledError
@@ -122,6 +120,17 @@ class BareWorkflow(Workflow):
             place = len(self.replay.saved) + 1
             step = {"kind": kind, "added": place, "position": place, **outcome}
             self.replay.saved[name] = Saved(step)
+
+
+def _by_name(signals: Mapping[Any, Sequence[Any]]) -> dict[str, list[Any]]:
+    """Return the data that a client would send, by the name of the signal."""
+    sent: dict[str, list[Any]] = {}
+    for signal, values in signals.items():
+        if not isinstance(values, list | tuple):
+            raise TypeError(f"signals[{signal!r}] must be a list of data, not {values!r}")
+        for name, value in (as_sent(signal, each) for each in values):
+            sent.setdefault(name, []).append(value)
+    return sent
 
 
 def _turn(step: Single | Signal) -> tuple[int, float, str]:

@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import itertools
 from abc import abstractmethod
-from collections.abc import Generator, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
 
 from quorate.cluster.state_machine.step_values import SIGNAL_PREFIX, signal_step
 from quorate.gateway.conversion.annotations import Misfit
+from quorate.gateway.conversion.results import ANYTHING, ResultType
 from quorate.gateway.conversion.sorted_sets import with_sorted_sets
 from quorate.node.worker.context import NotStarted
 from quorate.node.worker.session.actions import Object
@@ -25,7 +26,6 @@ from quorate.node.worker.steps.errors import (
     StepFailed,
 )
 from quorate.node.worker.steps.journal import Saved
-from quorate.node.worker.steps.results import ANYTHING, ResultType
 from quorate.node.worker.steps.step import Step
 
 if TYPE_CHECKING:
@@ -316,6 +316,7 @@ class Group(Part):
 class All(Group):
     """Ends when all its members have ended."""
 
+    container: Callable[[Any], Sequence[Any]]  # `list` or `tuple`, for the results.
     _latest = 0  # The last position of the members that have left `_open`.
 
     def _is_protected(self) -> bool:
@@ -342,7 +343,7 @@ class All(Group):
         for each in self._members:
             if not each.is_settled:
                 each.settle(replay)
-        self.value = [each.value for each in self._members]
+        self.value = self.container(each.value for each in self._members)
         self.error = next((each.error for each in self._members if each.error is not None), None)
         self.is_settled = True
 

@@ -6,11 +6,11 @@ import asyncio
 import hashlib
 import threading
 from abc import ABC, abstractmethod
-from collections.abc import Generator, Iterable, Sequence
+from collections.abc import Callable, Generator, Iterable, Sequence
 from datetime import datetime
 from functools import cached_property
 from types import FunctionType
-from typing import Any, NoReturn
+from typing import Any, NoReturn, TypeVar
 
 from quorate.cluster.constants import LARGE_BYTES_MAX
 from quorate.cluster.state_machine.step_values import (
@@ -20,7 +20,9 @@ from quorate.cluster.state_machine.step_values import (
     RETRIES_FROM,
 )
 from quorate.gateway.client.before_submit import prepared
+from quorate.gateway.client.mistakes import suggestion
 from quorate.gateway.client.submissions import Submission, Submittable, check_data, requested
+from quorate.gateway.conversion import results
 from quorate.gateway.conversion.annotations import shown
 from quorate.gateway.validation.field_types import Invalid
 from quorate.gateway.validation.task_options import OPTIONS
@@ -28,7 +30,7 @@ from quorate.gateway.wire import timestamps
 from quorate.node.worker.context import Context, GiveUp
 from quorate.node.worker.retry import SECONDS_MAX
 from quorate.node.worker.session.actions import Object
-from quorate.node.worker.steps import compensation, results
+from quorate.node.worker.steps import compensation
 from quorate.node.worker.steps.branches import Branches, Owner
 from quorate.node.worker.steps.errors import is_saved
 from quorate.node.worker.steps.functions import running_step
@@ -36,6 +38,8 @@ from quorate.node.worker.steps.kinds import All, First, Part, Signal, Single
 from quorate.node.worker.steps.replay import Replay
 from quorate.node.worker.steps.step import Step, StepOptions
 from quorate.node.worker.tasks import Handler, kept_with_size
+
+G = TypeVar("G", All, First)
 
 _NOT_FOR_CHILDREN = ("id", "idempotency_key", "unique", "unique_key", "key_on_failure")
 _OPTIONS_WARNING = (
@@ -114,9 +118,11 @@ class Workflow(ABC):
         self._unwaited[step] = None
         return step
 
-    def all(self, steps: Iterable[Step[Any]]) -> Part:
-        """Create a wait for all *steps*."""
-        return self._group(All, steps)
+    def all(self, steps: Iterable[Step[Any]], container: Callable[[Any], Sequence[Any]]) -> Part:
+        """Create a wait for all *steps*, whose results come in a *container*."""
+        group = self._group(All, steps)
+        group.container = container
+        return group
 
     def first(self, steps: Sequence[Step[Any]]) -> Part:
         """Create a race."""
@@ -259,7 +265,7 @@ class Workflow(ABC):
             step.request, step.request_bytes = _child_fields(step.name, submission)
         return step
 
-    def _group(self, kind: type[All | First], steps: Iterable[Step[Any]]) -> Part:
+    def _group(self, kind: type[G], steps: Iterable[Step[Any]]) -> G:
         members = []
         for each in steps:
             if not isinstance(each, Part) or each.workflow is not self:
@@ -278,7 +284,8 @@ class Workflow(ABC):
 def _check_option(step: str, name: str, value: object) -> None:
     if name not in StepOptions.__annotations__:
         known = ", ".join(StepOptions.__annotations__)
-        raise TypeError(f"step {step!r} has the unknown option {name!r}: it takes {known}")
+        meant = suggestion([name], StepOptions.__annotations__)
+        raise TypeError(f"step {step!r} has the unknown option {name!r}: it takes {known}{meant}")
     try:
         OPTIONS[name].check.read(value)
     except Invalid as invalid:

@@ -77,7 +77,7 @@ async def test_a_no_is_an_error_of_its_own_kind(client: Client, queue: str) -> N
         await client.task(new_id())
     with pytest.raises(WorkerUnknown):
         await client.lease(new_id())
-    with pytest.raises(InvalidRequest) as invalid:
+    with pytest.raises(InvalidRequest) as invalid, pytest.warns(match="mean 'priority'"):
         await client.submit("a", 1, priorty="high")
     task = await client.submit("a", 1, queue=queue)
     with pytest.raises(LeaseLost):

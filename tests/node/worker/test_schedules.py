@@ -43,7 +43,7 @@ def test_a_client_changes_schedules(quorate_cluster: MemoryCluster) -> None:
         new = client.put_schedule(
             "yearly", Submission("report", 1), cron="@yearly", starts_at=starts_at, ends_at=None
         )
-        would = client.put_schedule("yearly", Submission("report", 2), every=5, dry_run=True)
+        would = client.set_schedule("yearly", Submission("report", 2), every=5, dry_run=True)
         paused = client.pause_schedule("yearly", note="holidays")
         resumed = client.resume_schedule("yearly")
         listed, shown = client.schedules(), client.schedule("yearly")

@@ -211,3 +211,24 @@ def test_a_rejected_signal_is_read_by_new_code_but_not_behind_a_compensation(quo
     handle.retry(from_step="reserve#1")
 
     assert handle.result(timeout=30) == "one"
+
+
+def test_all_gives_a_tuple_for_several_arguments_and_a_list_for_an_iterable(quorate_cluster):
+    @task("mixed")
+    async def mixed(context):
+        def one():
+            return context.step("one", int, 1)
+
+        results = [
+            await context.all(context.step("a", double, 2), context.step("b", str, 3)),
+            await context.all(one()),
+            await context.all(),
+            await context.all((one(), one())),
+            await context.all(steps=[one()]),
+            await context.all([]),
+        ]
+        return repr(results)
+
+    handle = started(quorate_cluster, mixed, double)
+
+    assert handle.result(timeout=30) == repr([(4, "3"), (1,), (), [1, 1], [1], []])

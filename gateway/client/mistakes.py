@@ -1,0 +1,28 @@
+"""Points out a program's mistakes: the line that made one, and the name that it probably meant."""
+
+from __future__ import annotations
+
+import sys
+import warnings
+from collections.abc import Iterable
+
+
+def suggestion(unknown: Iterable[str], known: Iterable[str]) -> str:
+    """Return text to append to an error, such as `. Did you mean 'priority'?`. It may be empty."""
+    from difflib import get_close_matches  # noqa: PLC0415 - A correct program never needs it.
+
+    names = list(known)
+    meant = [
+        repr(match)
+        for name in sorted(unknown)
+        for match in get_close_matches(name, names, n=1, cutoff=0.7)
+    ]
+    return f". Did you mean {' and '.join(meant)}?" if meant else ""
+
+
+def warn(message: str, category: type[Warning] = UserWarning) -> None:
+    """Warn at the nearest line outside Quorate."""
+    level, frame = 2, sys._getframe(1)
+    while frame.f_back is not None and frame.f_globals.get("__name__", "").startswith("quorate."):
+        level, frame = level + 1, frame.f_back
+    warnings.warn(message, category, stacklevel=level)

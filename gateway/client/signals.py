@@ -1,0 +1,82 @@
+"""`Signal`: the name and the type of a signal, declared once for its senders and its receiver.
+
+A declaration does no I/O, and the cluster knows only the name.
+"""
+
+from __future__ import annotations
+
+from types import GenericAlias, NoneType
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
+
+from quorate.gateway.conversion import results
+from quorate.gateway.conversion.annotations import Annotation, Misfit, shown
+from quorate.gateway.conversion.values import plain
+
+T = TypeVar("T")
+
+
+class Signal(Generic[T]):
+    """A signal with the type of its data: `approval = Signal[Approval]("approval")`.
+
+    A handler waits with `context.signal(approval)`, and a client sends it with
+    `handle.signal(approval, Approval(…))`. A signal without data is a `Signal[None]`.
+    """
+
+    __slots__ = ("_annotation", "name")
+
+    name: str
+    _annotation: Annotation
+
+    def __init__(self, name: str) -> None:
+        """Call `Signal[TYPE](name)`. Without the type, this raises `TypeError`."""
+        # `approval: Signal[Approval] = Signal("approval")` passes a type checker. The handler would
+        # get a dict, because Python does not tell the value about the variable's annotation.
+        raise TypeError(f"a signal needs the type of its data: write Signal[TYPE]({name!r})")
+
+    if not TYPE_CHECKING:
+
+        def __class_getitem__(cls, hint: Any) -> GenericAlias:
+            return _TypedSignal(cls, (hint,))
+
+    def __repr__(self) -> str:
+        return f"Signal[{self._annotation!r}]({self.name!r})"
+
+
+class _TypedSignal(GenericAlias):
+    """What `Signal[Approval]` is at run time. Unlike the usual alias, it passes the type on."""
+
+    def __call__(self, name: str) -> Signal[Any]:
+        (hint,) = self.__args__
+        if not isinstance(name, str):
+            raise TypeError(f"the name of a signal must be a string, not {shown(name)}")
+        if isinstance(hint, str | tuple):
+            raise TypeError(f"the signal {name!r} needs one type, without quotes, not {hint!r}")
+        signal: Signal[Any] = object.__new__(Signal)
+        signal.name = name
+        owner = f"the signal {name!r}"
+        signal._annotation = Annotation(NoneType if hint is None else hint, owner=owner)
+        return signal
+
+
+def hint_of(signal: Signal[Any]) -> Any:
+    """Return the declared type of the signal's data."""
+    return signal._annotation.hint
+
+
+def as_sent(signal: Signal[Any] | str, data: Any) -> tuple[str, Any]:
+    """Return the name and the data to send. The data of a plain name are not checked.
+
+    Raises:
+        TypeError: the data do not fit the declared type.
+    """
+    if not isinstance(signal, Signal):
+        return signal, data
+    try:
+        written = plain(signal._annotation.write(data))
+        # The handler's check is stricter than `write`, and a misfit would fail its workflow.
+        results.of_hint(hint_of(signal)).read(written)
+    except Misfit as error:
+        raise TypeError(f"the data of the signal {signal.name!r} {error}") from error
+    except (TypeError, ValueError, OverflowError) as error:
+        raise TypeError(f"the signal {signal.name!r} cannot be sent: {error}") from error
+    return signal.name, written

@@ -1,0 +1,56 @@
+"""A misspelt option is reported where it is written, with the name that was probably meant."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from quorate import Context, Queue, Submission, configure, schedule, task
+
+
+@task("resize")
+def resize(width: int, height: int = 1) -> None: ...
+
+
+@pytest.mark.parametrize(
+    "mistake", [lambda: resize.using(priorty=1), lambda: Submission("resize", 1, priorty=1)]
+)
+def test_an_unknown_option_of_a_submission_warns_at_its_line(mistake):
+    with pytest.warns(UserWarning, match="priorty") as warned:
+        mistake()
+
+    (warning,) = warned
+    assert (warning.filename, warning.lineno) == (__file__, mistake.__code__.co_firstlineno)
+    assert str(warning.message) == (
+        "unknown options for task type 'resize': priorty. Did you mean 'priority'?"
+    )
+
+
+def test_a_handler_warns_once_and_keeps_the_option_for_the_node_to_refuse():
+    with pytest.warns(UserWarning, match="'resize': colour$"):
+        misspelt = resize.using(colour="red")
+
+    assert misspelt.submission(1).body()["colour"] == "red"
+
+
+def test_data_by_keyword_are_no_mistake():
+    assert Submission("resize", data=3).body()["data"] == 3
+
+
+@pytest.mark.parametrize(
+    ("mistake", "advice"),
+    [
+        (lambda: task(max_attemps=1, proces=True), "Did you mean 'max_attempts' and 'process'?"),
+        (lambda: task(delay=1), "set it with `using(delay=…)`"),
+        (lambda: schedule(evry=5), "Did you mean 'every'?"),
+        (lambda: Queue("a", concurrency=1), "Did you mean 'max_concurrency'?"),
+        (lambda: configure(tokn="a"), "Did you mean 'token'?"),
+        (lambda: Context().step("a", int).using(timout=1), "Did you mean 'timeout'?"),
+        (lambda: resize.submission(1, heigth=2), "Did you mean 'height'?"),
+        (lambda: resize.submit(1, priorty=2), "'priority'? Set options with `resize.using(…)`"),
+    ],
+)
+def test_an_error_says_what_was_meant(mistake, advice):
+    with pytest.raises(TypeError, match=re.escape(advice)):
+        mistake()
