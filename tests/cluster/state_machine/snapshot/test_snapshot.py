@@ -100,7 +100,7 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
     }  # fmt: skip
     assert set(Waiter.__slots__) == {"closed_limiters", "limiters", "line_key", "line_queue"}
     assert set(TaskList.__slots__) == {
-        "queue", "order", "share", "tasks", "tenant", "sort_key",
+        "queue", "order", "turn", "tasks", "tenant", "sort_key",
         "is_yielding",  # It is false between scheduler passes.
     }  # fmt: skip
     assert set(SubQueue.__slots__) == {"partition", "type"}
