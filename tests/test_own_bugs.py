@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import re
+import subprocess
 import sys
 from datetime import UTC, datetime
 
@@ -15,6 +17,18 @@ from quorate.gateway.client.client import Client
 from quorate.node.local.cluster import wait_until
 
 pytestmark = pytest.mark.slow
+
+# A bug outside of any entry and of the leader's upkeep, which a node cannot survive.
+FATAL = """
+from quorate.cluster.snapshots.compaction import Snapshots
+from quorate.node.cli import main
+
+def planted_bug(_self):
+    raise KeyError(4711)
+
+Snapshots.consider = planted_bug
+main()
+"""
 
 
 def planted(bug):
@@ -137,12 +151,32 @@ async def test_a_diverged_node_leaves_the_service_and_returns_without_an_operato
             view = await cluster.view("node1")
             return view and view["heals"]
 
-        await wait_until(healed, what="node1 to heal", timeout_seconds=60)
+        with contextlib.suppress(TimeoutError):  # The reads below then show what clients get.
+            await wait_until(healed, what="node1 to heal", timeout_seconds=60)
         assert await (await client.submit("echo", 7)).result(timeout=60)
 
     assert [(await fetch(f"{url}/tasks/{odd.id}"))[0] for url in cluster.urls] == [200] * 3
     done = await asyncio.to_thread(command_line.run, "cluster", "--url", cluster.urls[1])
     assert (done.returncode, "node1 was healed after a bug" in done.stdout) == (0, True)
+
+
+def test_a_fatal_bug_is_logged_with_its_type_and_its_traceback(command_line, free_port):
+    http, raft = f"127.0.0.1:{free_port}", f"127.0.0.1:{free_port + 1}"
+    options = ("--id", "node1", "--cluster", f"node1={raft}", "--http", http, "--data", "data")
+
+    done = subprocess.run(
+        [sys.executable, "-c", FATAL, "node", *options],
+        cwd=command_line.directory,
+        env=command_line.environment | {"QUORATE_INTERPRETED": "1"},
+        capture_output=True,
+        text=True,
+        timeout=60,
+        check=False,
+    )
+
+    said = done.stderr.partition("stopping after a fatal error")[2]
+    assert done.returncode == 1
+    assert re.search("Traceback.*in planted_bug.*KeyError: 4711", said, re.DOTALL), said
 
 
 async def test_a_backup_from_before_a_purge_brings_its_tasks_back(start_cluster, command_line):

@@ -35,6 +35,7 @@ async def post(http, path, body, written_in=Format.JSON):
 
 async def get(http, path, accept="*/*"):
     async with http.get(path, headers={"Accept": accept}) as answer:
+        assert answer.ok, await answer.text()
         return decode(await answer.read(), Format(answer.content_type))
 
 

@@ -141,15 +141,15 @@ async def test_incomplete_backups_neither_replace_nor_count_as_whole_ones(cluste
         (folder / name).touch()
 
     backups = await one_backup(node, folder)
-    restarted = RegularBackups(node, BackupSettings(folder, interval_seconds=3600, keep=1))
-    async with restarted.running():
-        await until(lambda: restarted.is_failing)
 
     oldest, *newer = files(folder)
     assert (oldest, old in newer) == (whole, False)
     assert all(name.endswith(".incomplete.backup") for name in newer)
     assert read_backup(folder / newer[-1]).missing_bodies == 3
     assert backups.is_failing
+    restarted = RegularBackups(node, BackupSettings(folder, interval_seconds=3600, keep=1))
+    async with restarted.running():
+        await until(lambda: restarted.is_failing)
     assert min(backups.age_seconds, restarted.age_seconds) > 365 * 86_400
 
 
