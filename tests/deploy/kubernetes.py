@@ -18,6 +18,7 @@ import ssl
 import subprocess
 import sys
 from datetime import UTC, datetime
+from pathlib import Path
 from secrets import token_hex
 
 import aiohttp
@@ -28,8 +29,8 @@ from quorate.node.local.child_process import PROGRAM
 from quorate.node.local.cluster import wait_until
 from tests.ports import HOST, next_port
 
-PROGRAMS = ("etcd", "kube-apiserver", "kube-controller-manager", "helm")
-CONTROLLERS = "statefulset,disruption,deployment,replicaset,job,serviceaccount"
+PROGRAMS = ("etcd", "kube-apiserver", "kube-controller-manager", "helm", "kubectl")
+CONTROLLERS = "statefulset,disruption,deployment,replicaset,job,serviceaccount,pvc-protection"
 ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
 BROKEN_IMAGE = "quorate:broken"  # Nodes with this image never start.
 WAIT_SECONDS = 180
@@ -149,15 +150,19 @@ class ControlPlane:
 
 
 class Kubelet:
-    """Runs the pods of one namespace, and reports their status."""
+    """Runs the pods of one namespace, and reports their status.
 
-    def __init__(self, api, namespace):
+    *make_volume* makes the folder of a new claim.
+    """
+
+    def __init__(self, api, namespace, make_volume=Path.mkdir):
         self.down = set()  # The names of pods whose host has failed.
         self.pods = {}  # By name, as of the last round.
         self.stopped = []  # Each node that was stopped while it ran, and the others that ran.
         self._api, self._path = api, f"/api/v1/namespaces/{namespace}"
         self._folder = api.folder / namespace
         self._folder.mkdir()
+        self._make_volume = make_volume
         self._processes = {}  # By the name of the pod.
         self._ports = collections.defaultdict(next_port)  # By pod name and port.
 
@@ -166,6 +171,11 @@ class Kubelet:
 
     def log(self, name):
         return self._folder / f"{name}.log"
+
+    def local(self, text, name=None):
+        """Translate the addresses in a text, as the pod *name* would read them."""
+        address = r"(?:0\.0\.0\.0|([\w-]+)\.quorate-nodes):(\d+)"
+        return re.sub(address, lambda m: f"{HOST}:{self._ports[m[1] or name, int(m[2])]}", text)
 
     async def run(self):
         try:
@@ -185,7 +195,8 @@ class Kubelet:
         path, [container] = f"{self._path}/pods/{name}", pod["spec"]["containers"]
         if "nodeName" not in pod["spec"]:
             binding = {"metadata": {"name": name}, "target": {"name": "host"}}
-            await self._api.call("POST", f"{path}/binding", binding)
+            if await self._can_schedule(pod):
+                await self._api.call("POST", f"{path}/binding", binding)
             return
         if "deletionTimestamp" in pod["metadata"]:
             await self._stop(name, container)
@@ -214,9 +225,9 @@ class Kubelet:
         folders = {}
         volumes = {each["name"]: each for each in pod["spec"]["volumes"]}
         for mount in container["volumeMounts"]:
-            folders[mount["mountPath"]] = folder = self._folder / name / mount["name"]
-            folder.mkdir(parents=True, exist_ok=True)
-            for file, content in (await self._files(pod, volumes[mount["name"]])).items():
+            volume = volumes[mount["name"]]
+            folders[mount["mountPath"]] = folder = await self._folder_of(name, volume)
+            for file, content in (await self._files(pod, volume)).items():
                 (folder / file).touch(mode=0o600)
                 (folder / file).write_bytes(content)
         fields = {"metadata.name": name, "status.podIP": HOST}
@@ -243,8 +254,27 @@ class Kubelet:
             return str(folders[f"/{top}"] / rest)
         if text == "8080":
             return str(self._ports[name, 8080])
-        address = r"(?:0\.0\.0\.0|([\w-]+)\.quorate-nodes):(\d+)"
-        return re.sub(address, lambda m: f"{HOST}:{self._ports[m[1] or name, int(m[2])]}", text)
+        return self.local(text, name)
+
+    async def _claim(self, volume):
+        name = volume["persistentVolumeClaim"]["claimName"]
+        return await self._api.call("GET", f"{self._path}/persistentvolumeclaims/{name}")
+
+    async def _can_schedule(self, pod):
+        """Like Kubernetes' scheduler, wait while a claim is missing or is being deleted."""
+        volumes = [each for each in pod["spec"]["volumes"] if "persistentVolumeClaim" in each]
+        claims = [await self._claim(each) for each in volumes]
+        return all(claim and "deletionTimestamp" not in claim["metadata"] for claim in claims)
+
+    async def _folder_of(self, name, volume):
+        if "persistentVolumeClaim" in volume:
+            folder = self._folder / (await self._claim(volume))["metadata"]["uid"]
+            if not folder.exists():
+                self._make_volume(folder)
+            return folder
+        folder = self._folder / name / volume["name"]
+        folder.mkdir(parents=True, exist_ok=True)
+        return folder
 
     async def _files(self, pod, volume):
         if "secret" in volume:

@@ -7,20 +7,15 @@ paths, addresses and the user. `systemctl`, `ssh` and `sudo` are scripts that ac
 import asyncio
 import os
 import re
-import signal
-import sys
 
 from aiohttp import web
 
-from quorate import Client
-from quorate.cluster.errors import QuorateError
 from quorate.node.local.child_process import QUORATE, Child
-from quorate.node.local.cluster import wait_until
 from tests.crash.disks import SmallDisk
 from tests.ports import HOST, next_port
+from tests.runbooks.installation import Installation, Node
 
 DISK_KIBIBYTES = 96 * 1024
-SECONDS = 90.0  # For one step, on a busy machine.
 FOUNDERS = (1, 2, 3)
 
 _PROGRAMS = {
@@ -28,17 +23,17 @@ _PROGRAMS = {
     "ssh": 'export SITE_HOST="${1##*.}"; shift; exec "$@"',
     "sudo": '[ "$1" = -u ] && shift 2; exec "$@"',
     "upgrade-quorate": "systemctl stop quorate-node && systemctl start quorate-node",
-    "quorate": f'exec {sys.executable} -P -m quorate "$@"',
 }
 
 
-class Host:
+class Host(Node):
     """One host: its disk, its settings, and its node."""
 
     def __init__(self, number, folder, members):
         self.number, self.id, self.members = number, f"node{number}", members
         self.address = f"127.0.0.{number}"
-        self.http, self.raft = (f"{self.address}:{next_port()}" for _ in range(2))
+        super().__init__(f"{self.address}:{next_port()}")
+        self.raft = f"{self.address}:{next_port()}"
         self.disk = SmallDisk(folder / self.id, kibibytes=DISK_KIBIBYTES)
         self.data = self.disk.path / "quorate"
         self.log = folder / f"{self.id}.log"
@@ -67,6 +62,9 @@ class Host:
         if self.is_running:
             await self.node.stop(timeout_seconds=30)
 
+    def check_alive(self):
+        assert self.is_running, self.log.read_text()
+
     async def restart(self):
         await self.stop()
         await self.start()
@@ -74,16 +72,6 @@ class Host:
     async def kill(self):
         if self.is_running:
             await self.node.kill()
-
-    def client(self):
-        return Client(f"http://{self.http}", patience_seconds=0)
-
-    async def view(self):
-        async with self.client() as client:
-            try:
-                return await client.cluster()
-            except QuorateError:
-                return None
 
     def fill(self, *, leave_bytes=0):
         """Let another program take the free space."""
@@ -93,21 +81,18 @@ class Host:
                 os.posix_fallocate(file.fileno(), file.tell(), size)
 
 
-class Site:
+class Site(Installation):
     """The hosts of one test."""
 
     def __init__(self, folder):
-        self.folder = folder
+        super().__init__(folder)
         self.hosts = {}
         self._port = next_port()
         self._runner = None
 
     async def open(self):
-        programs = self.folder / "bin"
-        programs.mkdir()
         for name, text in _PROGRAMS.items():
-            (programs / name).write_text(f"#!/bin/sh\n{text}\n")
-            (programs / name).chmod(0o755)
+            self.add_program(name, text)
         app = web.Application()
         app.router.add_post("/{host}/{verb:start|stop|restart}", self._systemctl)
         self._runner = web.AppRunner(app)
@@ -135,9 +120,6 @@ class Site:
     def urls(self):
         return ",".join(f"http://{self.hosts[number].http}" for number in FOUNDERS)
 
-    def client(self):
-        return Client(self.urls, patience_seconds=SECONDS)
-
     async def start_all(self):
         for host in self.hosts.values():
             await host.start()
@@ -146,49 +128,14 @@ class Site:
     async def stop_all(self):
         await asyncio.gather(*(host.stop() for host in self.hosts.values()))
 
-    async def settled(self):
-        """Wait until the running nodes have one state, with a quota of each, and return a view."""
-        hosts = self.running
-
-        async def common_view():
-            for host in hosts:
-                assert host.is_running, host.log.read_text()
-            views = [await host.view() for host in hosts]
-            if not all(view and view["quorum"] for view in views):
-                return None
-            quotas = [each["disk_bytes_max"] for each in views[0]["members"]]
-            return all(quotas) and len({view["state_hash"] for view in views}) == 1 and views[0]
-
-        return await wait_until(common_view, what="the nodes to agree", timeout_seconds=SECONDS)
-
     async def launch(self, script, *, on=1):
         """Start a script of the manual on a host."""
-        variables = {name: value for name, value in os.environ.items() if "QUORATE" not in name}
-        variables |= {
-            "PATH": f"{self.folder / 'bin'}:{os.environ['PATH']}",
-            "QUORATE_URL": self.urls,
-            "SITE": f"http://{HOST}:{self._port}",
-            "SITE_HOST": str(on),
-        }
-        return await asyncio.create_subprocess_exec(
-            *("bash", "-ec", self._mapped(script, self.hosts[on])),
-            cwd=self.folder,
-            env=variables,
-            stdin=asyncio.subprocess.DEVNULL,
-            stdout=asyncio.subprocess.PIPE,
-            stderr=asyncio.subprocess.STDOUT,
-            start_new_session=True,
+        return await super().launch(
+            self._mapped(script, self.hosts[on]),
+            QUORATE_URL=self.urls,
+            SITE=f"http://{HOST}:{self._port}",
+            SITE_HOST=str(on),
         )
-
-    async def run(self, script, *, on=1, seconds=SECONDS):
-        """Run a script of the manual, which must succeed, and return its output."""
-        process = await self.launch(script, on=on)
-        try:
-            output, _ = await asyncio.wait_for(process.communicate(), seconds)
-        finally:
-            await end(process)
-        assert process.returncode == 0, f"{script}\n{output.decode()}"
-        return output.decode()
 
     def _mapped(self, script, here):
         names = {
@@ -210,10 +157,3 @@ class Site:
     async def _systemctl(self, request):
         await getattr(self.hosts[int(request.match_info["host"])], request.match_info["verb"])()
         return web.Response()
-
-
-async def end(process, number=signal.SIGKILL):
-    """End a script that `launch` has started, with its children."""
-    if process.returncode is None:
-        os.killpg(process.pid, number)
-    await process.communicate()

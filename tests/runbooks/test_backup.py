@@ -9,7 +9,7 @@ import pytest
 
 from quorate import Client
 from tests.ports import next_base
-from tests.runbooks.site import SECONDS, end
+from tests.runbooks.installation import SECONDS, end
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 

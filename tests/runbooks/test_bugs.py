@@ -6,7 +6,7 @@ import pytest
 
 from quorate import Client
 from quorate.node.local.cluster import wait_until
-from tests.runbooks.site import SECONDS
+from tests.runbooks.installation import SECONDS
 from tests.runbooks.test_backup import restore
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]

@@ -8,7 +8,6 @@ from tests.runbooks.pages import runbooks
 
 # The runbooks that need more than the hosts of `site.py`, each with the file that tests it.
 ELSEWHERE = {
-    "docker.md#docker": "tests/docker/test_compose_cluster.py",
     "alerts.md#quoratebodiesmissing": "tests/test_damaged_bodies.py",
 }
 # These only name a command, or are meant to delete everything.

@@ -1,85 +1,133 @@
 """The runbooks of `kubernetes.md` lose nothing on a nearly full cluster.
 
-`helm` and `kubectl` are scripts that do to the site's hosts what Kubernetes would do to the pods.
-The chart itself is tested by `tests/docker/test_kubernetes_pods.py` and `tests/deploy`.
+helm, kubectl, the API server, the controllers and the chart's rollout are real. The scheduler and
+the kubelet are the stand-in of `tests/deploy/kubernetes.py`, so `kubectl exec`, which needs a real
+kubelet, runs its command on this host with the pod's address.
 """
 
+import asyncio
 import re
+import shutil
 
 import pytest
 
-pytestmark = [pytest.mark.faults, pytest.mark.timeout(400)]
+from tests.crash.conftest import skip_out_loud
+from tests.crash.disks import SmallDisk, why_not
+from tests.deploy.kubernetes import ControlPlane, Kubelet
+from tests.manual.pages import ROOT
+from tests.runbooks.installation import Installation, Node
+from tests.runbooks.site import DISK_KIBIBYTES
 
-# The pod quorate-0 is host 1. A claim that is deleted goes when its pod has stopped.
-KUBECTL = r"""
-[ "$1" = -n ] && shift 2
-host() { echo $((${1##*-} + 1)); }
-wipe() { rm -r "node$1/quorate" "claim$1"; }
-case "$1 $2" in
-    exec*) shift 3; exec "$@";;
-    "delete pvc") for claim in $(echo "$@" | grep -o 'data-quorate-[0-9]'); do
-        touch "claim$(host "$claim")"; done;;
-    "delete pod") export SITE_HOST=$(host "$3")
-        systemctl stop; wipe "$SITE_HOST"; systemctl start;;
-esac
+pytestmark = [pytest.mark.integration, pytest.mark.timeout(900)]
+
+ROLLOUT_SECONDS = 400
+KUBECTL = """
+[ "$3" = exec ] || exec {kubectl} "$@"
+case "$4" in {pods} esac
+shift 5
+exec "$@"
 """
-HELM = r"""
-case "$*" in
-    *replicas=5) for n in 4 5; do SITE_HOST=$n systemctl start; done;;
-    *replicas=3) for n in 4 5; do SITE_HOST=$n systemctl stop; done;;
-    *image=*) quorate cluster roll --restart 'ssh {host} systemctl restart';;
-esac
+INSTALL = """
+kubectl create namespace quorate
+kubectl -n quorate create secret generic quorate --from-literal=cluster="$(printf %064d 7)"
+helm install quorate deploy/helm/quorate -n quorate --set workers.replicas=0
 """
+ROLLED_OUT = "kubectl -n quorate rollout status deployment/quorate-rollout"
+
+
+class Namespace(Installation):
+    """The namespace `quorate`, in which each claim gets a small disk."""
+
+    def __init__(self, api):
+        super().__init__(api.folder)
+        self.api, self.disks = api, []
+        self.kubelet = Kubelet(api, "quorate", self._make_disk)
+        (self.folder / "deploy").symlink_to(ROOT / "deploy")
+        urls = {f"quorate-{number}": self.kubelet.url(f"quorate-{number}") for number in range(5)}
+        pods = " ".join(f"{pod}) export QUORATE_URL={url};;" for pod, url in urls.items())
+        self.add_program("kubectl", KUBECTL.format(kubectl=shutil.which("kubectl"), pods=pods))
+
+    @property
+    def pods(self):
+        """The pods of the nodes, by name."""
+        pods = self.kubelet.pods.items()
+        return {name: pod for name, pod in pods if re.fullmatch(r"quorate-\d", name)}
+
+    @property
+    def running(self):
+        return [Node(self.kubelet.url(name).removeprefix("http://")) for name in self.pods]
+
+    async def launch(self, script):
+        config = str(self.folder / "config")
+        script = self.kubelet.local(script)
+        return await super().launch(script, KUBECONFIG=config, HOME=str(self.folder))
+
+    async def run(self, script):
+        return await super().run(script, seconds=ROLLOUT_SECONDS)
+
+    def _make_disk(self, path):
+        self.disks.append(SmallDisk(path, kibibytes=DISK_KIBIBYTES))
 
 
 @pytest.fixture
-def run(site):
-    for name, text in (("kubectl", KUBECTL), ("helm", HELM)):
-        (site.folder / "bin" / name).write_text(f"#!/bin/sh -e\n{text}")
-        (site.folder / "bin" / name).chmod(0o755)
+async def site(tmp_path):
+    if reason := why_not(loop=False):
+        skip_out_loud(reason)
+    async with ControlPlane(tmp_path).running() as api:
+        site = Namespace(api)
+        running = asyncio.create_task(site.kubelet.run())
+        try:
+            await site.run(INSTALL + ROLLED_OUT)
+            yield site
+        finally:
+            running.cancel()
+            await asyncio.wait([running])
+            for disk in site.disks:
+                disk.unmount()
+        assert running.cancelled(), running.exception()
 
-    async def run(script):
-        script = re.sub(
-            r"quorate-(\d)\.quorate-nodes", lambda pod: f"10.0.0.{int(pod[1]) + 1}", script
-        )
-        script = re.sub(
-            r"(add|remove) quorate-(\d)", lambda m: f"{m[1]} node{int(m[2]) + 1}", script
-        )
-        await site.run(script, seconds=240)
 
-    return run
+async def members(site):
+    return [each["id"] for each in (await site.settled())["members"]]
 
 
-async def test_the_cluster_grows_to_five_nodes_and_shrinks_again(site, tasks, runbook, run):
+async def test_the_cluster_grows_to_five_nodes_and_shrinks_again(site, tasks, runbook):
     book = runbook("kubernetes.md#change-the-number-of-nodes")
-    for number in (4, 5):
-        site.add_host(number)
 
-    await run(book.script("replicas=5"))
+    await book.run("replicas=5")
+    await site.run(ROLLED_OUT)
     await tasks.check()
-    assert len((await site.settled())["members"]) == 5
-    await run(book.script("replicas=3"))
+    assert await members(site) == [f"quorate-{number}" for number in range(5)]
+    await book.run("replicas=3")
+    await site.run(ROLLED_OUT)
 
     await tasks.check()
-    assert len((await site.settled())["members"]) == 3
+    assert await members(site) == ["quorate-0", "quorate-1", "quorate-2"]
+    assert len((await site.run("kubectl -n quorate get pvc -o name")).split()) == 3
 
 
-async def test_a_pod_gets_a_new_disk(site, tasks, runbook, run):
+async def test_a_pod_gets_a_new_disk(site, tasks, runbook):
     book = runbook("kubernetes.md#when-something-fails")
-    before = (site.hosts[1].data / "identity").read_bytes()
+    await site.api.call("POST", "/api/v1/nodes", {"metadata": {"name": "host"}})
+    site.kubelet.down.add("quorate-0")
 
-    await run(book.script("delete node"))
-    await run(book.script("delete pvc"))
+    await site.run(book.script("delete node").replace("HOST", "host"))
+    await book.run("delete pvc")
+    site.kubelet.down.clear()
+    await site.run("kubectl -n quorate wait --for=create pod/quorate-0 --timeout=90s")
+    await site.run("kubectl -n quorate wait --for=condition=Ready pod/quorate-0 --timeout=90s")
 
     await tasks.check()
-    assert (site.hosts[1].data / "identity").read_bytes() != before
+    assert (len(site.running), len(site.disks)) == (3, 4)
 
 
-async def test_the_pods_are_upgraded(tasks, runbook, run):
+async def test_the_pods_are_upgraded(site, tasks, runbook):
     book = runbook("kubernetes.md#upgrade")
+    book.unused.remove("quorate cluster upgrade")  # The text names the script's last command.
 
-    for script in sorted(book.unused):
-        book.unused.remove(script)
-        await run(script)
+    await book.run("patch")
+    await book.run("--set image=")
 
     await tasks.check()
+    images = [pod["spec"]["containers"][0]["image"] for pod in site.pods.values()]
+    assert images == ["registry.example.com/quorate:2"] * 3

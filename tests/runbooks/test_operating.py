@@ -8,7 +8,7 @@ import pytest
 from quorate.chaos.lab.tcp_proxy import Relay
 from quorate.cluster.errors import QuorateError
 from quorate.node.local.cluster import wait_until
-from tests.runbooks.site import SECONDS
+from tests.runbooks.installation import SECONDS
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 
