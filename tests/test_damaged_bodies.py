@@ -106,10 +106,11 @@ async def test_the_runbook_brings_back_every_task(start_cluster, command_line, t
     install(machine, tmp_path, damaged)
     cluster, is_alerting = await alerting(start_cluster)
     run = runner(command_line, cluster)
-    command_line.run("backup", "incomplete.backup", "--url", cluster.urls[0])
+    finding, *replacing = runbook()
+    assert "missing bodies" in command_line.run(*finding, "--url", cluster.urls[0]).stderr
     await wait_until(is_alerting, what="the alert", timeout_seconds=30)
 
-    said = "".join(run(*arguments) for arguments in runbook())
+    said = "".join(run(*arguments) for arguments in replacing)
 
     assert re.findall(r"(\d+) tasks (?:would be )?(?:deleted|submitted)", said) == ["10"] * 4
     await check_restored(cluster, data, is_alerting)

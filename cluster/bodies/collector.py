@@ -46,6 +46,7 @@ class Collector:
         self._on_damage = on_damage
         self._run = run
         self._is_due = self._is_running = False
+        self._next_round = asyncio.Event()  # It is set when that round has ended.
         self._erasures_due = 0
         self._reported: set[Pack] = set()
         # The live share of each pack, and what it depends on. For most packs, that stays.
@@ -54,6 +55,7 @@ class Collector:
         self.missing: set[Stored] = set()  # The live bodies that the last repair could not get.
         store.on_missed = self.start
         store.make_room = self._make_room
+        store.repair = self._repair
 
     def start(self, *, erases: bool = False) -> None:
         """Collect soon. With *erases*, leave no dead body, even in a pack that is mostly live."""
@@ -62,6 +64,12 @@ class Collector:
         if not self._is_running:
             self._is_running = True
             self._run(self._work())
+
+    async def _repair(self) -> None:
+        """Wait for a round that knows all the damage that has been found until now."""
+        next_round = self._next_round
+        self.start()
+        await next_round.wait()
 
     async def _make_room(self, newer: LiveList) -> None:
         """Delete what a newer snapshot does not list, although this node's state still needs it.
@@ -86,10 +94,12 @@ class Collector:
     async def _work(self) -> None:
         while self._is_due:
             self._is_due = False
+            this_round, self._next_round = self._next_round, asyncio.Event()
             try:
                 await self._collect_and_repair()
             except (StorageError, OSError) as error:
                 logger.warning("cannot delete or repair packs: %s", error)
+            this_round.set()
             await asyncio.sleep(PAUSE_SECONDS)
         self._is_running = False
 

@@ -7,6 +7,7 @@ pack to be written. `collector.py` deletes and repairs packs.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import errno
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
@@ -69,6 +70,7 @@ class BodyStore:
         self.checked: dict[int, set[Stored]] = {}
         self.on_missed: Callable[[], None] = lambda: None
         self.make_room: Callable[[LiveList], Awaitable[None]] | None = None  # See `Collector`.
+        self.repair: Callable[[], Awaitable[None]] | None = None  # See `Collector`.
         self._run = run
         self._loop = asyncio.get_running_loop()
         self._log_thread = log_thread
@@ -99,6 +101,14 @@ class BodyStore:
         for stored, content in found.items():
             self.memory.cache(stored, content)
         return found
+
+    async def are_lost(self, bodies: Sequence[Stored], /, *, timeout_seconds: float) -> bool:
+        """Whether no member has *bodies*. For newly found damage, this waits for a repair."""
+        if self.repair is not None and not self.lost.issuperset(bodies):
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(timeout_seconds):
+                    await self.repair()
+        return self.lost.issuperset(bodies)
 
     async def receive(self, live: LiveList, sender: str) -> Shortfall:
         """Like `complete`, for a snapshot that is about to replace this node's state.

@@ -80,9 +80,9 @@ class SnapshotCopy:
 
     async def _load(self, bodies: list[Stored]) -> dict[Stored, bytes]:
         found = await self._bodies.load(bodies, timeout_seconds=FETCH_SECONDS)
-        for stored in bodies:
-            if stored not in found and stored not in self._bodies.lost:
-                raise StorageError(f"body {stored.number} cannot be read from any node")
+        unread = [stored for stored in bodies if stored not in found]
+        if not await self._bodies.are_lost(unread, timeout_seconds=FETCH_SECONDS):
+            raise StorageError(f"body {unread[0].number} cannot be read from any node")
         return found
 
     async def file_parts(self) -> AsyncIterator[bytes]:

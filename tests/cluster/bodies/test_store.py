@@ -136,6 +136,17 @@ async def test_bodies_that_nobody_has_block_neither_other_tasks_nor_backups(clus
     assert (data_in(backup, others), backup.missing_bodies) == (others, 3)
 
 
+async def test_a_backup_goes_on_past_damage_that_it_is_the_first_to_find(cluster):
+    nodes = await filled(cluster, 1)
+    node = nodes.replicas["node1"]
+    for path in sorted((nodes.data / "node1").glob("*.pack"))[:2]:
+        path.unlink()
+
+    backup = read_backup(io.BytesIO(await backup_of(node)))
+
+    assert backup.missing_bodies == node.usage().missing_bodies == 6
+
+
 async def test_a_body_is_repaired_from_the_snapshot_that_carries_it(cluster):
     nodes = await filled(cluster, 1)
     node = nodes.replicas["node1"]
