@@ -92,6 +92,11 @@ class ClientSocket(aiohttp.ClientWebSocketResponse):
 
     on_data: Callable[[], None] | None = None
 
+    @property
+    def transport(self) -> Any:
+        """The socket's transport, or None if aiohttp no longer keeps it in these private names."""
+        return getattr(getattr(self, "_writer", None), "transport", None)
+
     def _on_data_received(self) -> None:  # aiohttp calls this to reset its ping timer.
         super()._on_data_received()
         if self.on_data is not None:
@@ -158,7 +163,7 @@ class Connection:
         self._packer = msgpack.Packer(default=simplified)
         self._outbox = SendBuffer()
         self.transfers = Transfers()
-        if hasattr(transport := socket._writer.transport, "max_size"):
+        if hasattr(transport := socket.transport, "max_size"):
             transport.max_size = READ_BYTES_MAX
         socket.on_data = self.transfers.go_on
         self._senders: tuple[asyncio.Task[None], ...] = ()
@@ -312,11 +317,11 @@ class Connection:
             task._log_destroy_pending = False  # type: ignore[attr-defined]
         self._session.detach()
         self.on_change = lambda: None
-        transport: Any = self._socket._writer.transport
+        transport = self._socket.transport  # Without it, the garbage collector closes the socket.
         # A closed loop raises RuntimeError for each callback that is scheduled on it.
         with suppress(RuntimeError):
             self._end("its event loop has stopped")
-        with suppress(RuntimeError):
+        with suppress(RuntimeError, AttributeError):
             transport.abort()
         if (borrowed := self._socket._response.connection) is not None:
             borrowed.close()
