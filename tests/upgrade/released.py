@@ -36,13 +36,14 @@ class NotInHistory(Exception):
     """The released program is not available here. The message says why."""
 
 
-def unpack(version: str, directory: Path) -> Path:
-    """Write the packages of the release *version* to *directory*, and return it.
+def unpack(version: str, directory: Path, parts: tuple[str, ...] = ()) -> Path:
+    """Write the packages of the release *version*, or these *parts*, to *directory*. Returns it.
 
     Raises:
         NotInHistory: this is not a git clone, or the clone lacks the release commit.
     """
-    commit, _, parts = RELEASES[version]
+    commit, _, packages = RELEASES[version]
+    parts = parts or packages
     command = ["git", "-C", str(REPOSITORY), "archive", "--format=tar", commit, *parts]
     try:
         done = subprocess.run(command, capture_output=True, check=False)
