@@ -62,6 +62,13 @@ WORKER_UPWARD = {
     ("tasks", "schedules"): "a handler holds its schedules",
 }
 
+# The files and folders of the gateway. Each may import only those before it, even for typing.
+GATEWAY_LAYERS = (
+    "wire", "conversion", "validation", "threads", "tracing", "client",
+    "time_slices", "schema", "access", "responses", "delivery", "server", "routing", "statistics",
+    "submitting", "resources", "pages", "websocket_calls", "websocket", "app", "proxy",
+)  # fmt: skip
+
 # Libraries that only these modules may import.
 SEAMS = {
     "pysyncobj": {"cluster/raft/pysyncobj_adapter.py"},
@@ -239,19 +246,19 @@ def test_no_imports_are_circular() -> None:
     tuple(TopologicalSorter(graph).static_order())  # CycleError names the modules of the cycle.
 
 
-@pytest.mark.parametrize("folder", ["gateway/schema/", "gateway/client/"])
-def test_the_mechanism_and_the_client_import_no_route(folder: str) -> None:
-    """The table of task options is the only part of the resources that the client may use."""
-    wrong = [
+def test_no_import_runs_upwards_in_the_gateway() -> None:
+    parts = {path.split("/")[1].removesuffix(".py") for path in paths_in("gateway")}
+    upward = [
         f"{module.path}:{line} imports {name}"
+        for rank, layer in enumerate(GATEWAY_LAYERS)
         for module in source()
-        if module.path.startswith(folder)
+        if is_within(_name_of(module), f"gateway.{layer}")
         for name, line in module.imports
-        if name.startswith(("gateway.resources.", "gateway.pages"))
-        and not is_within(name, "gateway.resources.task_options")
+        if any(is_within(name, f"gateway.{above}") for above in GATEWAY_LAYERS[rank + 1 :])
     ]
 
-    assert not wrong
+    assert parts == {"__init__", *GATEWAY_LAYERS}, "give each its place in the layers"
+    assert not upward
 
 
 def test_no_function_is_too_long() -> None:

@@ -26,7 +26,7 @@ from quorate.gateway.access.roles import READ
 from quorate.gateway.resources.searches import QUEUE
 from quorate.gateway.routing.calls import HttpCall, header_of, weight
 from quorate.gateway.routing.resource import OWN_QUEUES, stream
-from quorate.gateway.schema import positions
+from quorate.gateway.schema import positions, problems
 from quorate.gateway.schema.positions import ClusterPosition
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.queries import STALE, query_shape
@@ -159,7 +159,7 @@ def asked(
             after = positions.check(seen)
         except field_types.Invalid as error:
             members.refuse(LAST_SEEN, error.errors[0][1])
-    members.close()
+    problems.raise_errors(members)
     values = {name: members[field] for name, field in _FILTERS.items() if members.has(field)}
     return after, EventFilter(values, members.get(KIND, None))
 

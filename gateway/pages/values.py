@@ -15,7 +15,7 @@ from quorate.gateway.resources.tasks import TASK_ID
 from quorate.gateway.resources.uploads import READERS, STEP, read_large, read_unless_large
 from quorate.gateway.routing.calls import HttpCall, header_of, weight
 from quorate.gateway.routing.resource import OWN_QUEUES, stream
-from quorate.gateway.schema import queries
+from quorate.gateway.schema import problems, queries
 from quorate.gateway.schema.outcomes import read_headers
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server import streams
@@ -54,7 +54,7 @@ async def task_result(request: web.Request, service: Service) -> web.StreamRespo
 
 
 async def _answer(request: web.Request, service: Service, shape: Shape) -> web.StreamResponse:
-    members = shape.parse(HttpCall(service, request).query)
+    members = problems.parse(shape, HttpCall(service, request).query)
     task_id, reading = TASK_ID.read(request.match_info["id"]), queries.reading_of(members)
     query = GetChunk(task_id, 0, shape is _OF_RESULT, members.get(STEP, None))
     answered = await read_unless_large(service, query, reading)

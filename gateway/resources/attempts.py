@@ -33,19 +33,20 @@ from quorate.cluster.state_machine.tasks.commands import (
 from quorate.cluster.state_machine.tasks.queries import ListDurations
 from quorate.gateway.access.roles import WORK
 from quorate.gateway.resources import polls
-from quorate.gateway.resources.tasks import TASK_ID, task_after
+from quorate.gateway.resources.tasks import TASK_ID
 from quorate.gateway.responses.steps import CURSOR, check_step_name, cursor_of
 from quorate.gateway.routing.calls import Body, BodyParser, Call
 from quorate.gateway.routing.resource import CALL, OWN_QUEUES, Feature, Resource, members_of
+from quorate.gateway.schema import problems
 from quorate.gateway.schema.outcomes import write_headers
 from quorate.gateway.schema.responses import Id, LargeSize, Reply, Status, stored
 from quorate.gateway.server.service import Service
 from quorate.gateway.server.uploads import owner
-from quorate.gateway.submitting.submissions import bounded
+from quorate.gateway.submitting.submissions import bounded, check_null
 from quorate.gateway.validation import field_types
 from quorate.gateway.validation.fields import Field, Members, Shape
 from quorate.gateway.validation.task_options import check_name, check_seconds
-from quorate.gateway.validation.tickets import UPLOAD, check_null, replacing
+from quorate.gateway.validation.tickets import UPLOAD, replacing
 from quorate.gateway.wire.encoding import Format, encode, pack
 from quorate.gateway.wire.retry_safety import RetrySafety
 
@@ -191,7 +192,7 @@ _Failure = Callable[[str], Fail]
 
 def _result_of(body: Body) -> tuple[_Value, bool]:
     """The result, and whether it is the ticket of an upload."""
-    members = COMPLETION.parse(body.value)
+    members = problems.parse(COMPLETION, body.value)
     if members.has(UPLOAD):
         check_null(RESULT.name, members.get(RESULT, None))
         return (members[LEASE_TOKEN], members[UPLOAD], str(body.written_in)), True
@@ -200,18 +201,18 @@ def _result_of(body: Body) -> tuple[_Value, bool]:
 
 
 def _progress_of(body: Body) -> _Value:
-    members = REPORT.parse(body.value)
+    members = problems.parse(REPORT, body.value)
     written = bounded(encode(members[PROGRESS], body.written_in), "progress")
     return members[LEASE_TOKEN], written, str(body.written_in)
 
 
 def _failure_of(body: Body) -> _Failure:
     """Read a failure. Details that the cluster's version of the rules lacks are left out."""
-    members, rules = FAILURE.parse(body.value), body.call.service.rules
+    members, rules = problems.parse(FAILURE, body.value), body.call.service.rules
     for field in (RETRY, STARTED):
         if not members[COUNTS] and not members[field]:
             members.refuse(COUNTS.name, f"cannot be false if {field.name} is false")
-    members.close()
+    problems.raise_errors(members)
     bounded(members[ERROR].encode(), "error")
     is_kept = members[COUNTS] and rules >= EXCEPTIONS_KEPT_FROM
     return partial(
@@ -240,7 +241,7 @@ def packed_exception(members: Members, path: str) -> bytes | None:
 
 
 def _batch_of(body: Body) -> CompleteBatch:
-    return CompleteBatch(COMPLETIONS.parse(body.value)[RESULTS], body.written_in.value)
+    return CompleteBatch(problems.parse(COMPLETIONS, body.value)[RESULTS], body.written_in.value)
 
 
 class SettledResponse(TypedDict):
@@ -276,7 +277,7 @@ async def complete(call: Call, task_id: str, given: tuple[_Value, bool]) -> Repl
     committed = await call.service.propose(command)
     reply = settled(committed)
     if committed.reply.is_duplicate:
-        view = await task_after(call.service, committed.index, task_id)
+        view = await call.service.task_after(committed.index, task_id)
         reply.value["result"] = view and stored(
             view.result, view.result_content_type, view.result_bytes
         )

@@ -26,8 +26,10 @@ from quorate.gateway.resources import (
     workers,
 )
 from quorate.gateway.routing.resource import CALL, Route
+from quorate.gateway.submitting import routes as submitting
 
 RESOURCES = (
+    submitting.resource,
     tasks.resource,
     retries.resource,
     searches.resource,

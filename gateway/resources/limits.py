@@ -31,7 +31,7 @@ from quorate.gateway.routing.resource import (
     Resource,
     members_of,
 )
-from quorate.gateway.schema import metrics, queries
+from quorate.gateway.schema import metrics, problems, queries
 from quorate.gateway.schema.outcomes import known, read_headers, succeeded, write_headers
 from quorate.gateway.schema.queries import READING, PageRequest, Reading
 from quorate.gateway.schema.response_sizes import AROUND_BYTES_MAX, fitting_count, text_bytes_max
@@ -87,7 +87,7 @@ def _command_of(body: Body) -> SetLimit:
     members = SETTINGS.read(body.value)
     if not members.has_errors and members[CONCURRENCY] is None and members[RATE] is None:
         members.refuse("", "give concurrency, rate, or both")
-    members.close()
+    problems.raise_errors(members)
     return SetLimit(
         body.call.path["name"],
         LimitSettings(members[CONCURRENCY], members[RATE], bool(members[PER])),

@@ -37,6 +37,7 @@ from quorate.gateway.resources.attempts import (
 )
 from quorate.gateway.responses.steps import CURSOR, check_step_name, cursor_of
 from quorate.gateway.routing.calls import Body, BodyParser
+from quorate.gateway.schema import problems
 from quorate.gateway.submitting import submissions
 from quorate.gateway.submitting.submissions import bounded
 from quorate.gateway.validation import field_types
@@ -193,7 +194,7 @@ def has_newer_fields(command: AddSteps) -> bool:
 
 
 def _adding_of(body: Body) -> Adding:
-    members = _NEW_STEPS.parse(body.value)
+    members = problems.parse(_NEW_STEPS, body.value)
     steps: list[NewStep] = []
     children: list[tuple[int, object]] = []
     for place, step in enumerate(members[STEPS]):

@@ -40,7 +40,7 @@ from quorate.gateway.resources.tasks import TASK_ID
 from quorate.gateway.responses.tasks import TaskResponse, shown_task
 from quorate.gateway.routing.calls import Body, BodyParser, Call, HttpCall
 from quorate.gateway.routing.resource import OWN_QUEUES, Feature, Resource
-from quorate.gateway.schema import metrics, queries
+from quorate.gateway.schema import metrics, problems, queries
 from quorate.gateway.schema.outcomes import known, read_headers, write_headers
 from quorate.gateway.schema.problems import FieldError, Problem, invalid
 from quorate.gateway.schema.queries import FRESH, READING, Reading
@@ -112,7 +112,7 @@ class _Emission(NamedTuple):
 
 
 def _emission_of(body: Body) -> _Emission:
-    members = EMISSION.parse(body.value)
+    members = problems.parse(EMISSION, body.value)
     values, steps = members[VALUES], members[STEPS]
     if steps and len(steps) != len(values):
         message = f"must have one item for each of the {len(values)} values, not {len(steps)}"
@@ -122,7 +122,7 @@ def _emission_of(body: Body) -> _Emission:
 
 
 def _logged_of(body: Body) -> _Batch:
-    members = LOGGED.parse(body.value)
+    members = problems.parse(LOGGED, body.value)
     lines = [pack([line[field] for field in _LINE_FIELDS]) for line in members[LINES]]
     return _batch_of(members, tuple(lines), LINES.name)
 

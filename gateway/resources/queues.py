@@ -35,7 +35,7 @@ from quorate.gateway.routing.resource import (
     Feature,
     Resource,
 )
-from quorate.gateway.schema import metrics, queries
+from quorate.gateway.schema import metrics, problems, queries
 from quorate.gateway.schema.outcomes import read_headers, succeeded, write_headers
 from quorate.gateway.schema.queries import READING, PageRequest, Reading
 from quorate.gateway.schema.response_sizes import (
@@ -117,7 +117,7 @@ SETTINGS = Shape(
 
 
 def _command_of(body: Body) -> SetQueue:
-    members = SETTINGS.parse(body.value)
+    members = problems.parse(SETTINGS, body.value)
     settings = QueueSettings(
         max_concurrency=members[MAX_CONCURRENCY],
         rate=members[RATE],

@@ -34,7 +34,7 @@ from quorate.gateway import time_slices
 from quorate.gateway.access.roles import OPERATE, READ
 from quorate.gateway.resources import owners
 from quorate.gateway.resources.owners import ShownOwners
-from quorate.gateway.resources.tasks import SubmittedTaskResponse, submitted_reply
+from quorate.gateway.responses.options import given_options
 from quorate.gateway.responses.tasks import GONE, StatusOrGone
 from quorate.gateway.routing.calls import Body, BodyParser, Call
 from quorate.gateway.routing.resource import (
@@ -47,7 +47,7 @@ from quorate.gateway.routing.resource import (
     Resource,
     members_of,
 )
-from quorate.gateway.schema import metrics, queries
+from quorate.gateway.schema import metrics, problems, queries
 from quorate.gateway.schema.outcomes import known, read_headers, succeeded, write_headers
 from quorate.gateway.schema.queries import FRESH, READING, STALE, PageRequest, Reading
 from quorate.gateway.schema.response_sizes import fitting_count
@@ -65,6 +65,7 @@ from quorate.gateway.schema.responses import (
 )
 from quorate.gateway.server.service import Service
 from quorate.gateway.submitting import submissions
+from quorate.gateway.submitting.routes import SubmittedTaskResponse, submitted_reply
 from quorate.gateway.validation import field_types, task_options
 from quorate.gateway.validation.field_types import Check, number
 from quorate.gateway.validation.fields import Field, Members, Shape
@@ -216,7 +217,7 @@ def _put_of(body: Body) -> _Put:
     """
     members = SCHEDULE.read(body.value)
     _check_timing(members)
-    members.close()
+    problems.raise_errors(members)
     where = f"{TASK.name}."
     rules = _rules(body.call.service)
     task = submissions.scheduled_task(
@@ -580,7 +581,7 @@ def _task(definition: Definition) -> dict[str, object]:
     """The task, without the options that were omitted."""
     spec = definition.spec
     data = Stored(definition.payload, spec.content_type)
-    return {"type": spec.type, "data": data, **task_options.given(definition)}
+    return {"type": spec.type, "data": data, **given_options(definition)}
 
 
 def _is_unplanned(view: ScheduleView) -> bool:

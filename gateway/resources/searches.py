@@ -37,7 +37,7 @@ from quorate.gateway.responses.steps import check_signal_name
 from quorate.gateway.responses.tasks import TaskResponse, shown_task, tasks_fitting
 from quorate.gateway.routing.calls import BodyParser, Call
 from quorate.gateway.routing.resource import LOCATION, OWN_QUEUES, Resource, Route, RouteHandler
-from quorate.gateway.schema import queries
+from quorate.gateway.schema import problems, queries
 from quorate.gateway.schema.outcomes import read_headers
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.queries import FRESH, QueryParser, Reading
@@ -236,14 +236,14 @@ _FAILURES_QUERY = queries.query_shape(*WITHOUT_STATUS, queries.LIMIT, *queries.F
 
 
 def _listing_of(query: Mapping[str, object]) -> tuple[ListTasks, Reading]:
-    members = _TASKS_QUERY.parse(_parameters(query))
+    members = problems.parse(_TASKS_QUERY, _parameters(query))
     limit, cursor, reading = PAGING.request_of(members)
     return ListTasks(_filter_of(members), limit, cursor), reading
 
 
 LISTING = QueryParser(_TASKS_QUERY, _listing_of)
 FAILURE_LISTING = QueryParser(
-    _FAILURES_QUERY, lambda query: _FAILURES_QUERY.parse(_parameters(query))
+    _FAILURES_QUERY, lambda query: problems.parse(_FAILURES_QUERY, _parameters(query))
 )
 
 
@@ -435,7 +435,7 @@ def _action_of(members: Members, kind: OperationKind) -> _Action:
         members.refuse(ALL.name, "cannot be combined with filters")
     elif not members[ALL] and wanted == ANY_TASK and not members.has_errors:
         members.refuse("", 'give at least one filter, or "all": true for all tasks')
-    members.close()
+    problems.raise_errors(members)
     if kind is OperationKind.RETRY and wanted.status is None:
         wanted = wanted._replace(status=TaskStatus.FAILED)
     operation_id = members.get(OPERATION_ID, "") or new_id()

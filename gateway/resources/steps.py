@@ -34,6 +34,7 @@ from quorate.gateway.responses.steps import (
 )
 from quorate.gateway.routing.calls import Body, BodyParser, Call
 from quorate.gateway.routing.resource import OWN_QUEUES, Feature, Resource, members_of, path_name
+from quorate.gateway.schema import problems
 from quorate.gateway.schema.outcomes import after_step, known, read_headers, write_headers
 from quorate.gateway.schema.responses import Reply
 from quorate.gateway.submitting.submissions import bounded
@@ -173,7 +174,7 @@ _Restarting = tuple[int, bytes | None, str, tuple[tuple[str, int], ...]]
 
 
 def _restart_of(body: Body) -> _Restarting:
-    members, progress = RESTART.parse(body.value), None
+    members, progress = problems.parse(RESTART, body.value), None
     if members[CHECKPOINT] is not None:
         written = encode({CHECKPOINT.name: members[CHECKPOINT]}, body.written_in)
         progress = bounded(written, CHECKPOINT.name)
@@ -227,7 +228,7 @@ _Sent = tuple[bytes, str, str | None]  # The data, its format, and the signal's 
 
 
 def _signal_of(body: Body) -> _Sent:
-    members = SIGNAL.parse(body.value)
+    members = problems.parse(SIGNAL, body.value)
     payload = bounded(encode(members[DATA], body.written_in), DATA.name)
     return payload, str(body.written_in), members.get(SIGNAL_ID, None)
 

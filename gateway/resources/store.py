@@ -42,7 +42,7 @@ from quorate.gateway.routing.resource import (
     members_of,
     path_name,
 )
-from quorate.gateway.schema import metrics, queries
+from quorate.gateway.schema import metrics, problems, queries
 from quorate.gateway.schema.outcomes import known, read_headers, write_headers
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.queries import FRESH, WAIT_SECONDS_MAX, PageRequest, Reading
@@ -134,7 +134,7 @@ class _Put(NamedTuple):
 
 
 def _put_of(body: Body) -> _Put:
-    members = PUT.parse(body.value)
+    members = problems.parse(PUT, body.value)
     payload = encode(members[VALUE], body.written_in)
     if len(payload) > VALUE_BYTES_MAX:
         detail = f"value has {len(payload):,} bytes, the limit is {VALUE_BYTES_MAX:,}"

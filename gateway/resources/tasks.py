@@ -1,24 +1,22 @@
-"""`/tasks`: submit tasks, and read, cancel or retry one of them.
+"""`/tasks/{id}`: read, cancel or delete one task.
 
-`searches.py` has the routes for many tasks, and `attempts.py` those of the worker that runs a task.
+`submitting/` has the routes that add tasks, `searches.py` those for many tasks, and `attempts.py`
+those of the worker that runs a task.
 """
 
 from __future__ import annotations
 
 import asyncio
-import functools
-from collections.abc import Awaitable, Iterator
-from typing import TYPE_CHECKING, Annotated, Any, Literal, NamedTuple, NotRequired, TypedDict
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Annotated, TypedDict
 
-from multidict import CIMultiDict
 from prometheus_client.core import Metric
 
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
-from quorate.cluster.errors import EntriesGone, QuorateError
-from quorate.cluster.results import Answered, Committed, Consistency
-from quorate.cluster.state_machine.commands import Command, Refusal, Refused
+from quorate.cluster.errors import EntriesGone
+from quorate.cluster.results import Answered, Consistency
+from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.events import EVENT_KINDS
-from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.records.archive import Archive
 from quorate.cluster.state_machine.records.idempotency import KEYS_MAX, Keys
 from quorate.cluster.state_machine.records.sizes import KEY_BYTES
@@ -28,26 +26,20 @@ from quorate.cluster.state_machine.tasks.commands import (
     Accepted,
     Cancel,
     DeleteTask,
-    Submit,
-    Submitted,
-    SubmittedTask,
 )
 from quorate.cluster.state_machine.tasks.queries import GetCounts, GetTimeline, TaskTimeline
 from quorate.gateway.access.roles import OPERATE, READ, SUBMIT
 from quorate.gateway.access.scopes import unknown_task
 from quorate.gateway.responses.tasks import (
-    GONE,
     BriefTask,
     MovedTaskResponse,
-    StatusOrGone,
     TaskResponse,
     shown_task,
 )
-from quorate.gateway.routing import openapi
-from quorate.gateway.routing.calls import Body, BodyParser, Call, Handler
-from quorate.gateway.routing.resource import LOCATION, OWN_QUEUES, Resource, path_id
+from quorate.gateway.routing.calls import Call
+from quorate.gateway.routing.resource import OWN_QUEUES, Resource, path_id
 from quorate.gateway.schema import metrics, positions, queries
-from quorate.gateway.schema.outcomes import INDEX, known, read_headers, succeeded, write_headers
+from quorate.gateway.schema.outcomes import known, read_headers, succeeded, write_headers
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.queries import READING, STALE, WAIT_SECONDS_MAX, Reading
 from quorate.gateway.schema.responses import (
@@ -55,7 +47,6 @@ from quorate.gateway.schema.responses import (
     Count,
     Id,
     LeaseToken,
-    Named,
     Reply,
     Seconds,
     Status,
@@ -63,254 +54,17 @@ from quorate.gateway.schema.responses import (
     one_of,
 )
 from quorate.gateway.server.service import Service
-from quorate.gateway.submitting import submissions
-from quorate.gateway.tracing.active import active
 from quorate.gateway.validation import field_types
-from quorate.gateway.validation.field_types import Schema
 from quorate.gateway.validation.fields import Field, Members
-from quorate.gateway.validation.task_options import SUBMISSION, rules_needed
-from quorate.gateway.wire import trace_context
-from quorate.gateway.wire.encoding import decode_stored, is_same
-from quorate.gateway.wire.headers import listed
 from quorate.gateway.wire.offload import run_on_thread
-from quorate.gateway.wire.preferences import MINIMAL
 from quorate.gateway.wire.retry_safety import RetrySafety
 
 if TYPE_CHECKING:
-    from quorate.gateway.tracing.spans import Spans
+    pass
 
 TASK_ID = path_id("task_unknown")
 
 resource = Resource("/tasks", key=TASK_ID)
-
-# Submitting.
-
-_SUBMISSION_PROBLEMS = (
-    "id_conflict",
-    "idempotency_conflict",
-    "upgrade_pending",
-    "cluster_full",
-    "in_maintenance",
-    "type_refused",
-    "idempotency_full",
-    "queue_full",
-    "upload_unknown",
-)
-_KEY_HEADER = openapi.parameter(submissions.IDEMPOTENCY_KEY, "header") | {
-    "name": submissions.HEADER
-}
-_APPLIED_PREFERENCE: Schema = {
-    "Preference-Applied": {
-        "description": "The preference from `Prefer` that was applied.",
-        "schema": {"type": "string"},
-    }
-}
-_PREFER: Schema = {
-    "name": "Prefer",
-    "in": "header",
-    "required": False,
-    "description": "`return=minimal`: respond with the id and status only. `wait=2`: respond"
-    " within two seconds, even if there is no leader (RFC 7240).",
-    "schema": {"type": "string"},
-}
-
-
-class _Receipt(TypedDict):
-    success: Literal[True]
-    task_id: Id
-    duplicate: NotRequired[Annotated[Literal[True], "The task had already been submitted."]]
-
-
-class _TaskWithReceipt(TaskResponse, _Receipt):
-    pass
-
-
-class StatusWithReceipt(_Receipt):
-    id: Id
-    status: Annotated[
-        StatusOrGone, "`gone`: the task was removed, but its idempotency key is still known."
-    ]
-
-
-SubmittedTaskResponse = Annotated[_TaskWithReceipt | StatusWithReceipt, Named("SubmittedTask")]
-
-
-class TaskIdsResponse(TypedDict):
-    task_ids: list[Id]
-    count: Count
-    duplicates: NotRequired[
-        Annotated[list[Count], "The positions in `task_ids` of tasks that were submitted before."]
-    ]
-
-
-def _task_of(body: Body) -> NewTask:
-    headers, service = body.call.headers, body.call.service
-    return submissions.new_task(
-        body.value, headers, service.defaults, body.written_in, rules=service.rules
-    )
-
-
-def _tasks_of(body: Body) -> tuple[NewTask, ...]:
-    headers, service = body.call.headers, body.call.service
-    return submissions.new_tasks(
-        body.value, headers, service.defaults, body.written_in, rules=service.rules
-    )
-
-
-def _traced(handler: Handler) -> Handler:
-    """Record a span for each call of *handler*, which commits submissions."""
-
-    @functools.wraps(handler)
-    def answer(call: Call) -> Awaitable[Reply[Any]]:
-        spans = active()
-        return handler(call) if spans is None else _recorded(spans, handler, call)
-
-    return answer
-
-
-async def _recorded(spans: Spans, handler: Handler, call: Call) -> Reply[Any]:
-    given = trace_context.read(call.headers, trace_context.TRACESTATE_FROM)
-    trace, commit = spans.begin_commit(given, call.service.node_id)
-    if given is None and trace is not None:
-        call.headers = headers = CIMultiDict(call.headers)
-        headers.update(trace_context.carrier(trace))
-    if commit is None:
-        return await handler(call)
-    with commit.current():
-        reply = await handler(call)
-        commit.describe(reply.value, reply.headers.get(INDEX))
-        return reply
-
-
-@resource.route(
-    "POST",
-    "",
-    roles=SUBMIT,
-    scope=OWN_QUEUES,
-    retry=RetrySafety.IF_NAMED,
-    body=BodyParser(SUBMISSION, _task_of, stored="data", takes_large=True, uses_rules=True),
-    statuses=[201, 200],
-    problems=_SUBMISSION_PROBLEMS,
-    request_headers=[_KEY_HEADER, _PREFER],
-    response_headers={**LOCATION, **_APPLIED_PREFERENCE},
-    wrapper=_traced,
-)
-async def submit(call: Call, new: NewTask) -> Reply[SubmittedTaskResponse]:
-    """Submit a task.
-
-    The status is 201 for a new task. It is 200 if the same body was already submitted with this id
-    or idempotency key.
-    """
-    committed = await _submitted(call.service, (new,))
-    submitted = committed.reply.tasks[0]
-    return await submitted_reply(call, submitted, committed.index, write_headers(committed))
-
-
-@resource.route(
-    "POST",
-    "/batch",
-    roles=SUBMIT,
-    scope=OWN_QUEUES,
-    retry=RetrySafety.IF_ALL_NAMED,
-    body=BodyParser(submissions.BATCH, _tasks_of, many=submissions.TASKS.name, uses_rules=True),
-    statuses=[201],
-    problems=_SUBMISSION_PROBLEMS,
-    wrapper=_traced,
-)
-async def submit_batch(call: Call, tasks: tuple[NewTask, ...]) -> Reply[TaskIdsResponse]:
-    """Submit up to 1,000 tasks; either all are accepted or none."""
-    committed = await _submitted(call.service, tasks)
-    task_ids = [submitted.task_id for submitted in committed.reply.tasks]
-    answer: TaskIdsResponse = {"task_ids": task_ids, "count": len(task_ids)}
-    if places := [place for place, each in enumerate(committed.reply.tasks) if each.is_duplicate]:
-        answer["duplicates"] = places
-    return Reply(answer, 201, write_headers(committed))
-
-
-async def submitted_reply(
-    call: Call, submitted: SubmittedTask, index: int, headers: dict[str, str]
-) -> Reply[SubmittedTaskResponse]:
-    """Build the response to the submission of one task. *index* is the submission's log index."""
-    task_id, status = submitted.task_id, 200 if submitted.is_duplicate else 201
-    headers = {**headers, "Location": f"/tasks/{task_id}"}
-    view = None
-    if MINIMAL in listed(call.headers, "prefer"):
-        headers["Preference-Applied"] = MINIMAL
-    else:
-        view = await task_after(call.service, index, task_id)
-    return Reply(with_receipt(submitted, shown_task(view) if view else None), status, headers)
-
-
-def with_receipt(
-    submitted: SubmittedTask, task: TaskResponse | None = None
-) -> SubmittedTaskResponse:
-    """Complete *task* as the response to its submission. Without it, show only the status."""
-    task_id, status, is_duplicate = submitted
-    shown: Any = task or {"id": task_id, "status": status or GONE}
-    shown["success"], shown["task_id"] = True, task_id
-    if is_duplicate:
-        shown["duplicate"] = True
-    response: SubmittedTaskResponse = shown
-    return response
-
-
-async def _submitted(service: Service, tasks: tuple[NewTask, ...]) -> Committed[Submitted]:
-    """Submit the tasks. Equal data in another encoding counts as the same data."""
-    if needed := rules_needed(tasks, service.rules):
-        await service.check_rules(*needed)
-    try:
-        return await service.propose(Submit(tasks))
-    except Problem as problem:
-        if problem.code != Refusal.ID_CONFLICT:
-            raise
-        as_known = await _as_known(service, tasks)
-        if as_known == tasks:
-            raise
-    return await service.propose(Submit(as_known))
-
-
-class _Data(NamedTuple):
-    """A task's data in encoded form."""
-
-    payload: bytes
-    content_type: str
-
-
-async def _as_known(service: Service, tasks: tuple[NewTask, ...]) -> tuple[NewTask, ...]:
-    """Return *tasks*, giving each resubmitted task the payload bytes of its first submission.
-
-    The state machine compares bytes, but JSON and msgpack write the same data differently. So a
-    task gets the bytes of an earlier task that has the same id and equal data. The earlier task can
-    be in the cluster or in this batch. At the first real conflict, *tasks* are returned unchanged,
-    so that a small request cannot make the node read many large tasks.
-    """
-    first: dict[str, _Data] = {}
-    repeated = []
-    for new in tasks:
-        if new.spec.is_large:
-            repeated.append(new)
-            continue
-        own = _Data(new.payload, new.spec.content_type)
-        if new.id not in first:
-            view = (await service.read(GetTask(new.id), STALE)).value
-            first[new.id] = own if view is None else _Data(view.payload, view.content_type)
-        data = first[new.id]
-        if data != own and not await run_on_thread(_are_equal, data, own):
-            if new.idempotency is None:  # A known key makes the cluster ignore the id.
-                return tasks
-            del first[new.id]
-            data = own
-        spec = new.spec._replace(content_type=data.content_type)
-        repeated.append(new if data == own else new._replace(payload=data.payload, spec=spec))
-    return tuple(repeated)
-
-
-def _are_equal(one: _Data, other: _Data) -> bool:
-    """A view of large data has no payload, and equals no small data."""
-    return bool(one.payload) and is_same(decode_stored(*one), decode_stored(*other))
-
-
-# One task.
 
 WAIT = Field(
     "wait",
@@ -457,20 +211,9 @@ async def moved(call: Call, command: Command[Accepted | Refused]) -> Reply[Moved
     """Commit a command that changes the status of a task, and respond with the task."""
     committed = await call.service.propose(command)
     accepted = committed.reply
-    view = await task_after(call.service, committed.index, accepted.task_id)
+    view = await call.service.task_after(committed.index, accepted.task_id)
     brief: BriefTask = {"id": accepted.task_id, "status": str(accepted.status)}
     return Reply(brief if view is None else shown_task(view), 202, write_headers(committed))
-
-
-async def task_after(service: Service, index: int, task_id: str) -> TaskView | None:
-    """Read the task after a write. Returns None if it is gone, or if the read takes too long.
-
-    The write has happened, so a failed read must not turn the response into an error.
-    """
-    try:
-        return (await service.read_after(GetTask(task_id), index)).value
-    except QuorateError:
-        return None
 
 
 async def _task_when_ended(

@@ -17,7 +17,7 @@ from quorate.gateway.access.roles import READ, TOPICS
 from quorate.gateway.resources.polls import WAIT, cursor_field
 from quorate.gateway.routing.calls import Body, BodyParser, Call, HttpCall
 from quorate.gateway.routing.resource import OWN_QUEUES, PATH_NAME, Resource
-from quorate.gateway.schema import metrics, queries
+from quorate.gateway.schema import metrics, problems, queries
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.responses import Reply, SuccessResponse
 from quorate.gateway.server import streams
@@ -37,7 +37,9 @@ PUBLICATION = Shape("Publication", DATA)
 
 
 def _content_of(body: Body) -> bytes:
-    return bounded(pack(PUBLICATION.parse(body.value)[DATA]), "data", bytes_max=MESSAGE_BYTES_MAX)
+    return bounded(
+        pack(problems.parse(PUBLICATION, body.value)[DATA]), "data", bytes_max=MESSAGE_BYTES_MAX
+    )
 
 
 @resource.route(

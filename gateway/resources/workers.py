@@ -46,7 +46,7 @@ from quorate.gateway.routing.resource import (
     members_of,
     path_id,
 )
-from quorate.gateway.schema import metrics, queries
+from quorate.gateway.schema import metrics, problems, queries
 from quorate.gateway.schema.outcomes import known, read_headers, succeeded, write_headers
 from quorate.gateway.schema.queries import (
     IGNORED_QUERY,
@@ -235,7 +235,7 @@ def registration_of(
     body: object, defaults: SubmitDefaults, *, node: str, rules: int = 0
 ) -> Registration:
     """The session and type options that a worker registers."""
-    members = REGISTRATION.parse(body)
+    members = problems.parse(REGISTRATION, body)
     worker_id = members.get(WORKER_ID, "") or new_id()
     types = _distinct(members[TYPES])
     is_version_known = rules >= CODE_VERSIONS_FROM
@@ -267,7 +267,7 @@ def _registration_of(body: Body) -> Registration:
 
 def poll_of(body: object) -> PollRequest:
     """The parameters of a worker's long poll; `wait` above a minute is capped."""
-    members = WISH.parse(body)
+    members = problems.parse(WISH, body)
     wait_seconds = min(members[WAIT] / 1000, WAIT_SECONDS_MAX)
     return PollRequest(
         members[WANTED_MAX],
@@ -279,7 +279,7 @@ def poll_of(body: object) -> PollRequest:
 
 
 def _offering_of(body: Body) -> Offering:
-    members = OFFER.parse(body.value)
+    members = problems.parse(OFFER, body.value)
     ahead = tuple((members.get(AHEAD, None) or {}).items())
     return Offering(
         members[EPOCH], members[OFFERED_SLOTS], _held(members), ahead, _abilities(members)

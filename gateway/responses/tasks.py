@@ -14,6 +14,7 @@ from quorate.cluster.constants import PRIORITY_MAX
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask, UniqueAmong
 from quorate.cluster.state_machine.searches.queries import TaskView
+from quorate.gateway.responses.options import returned_options
 from quorate.gateway.schema.response_sizes import AROUND_BYTES_MAX, fitting_count, stored_bytes
 from quorate.gateway.schema.responses import (
     Count,
@@ -190,7 +191,7 @@ def shown_task(view: TaskView) -> TaskResponse:
         "status": view.status.value,
         "attempts": view.attempts,
         "deliveries": view.deliveries,
-        **cast("ReturnedOptions", task_options.returned(view)),
+        **cast("ReturnedOptions", returned_options(view)),
         "traceparent": parent,
         "tracestate": state,
         "submitted_by": view.submitted_by,
@@ -227,7 +228,7 @@ def shown_like(new: NewTask, other: TaskView, other_shown: TaskResponse) -> Task
     shown["id"], shown["data"] = new.id, Stored(new.payload, other.content_type)
     if new.extras != other.extras:
         extras = new.extras or NO_EXTRAS
-        options: Any = task_options.returned(NewTask(new.id, b"", other.spec, extras=extras))
+        options: Any = returned_options(NewTask(new.id, b"", other.spec, extras=extras))
         shown.update(options)
         shown["traceparent"], shown["tracestate"] = _trace_of(extras.traceparent)
         shown["submitted_by"] = extras.submitted_by

@@ -20,7 +20,7 @@ from prometheus_client.core import Metric
 from quorate.gateway.access.permits import check_all_queues
 from quorate.gateway.access.roles import Roles
 from quorate.gateway.routing.calls import BodyParser, Call, Handler, HttpCall
-from quorate.gateway.schema.problems import PROBLEM_TYPES, FieldError, Problem, invalid
+from quorate.gateway.schema.problems import PROBLEM_TYPES, FieldError, Problem, invalid, parse
 from quorate.gateway.schema.queries import IGNORED_QUERY, NO_QUERY, QueryParser
 from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server.service import Service
@@ -108,7 +108,7 @@ PATH_NAME = path_name(field_types.name())
 
 def members_of(shape: Shape) -> BodyParser[Members]:
     """A body that the handler gets as its validated fields."""
-    return BodyParser(shape, lambda body: shape.parse(body.value))
+    return BodyParser(shape, lambda body: parse(shape, body.value))
 
 
 EMPTY_BODY: BodyParser[Any] = members_of(Shape("Nothing"))  # The handler does not get it.
@@ -346,7 +346,7 @@ def stream(
             if scope is ALL_QUEUES:
                 check_all_queues()
             if not query.fields:
-                query.parse(HttpCall(service, request).query)
+                parse(query, HttpCall(service, request).query)
             return await function(request, service)
 
         return Stream(path, answer, _summary_of(function), media, roles, query, problems)

@@ -1,1 +1,1 @@
-"""The means to declare resources: fields, responses, routes, problems and OpenAPI."""
+"""What all routes have in common: problems, replies, queries and the sizes of responses."""

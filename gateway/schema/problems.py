@@ -26,9 +26,9 @@ from quorate.cluster.errors import (
     QuorateError,
 )
 from quorate.cluster.state_machine.commands import Refusal, Refused
+from quorate.gateway.validation.fields import ERRORS_MAX, Members, Shape
 
 CONTENT_TYPE = "application/problem+json"
-ERRORS_MAX = 50  # Maximum number of invalid fields that a response reports.
 RETRY_LATER = {"Retry-After": "1"}  # One second is roughly how long an election takes.
 _RETRY_AFTER_MAINTENANCE = {"Retry-After": "10"}  # A person has to end it.
 
@@ -191,6 +191,24 @@ def invalid(errors: Sequence[FieldError]) -> Problem:
     more = f" (and {len(errors) - 1} more)" if len(errors) > 1 else ""
     where = f"{first.field}: " if first.field else ""  # Without a field, the whole body is invalid.
     return Problem("invalid", f"{where}{first.message}{more}", errors=errors)
+
+
+def parse(shape: Shape, value: object) -> Members:
+    """Read a whole body or query.
+
+    Raises:
+        Problem: 422, with every error.
+    """
+    members = shape.read(value)
+    if members.errors:
+        raise_errors(members)
+    return members
+
+
+def raise_errors(members: Members) -> None:
+    """Raise a 422 problem with the errors of a body or query, if it has any."""
+    if members.errors:
+        raise invalid([FieldError(name, message) for name, message in members.errors])
 
 
 def of_refusal(refused: Refused, headers: Mapping[str, str]) -> Problem:

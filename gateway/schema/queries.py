@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from quorate.cluster.results import Consistency
+from quorate.gateway.schema import problems
 from quorate.gateway.validation import field_types
 from quorate.gateway.validation.field_types import Check
 from quorate.gateway.validation.fields import Field, Members, Shape
@@ -39,7 +40,7 @@ def query_shape(*fields: Field[Any]) -> Shape:
 def query_of(convert: Callable[[Members], T_co], *fields: Field[Any]) -> QueryParser[T_co]:
     """A query with these *fields*. The handler gets what *convert* makes of them."""
     shape = query_shape(*fields)
-    return QueryParser(shape, lambda query: convert(shape.parse(query)))
+    return QueryParser(shape, lambda query: convert(problems.parse(shape, query)))
 
 
 # The handler gets neither of these. The first refuses all parameters, and the second none.

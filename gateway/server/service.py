@@ -19,6 +19,7 @@ from quorate.cluster.state_machine.event_queries import GetEventSpan
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.rule_versions import SIGNED_FROM
+from quorate.cluster.state_machine.searches.queries import GetTask, TaskView
 from quorate.cluster.state_machine.tasks.commands import Submit, SubmitEach
 from quorate.gateway import time_slices
 from quorate.gateway.access import scopes
@@ -284,6 +285,16 @@ class Service:
     async def read_after(self, query: Query[A], index: int) -> Answered[A]:
         """Read what this request has written at *index*, with the rights that allowed the write."""
         return await self._read(current_caller(), query, Reading(Consistency.STALE, index))
+
+    async def task_after(self, index: int, task_id: str) -> TaskView | None:
+        """Read the task after a write. Returns None if it is gone, or if the read takes too long.
+
+        The write has happened, so a failed read must not turn the response into an error.
+        """
+        try:
+            return (await self.read_after(GetTask(task_id), index)).value
+        except QuorateError:
+            return None
 
     def while_visible(self, query: Query[A], hidden: Problem) -> AbstractAsyncContextManager[None]:
         """Like `while_allowed`; also raise *hidden* if the record of *query* becomes hidden.

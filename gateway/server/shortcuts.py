@@ -25,8 +25,9 @@ from quorate.gateway.server.repeated_heads import Head, head_of
 BODY_BYTES_MAX = 32 << 10
 BODY_SECONDS = 0.05  # How long to wait for a body, which many clients send after the headers.
 
-# Every header that a guard reads, or that selects the form of the request or the response.
-_DECIDING = frozenset({
+# Every header that a guard reads, or that selects the form of the request or the response. A test
+# records which headers are read, and fails if one is missing here.
+DECIDING = frozenset({
     b"accept", b"authorization", b"connection", b"content-encoding", b"content-type", b"expect",
     b"host", b"origin", b"prefer", b"transfer-encoding", b"upgrade",
 })  # fmt: skip
@@ -187,5 +188,5 @@ def header_lines(headers: Mapping[str, str]) -> str:
 
 
 def _pattern_of(message: RawRequestMessage) -> object:
-    deciding = [line for line in message.raw_headers if line[0].lower() in _DECIDING]
+    deciding = [line for line in message.raw_headers if line[0].lower() in DECIDING]
     return message.method, message.path, message.version, message.should_close, deciding

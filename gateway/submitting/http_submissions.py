@@ -1,7 +1,7 @@
 """Answers the `POST /tasks` requests of many connections together.
 
 It is a shortcut (`server/shortcuts.py`), so a request like each of these has passed the guards.
-Responses and metrics are those of `tasks.submit`, which gets the requests that need more work.
+Responses and metrics are those of `routes.submit`, which gets the requests that need more work.
 """
 
 from __future__ import annotations
@@ -19,7 +19,6 @@ from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.tasks.commands import SubmittedTask
 from quorate.gateway import time_slices
 from quorate.gateway.access.permits import Permit, acting_with
-from quorate.gateway.resources import tasks
 from quorate.gateway.responses.tasks import shown_task
 from quorate.gateway.routing.calls import formats_of
 from quorate.gateway.schema import problems
@@ -28,14 +27,14 @@ from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server.admission import STARTS_MAX
 from quorate.gateway.server.service import Service
 from quorate.gateway.server.shortcuts import Response, ShortcutConnection, header_lines, respond
-from quorate.gateway.submitting import submit_groups
+from quorate.gateway.submitting import routes, submit_groups
 from quorate.gateway.submitting.new_task_responses import NewTaskResponses
 from quorate.gateway.submitting.submit_groups import Grouped
 from quorate.gateway.wire.encoding import Format, Undecodable, decode, written
 from quorate.gateway.wire.headers import listed
 from quorate.gateway.wire.preferences import MINIMAL
 
-ROUTE = tasks.submit
+ROUTE = routes.submit
 GROUP_BYTES_MAX = 128 << 10  # A group with more gets no further request.
 # A log entry costs the nodes as much as twenty submissions. So a group waits for up to this long
 # while others are being committed, or for the next requests of many callers just answered.
@@ -166,9 +165,9 @@ class HttpSubmissions:
         try:
             shown = None if sender.is_minimal or new is None else added.shown(new)
             if shown is None and not sender.is_minimal:
-                view = await tasks.task_after(self._service, index, submitted.task_id)
+                view = await self._service.task_after(index, submitted.task_id)
                 shown = shown_task(view) if view else None
-            body = await written(tasks.with_receipt(submitted, shown), sender.accepted)
+            body = await written(routes.with_receipt(submitted, shown), sender.accepted)
         except Exception as error:  # noqa: BLE001 - The client needs a response to every request.
             return self._refusal(sender, problems.of_failure(error, "POST /tasks", _log))
         lines = f"{lines}Location: /tasks/{submitted.task_id}\r\n{sender.last_lines}"

@@ -34,20 +34,15 @@ from quorate.cluster.state_machine.new_task import (
 )
 from quorate.cluster.state_machine.payloads import read_ticket
 from quorate.cluster.state_machine.rule_versions import LARGE_FROM, OPTIONS_KEPT_FROM
+from quorate.gateway.schema import problems
 from quorate.gateway.schema.bulk import BATCH_TASKS_MAX
-from quorate.gateway.schema.problems import (
-    ERRORS_MAX,
-    FieldError,
-    Problem,
-    invalid,
-    upgrade_pending,
-)
+from quorate.gateway.schema.problems import FieldError, Problem, invalid, upgrade_pending
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.validation import field_types
 from quorate.gateway.validation.field_types import Check, Invalid
-from quorate.gateway.validation.fields import Field, Members, Shape
+from quorate.gateway.validation.fields import ERRORS_MAX, Field, Members, Shape
 from quorate.gateway.validation.task_options import DATA, OF_TYPE, OPTIONS, SUBMISSION, TYPE, Option
-from quorate.gateway.validation.tickets import UPLOAD, check_null
+from quorate.gateway.validation.tickets import UPLOAD
 from quorate.gateway.wire import trace_context
 from quorate.gateway.wire.encoding import Format, canonical, encode, pack, plain
 from quorate.gateway.wire.ids import new_id
@@ -196,7 +191,7 @@ def new_tasks(
     batch = BATCH.read(body)
     if HEADER in headers:
         batch.refuse(HEADER, "cannot be used with a batch: give each task its own idempotency_key")
-    batch.close()
+    problems.raise_errors(batch)
     items = enumerate(batch[TASKS])
     return listed_tasks(items, headers, defaults, written_in, rules=rules, path="tasks[{}]")
 
@@ -248,6 +243,12 @@ def scheduled_task(
     new = template.task(members.values, members[DATA], None, None, None)
     bounded(new.payload, where + "data")
     return new
+
+
+def check_null(member: str, value: object) -> None:
+    """Raise a 422 problem if a body with `upload` has the *value* as well."""
+    if plain(value) is not None:
+        raise invalid([FieldError(member, f"must be null if {UPLOAD.name} is given")])
 
 
 def bounded(payload: bytes, field: str, *, bytes_max: int = PAYLOAD_BYTES_MAX) -> bytes:
@@ -369,7 +370,7 @@ def _key_of(body: object, header: str, rules: int) -> str:
             members.refuse(HEADER, message)
     except Invalid as error:
         members.refuse(HEADER, error.errors[0][1])
-    members.close()
+    problems.raise_errors(members)
     return key
 
 

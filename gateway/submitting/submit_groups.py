@@ -1,7 +1,7 @@
 """Commits independent submissions as one command, such as the calls of one WebSocket message.
 
 They then share an asyncio task, a check of the token, a proposal and a step of the state machine.
-Each is still accepted or refused separately, and gets the reply that `tasks.submit` would give.
+Each is still accepted or refused separately, and gets the reply that `routes.submit` would give.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ from quorate.cluster.state_machine.rule_versions import SUBMIT_EACH_FROM
 from quorate.cluster.state_machine.tasks.commands import SubmitEach, SubmittedTask
 from quorate.gateway.access.permits import current_caller
 from quorate.gateway.access.roles import Roles
-from quorate.gateway.resources.tasks import with_receipt
 from quorate.gateway.routing.calls import Handler, headers_of
 from quorate.gateway.schema import problems
 from quorate.gateway.schema.outcomes import INDEX, write_headers
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server.service import Service
 from quorate.gateway.submitting import submissions
+from quorate.gateway.submitting.routes import with_receipt
 from quorate.gateway.tracing.active import active
 from quorate.gateway.validation.task_options import ALL_OPTIONS_FROM, rules_needed
 from quorate.gateway.wire import trace_context
@@ -141,7 +141,7 @@ async def _propose(service: Service, valid: list[Grouped], tasks: list[NewTask])
     for each, reply in zip(valid, committed.reply, strict=True):
         if not isinstance(reply, Refused):
             each.result = reply
-        # `tasks.submit` checks whether the task with this id has the same data in another encoding.
+        # `routes.submit` checks whether that task has the same data in another encoding.
         elif reply.refusal is not Refusal.ID_CONFLICT:
             each.result = problems.of_refusal(reply, headers)
     return headers

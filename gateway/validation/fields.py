@@ -10,13 +10,13 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Any, Generic, TypeVar
 
-from quorate.gateway.schema.problems import ERRORS_MAX, FieldError, invalid
 from quorate.gateway.validation.field_types import Check, Invalid, Schema
 
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
 D = TypeVar("D")
 
+ERRORS_MAX = 50  # Maximum number of invalid fields that a response reports.
 _NAME_SHOWN_MAX = 64  # Error messages truncate unknown field names to this length.
 
 
@@ -105,7 +105,7 @@ class Shape:
         return {"$ref": f"#/components/schemas/{self.name}"}
 
     def read(self, value: object) -> Members:
-        """Read *value*. Errors are not raised until `close` or `end` is called on the result."""
+        """Read *value*. Errors are not raised, but listed in the result."""
         members = Members()
         if type(value) is not dict and not isinstance(value, Mapping):  # `isinstance` is slow.
             members.refuse("", f"{self.what} must be an object")
@@ -127,17 +127,6 @@ class Shape:
                 members.refuse(name, "is required")
         if self._never_together or self._only_with:
             self._check_combinations(value, members)
-        return members
-
-    def parse(self, value: object) -> Members:
-        """Read a whole body or query.
-
-        Raises:
-            Problem: 422, with every error.
-        """
-        members = self.read(value)
-        if members.errors:
-            members.close()
         return members
 
     def nested(self) -> Check[Members]:
@@ -162,7 +151,7 @@ class Shape:
 class Members:
     """The field values and validation errors that `Shape.read` returns.
 
-    Call `close` or `end` to raise any errors before using the values.
+    Call `end`, or `problems.raise_errors`, before using the values.
     """
 
     __slots__ = ("errors", "values")
@@ -205,15 +194,6 @@ class Members:
         """
         if self.errors:
             raise Invalid(*((f".{name}" if name else "", said) for name, said in self.errors))
-
-    def close(self) -> None:
-        """Finish validating a request body or query, and raise any errors that were collected.
-
-        Raises:
-            Problem: 422, with every error.
-        """
-        if self.errors:
-            raise invalid([FieldError(name, message) for name, message in self.errors])
 
 
 def _described(field: Field[Any]) -> Schema:

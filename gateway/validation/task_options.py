@@ -1,4 +1,4 @@
-"""The table of task options, and all that follows from it: shapes, responses and first versions.
+"""The table of task options, and what follows from it: shapes and first versions.
 
 The command line and clients import this module, so it must not import the server.
 
@@ -9,7 +9,6 @@ Three classes repeat the table for type checkers: `SubmitOptions`, `TaskOptions`
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from functools import lru_cache
 from typing import Any, Protocol, TypeVar
 
 from quorate.cluster.constants import DEFAULT_QUEUE, PRIORITY_MAX
@@ -27,7 +26,6 @@ from quorate.cluster.state_machine.new_task import (
 )
 from quorate.cluster.state_machine.rule_versions import STEPS_FROM
 from quorate.cluster.state_machine.step_values import DEPENDENCIES_MAX
-from quorate.gateway.access.permits import may_name
 from quorate.gateway.validation import field_types
 from quorate.gateway.validation.field_types import (
     Check,
@@ -228,7 +226,7 @@ def _check_notify() -> Check[Notify]:
 def _show_notify(notify: Notify | None) -> dict[str, object] | None:
     if notify is None:
         return None
-    queue = {"queue": notify.queue} if notify.queue and may_name(notify.queue) else {}
+    queue = {"queue": notify.queue} if notify.queue else {}
     return {"type": notify.type, "on": list(notify.on), **queue}
 
 
@@ -367,44 +365,6 @@ OPTIONS_OF_TYPE = Shape(
     *(Field(option.name, option.check, option.description) for option in OF_TYPE),
     what="the options of a type",
 )
-
-_RETURNED = tuple(option for option in _TABLE if option.is_returned)
-_RETURNED_EXTRAS = tuple(option for option in _RETURNED if option.record is Extras)
-_DEPENDENT = tuple((option.name, option.needs) for option in _RETURNED if option.needs)
-
-
-def returned(task: StoredOptions) -> dict[str, object]:
-    """The options of a task as responses show them. One that does not apply is None."""
-    shown = _returned_of_spec(task.spec).copy()
-    if task.spec.notify is not None:  # It depends on the caller, so it must not come from a cache.
-        shown["notify"] = _show_notify(task.spec.notify)
-    if task.extras is not None:
-        for option in _RETURNED_EXTRAS:
-            if (value := task.extras[option.place]) != option.unset:
-                shown[option.name] = option.show(value)
-    for name, needed in _DEPENDENT:
-        if not shown[needed]:
-            shown[name] = None
-    return shown
-
-
-@lru_cache(maxsize=1_024)
-def _returned_of_spec(spec: TaskSpec) -> dict[str, object]:
-    extras = Extras(meta=spec.meta)
-    return {option.name: option.show(option.stored_in(spec, extras)) for option in _RETURNED}
-
-
-def given(task: StoredOptions) -> dict[str, object]:
-    """The options of a task as a submission gives them, without those that it omitted."""
-    spec, extras = task.spec, task.extras or NO_EXTRAS
-    values = ((option, option.stored_in(spec, extras)) for option in STORED)
-    return {
-        option.name: option.show(value)
-        for option, value in values
-        # A record from before an option existed has no bit to say that the option was omitted.
-        if value is not None
-        and (not spec.left_out & option.bit if option.bit else value != option.unset)
-    }
 
 
 def rules_needed(tasks: Iterable[StoredOptions], rules: int) -> tuple[int, str] | None:

@@ -5,10 +5,8 @@ from __future__ import annotations
 import re
 
 from quorate.cluster.state_machine import payloads
-from quorate.gateway.schema.problems import FieldError, invalid
 from quorate.gateway.validation import field_types
 from quorate.gateway.validation.fields import Field
-from quorate.gateway.wire.encoding import plain
 
 _PATTERN = rf"([0-9a-f-]{{36}})\.([0-9a-f]{{{2 * payloads.DIGEST_BYTES}}})"
 
@@ -33,11 +31,5 @@ UPLOAD = Field(
 
 
 def replacing(member: str) -> field_types.Schema:
-    """The rule that `check_null` checks."""
+    """The rule that *member* is null in a body with `upload`. The route must check it."""
     return {"dependentSchemas": {UPLOAD.name: {"properties": {member: {"type": "null"}}}}}
-
-
-def check_null(member: str, value: object) -> None:
-    """Raise a 422 problem if a body with `upload` has the *value* as well."""
-    if plain(value) is not None:
-        raise invalid([FieldError(member, f"must be null if {UPLOAD.name} is given")])

@@ -1,1 +1,1 @@
-"""Bytes on the wire: JSON and msgpack, WebSocket frames, ids."""
+"""Bytes on the wire: JSON and msgpack, WebSocket frames, headers, times and ids."""

@@ -12,6 +12,8 @@ import click
 
 from quorate.gateway.pages.catalogue import STREAMS
 from quorate.gateway.resources.catalogue import route_of
+from quorate.gateway.schema import problems
+from quorate.gateway.validation.fields import Shape
 from quorate.node.commands import quorate
 from tests.manual.containers import check_docker, check_helm, check_kubectl
 from tests.manual.pages import ROOT
@@ -87,11 +89,15 @@ def check_curl(arguments):
 
     route = find_route(method, url.path)
 
-    route.query.parse(dict(parse_qsl(url.query)))
+    query = dict(parse_qsl(url.query))
+    if isinstance(route.query, Shape):  # That of a stream.
+        problems.parse(route.query, query)
+    else:
+        route.query.parse(query)
     if body:
         assert any(word.startswith("Content-Type: ") for word in arguments)
         if body[0] not in "@$":
-            route.body.shape.parse(json.loads(body))
+            problems.parse(route.body.shape, json.loads(body))
 
 
 def find_route(method, path):

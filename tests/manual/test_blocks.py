@@ -11,6 +11,7 @@ import yaml
 
 import quorate
 from quorate.gateway.resources.catalogue import CALLS
+from quorate.gateway.schema import problems
 from quorate.gateway.schema.problems import Problem
 from tests.manual.fragments import check_python
 from tests.manual.pages import PAGES, ROOT, blocks, prose, session, spans
@@ -75,7 +76,9 @@ CHECKS = {
     ("python", ""): check_python,
     ("sh", ""): check_script,
     ("console", "$ "): check_session,
-    ("json", '{"lease_token"'): lambda text: CALLS["add_steps"].body.shape.parse(json.loads(text)),
+    ("json", '{"lease_token"'): lambda text: problems.parse(
+        CALLS["add_steps"].body.shape, json.loads(text)
+    ),
     ("toml", "[[token]]"): check_tokens,
     ("yaml", ("nodes:", "workers:")): check_helm_values,
     ("ini", ""): lambda text: check_first_words(text, "deploy/quorate-worker.service"),

@@ -13,7 +13,7 @@ from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import Backoff, Extras, Policy, TypeOptions, UniqueAmong
 from quorate.gateway.resources import searches, workers
 from quorate.gateway.resources.catalogue import CALLS
-from quorate.gateway.schema import queries
+from quorate.gateway.schema import problems, queries
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.submitting import submissions
@@ -288,7 +288,7 @@ def test_data_is_counted_as_it_is_stored() -> None:
     ],
 )
 def test_a_workers_wrong_member_is_named(name: str, body: object, field: str) -> None:
-    assert field in complaints(lambda: CALLS[name].body.shape.parse(body))
+    assert field in complaints(lambda: problems.parse(CALLS[name].body.shape, body))
 
 
 @pytest.mark.parametrize(

@@ -19,6 +19,7 @@ from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.gateway.client.errors import InvalidRequest, RequestRefused, refusal
 from quorate.gateway.schema import problems
 from quorate.gateway.schema.problems import FieldError, Problem
+from quorate.gateway.validation.fields import ERRORS_MAX
 
 
 @pytest.mark.parametrize("refusal", list(Refusal))
@@ -73,7 +74,7 @@ def test_a_thousand_mistakes_are_told_as_fifty() -> None:
 
     errors = problem.body()["errors"]
     assert isinstance(errors, list)
-    assert len(errors) == problems.ERRORS_MAX
+    assert len(errors) == ERRORS_MAX
 
 
 def test_a_client_raises_the_error_of_the_code() -> None:

@@ -9,7 +9,10 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from urllib.parse import urlsplit
 
 import pytest
+from aiohttp import web
+from multidict import CIMultiDictProxy
 
+from quorate.gateway.server.shortcuts import DECIDING
 from quorate.gateway.wire.ids import new_id
 from tests.gateway.access.conftest import bearer, guarded  # noqa: F401 - It is a fixture.
 from tests.gateway.conftest import serve_replica
@@ -105,6 +108,49 @@ async def test_tasks_duplicates_and_refusals_get_the_same_bytes(url, http, queue
 )
 async def test_every_header_still_counts(url, second):
     await assert_like_a_first_request(url, request(), second)
+
+
+@pytest.fixture
+def headers_read(monkeypatch):
+    """The names of the headers that are read from requests that go through aiohttp's router."""
+    names = set()
+
+    def recorded(method):
+        def read(headers, name="all of them", *rest, **named):
+            names.add(name.lower())
+            arguments = () if name == "all of them" else (name, *rest)
+            return getattr(CIMultiDictProxy, method)(headers, *arguments, **named)
+
+        return read
+
+    methods = ("__getitem__", "__contains__", "get", "getone", "getall", "__iter__", "items")
+    recording = type("Recording", (CIMultiDictProxy,), {each: recorded(each) for each in methods})
+    create = web.BaseRequest.__init__
+
+    def create_recording(self, message, *rest, **named):
+        create(self, message._replace(headers=recording(message.headers)), *rest, **named)
+
+    monkeypatch.setattr(web.BaseRequest, "__init__", create_recording)
+    return names
+
+
+async def test_no_guard_reads_a_header_that_the_shortcut_ignores(url, guarded, headers_read):  # noqa: F811
+    usual = {
+        "Origin": "http://localhost",
+        "Content-Type": "application/json",
+        "Accept": "application/json",
+        "Prefer": "return=minimal",
+        "traceparent": f"00-{'a' * 32}-{'b' * 16}-01",
+    }
+    token = bearer(guarded.issue("recorded", ["submit"]))
+    read_by_the_shortcut = {"content-length", "idempotency-key", "traceparent", "tracestate"}
+
+    for node, headers in [(url, {}), (url, usual), (guarded.url, usual | token)]:
+        async with connected(node, request(headers)):
+            pass
+
+    assert {"host", "origin", "authorization"} <= headers_read
+    assert not headers_read - read_by_the_shortcut - {name.decode() for name in DECIDING}
 
 
 async def test_pipelined_requests_are_answered_in_order(url):

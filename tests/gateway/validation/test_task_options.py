@@ -6,18 +6,12 @@ import pytest
 
 from quorate.cluster.state_machine.new_task import LEFT_OUT_BITS
 from quorate.gateway.client.submissions import Backoff, SubmitOptions, TaskOptions
+from quorate.gateway.responses.options import given_options, returned_options
 from quorate.gateway.responses.tasks import ReturnedOptions
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.submitting import submissions
-from quorate.gateway.validation.task_options import (
-    OF_TYPE,
-    OF_USERS,
-    OPTIONS,
-    STORED,
-    given,
-    returned,
-)
+from quorate.gateway.validation.task_options import OF_TYPE, OF_USERS, OPTIONS, STORED
 from quorate.gateway.wire.encoding import Format
 
 VALUES = {
@@ -76,23 +70,23 @@ def test_the_documented_defaults_are_those_of_the_records():
 def test_options_are_returned_as_they_were_given():
     task = new_task(**VALUES)
 
-    assert returned(task).items() >= VALUES.items()
-    assert given(task) == VALUES
+    assert returned_options(task).items() >= VALUES.items()
+    assert given_options(task) == VALUES
 
 
 def test_omitted_options_do_not_count_as_given():
-    assert given(new_task(queue="default", meta={})) == {"queue": "default", "meta": {}}
+    assert given_options(new_task(queue="default", meta={})) == {"queue": "default", "meta": {}}
 
 
 def test_an_option_without_a_value_does_not_count_as_given_even_if_its_bit_is_missing():
     task = new_task()
 
-    assert "timeout" not in given(task._replace(spec=task.spec._replace(left_out=0)))
+    assert "timeout" not in given_options(task._replace(spec=task.spec._replace(left_out=0)))
 
 
 def test_an_option_is_null_without_the_option_that_it_needs():
-    assert returned(new_task())["key_on_failure"] is None
-    assert returned(new_task(key="a"))["key_on_failure"] == "continue"
+    assert returned_options(new_task())["key_on_failure"] is None
+    assert returned_options(new_task(key="a"))["key_on_failure"] == "continue"
 
 
 def test_submissions_with_their_own_options_share_one_record():

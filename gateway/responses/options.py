@@ -1,0 +1,56 @@
+"""The options of a task as responses show them. They follow from the table of options."""
+
+from __future__ import annotations
+
+from functools import lru_cache
+
+from quorate.cluster.state_machine.new_task import NO_EXTRAS, Extras, Notify, TaskSpec
+from quorate.gateway.access.permits import may_name
+from quorate.gateway.validation.task_options import OPTIONS, STORED, StoredOptions
+
+_RETURNED = tuple(option for option in OPTIONS.values() if option.is_returned)
+_RETURNED_EXTRAS = tuple(option for option in _RETURNED if option.record is Extras)
+_DEPENDENT = tuple((option.name, option.needs) for option in _RETURNED if option.needs)
+
+
+def returned_options(task: StoredOptions) -> dict[str, object]:
+    """The options of a task as responses show them. One that does not apply is None."""
+    shown = _returned_of_spec(task.spec).copy()
+    if task.spec.notify is not None:  # It depends on the caller, so it must not come from a cache.
+        shown["notify"] = _visible_notify(task.spec.notify)
+    if task.extras is not None:
+        for option in _RETURNED_EXTRAS:
+            if (value := task.extras[option.place]) != option.unset:
+                shown[option.name] = option.show(value)
+    for name, needed in _DEPENDENT:
+        if not shown[needed]:
+            shown[name] = None
+    return shown
+
+
+@lru_cache(maxsize=1_024)
+def _returned_of_spec(spec: TaskSpec) -> dict[str, object]:
+    extras = Extras(meta=spec.meta)
+    return {option.name: option.show(option.stored_in(spec, extras)) for option in _RETURNED}
+
+
+def given_options(task: StoredOptions) -> dict[str, object]:
+    """The options of a task as a submission gives them, without those that it omitted."""
+    spec, extras = task.spec, task.extras or NO_EXTRAS
+    values = ((option, option.stored_in(spec, extras)) for option in STORED)
+    shown = {
+        option.name: option.show(value)
+        for option, value in values
+        # A record from before an option existed has no bit to say that the option was omitted.
+        if value is not None
+        and (not spec.left_out & option.bit if option.bit else value != option.unset)
+    }
+    if "notify" in shown and spec.notify is not None:
+        shown["notify"] = _visible_notify(spec.notify)
+    return shown
+
+
+def _visible_notify(notify: Notify) -> object:
+    """The option `notify`, without a queue that the caller may not know of."""
+    is_hidden = notify.queue and not may_name(notify.queue)
+    return OPTIONS["notify"].show(notify._replace(queue=None) if is_hidden else notify)

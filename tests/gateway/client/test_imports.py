@@ -1,0 +1,46 @@
+"""A program that submits tasks loads nothing of the nodes."""
+
+import subprocess
+import sys
+
+from tests.test_architecture import GATEWAY_LAYERS
+
+PROGRAM = """
+import asyncio, sys
+from quorate import BlockingClient, Client, configure, task
+
+@task(queue="mail", max_attempts=2)
+def greet(name: str) -> str:
+    return name
+
+async def submit():
+    async with Client() as client:
+        return await client.submit(greet, "a")
+
+configure(sys.argv[1])
+asyncio.run(submit())
+handle = greet.using(priority="high").submit("b")
+with BlockingClient() as client:
+    client.submit("large", "c" * 2_000_000)
+    assert client.task(handle.id)["status"] == "pending"
+print(*sys.modules)
+"""
+OF_CLUSTER = {"compiled", "constants", "errors", "results"}
+OF_CLIENT = GATEWAY_LAYERS[: GATEWAY_LAYERS.index("client") + 1]
+
+
+def test_declaring_and_submitting_tasks_loads_no_module_of_a_node(quorate_cluster):
+    command = [sys.executable, "-c", PROGRAM, quorate_cluster.url]
+
+    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+
+    assert done.returncode == 0, done.stderr
+    loaded = set(done.stdout.split())
+
+    def parts_of(package):
+        return {name.split(".")[2] for name in loaded if name.startswith(f"quorate.{package}.")}
+
+    assert parts_of("cluster") <= OF_CLUSTER
+    assert {"client"} <= parts_of("gateway") <= {*OF_CLIENT}
+    assert parts_of("node") == {"worker"}
+    assert not loaded & {"pysyncobj", "aiohttp.web", "quorate.node.worker.worker"}
