@@ -150,6 +150,7 @@ class Faults:
         await wait_until(is_back, what=f"{name} to begin anew", timeout_seconds=60)
 
 
+@pytest.mark.slow
 async def test_acknowledged_tasks_complete_once_whoever_dies_or_freezes(
     start_cluster: StartCluster, record_property: Callable[[str, object], None]
 ) -> None:
