@@ -14,6 +14,7 @@ from typing import (
     TypedDict,
     TypeVar,
     Unpack,
+    cast,
 )
 
 import msgpack
@@ -208,7 +209,8 @@ class Submission(Generic[R_co]):
         if type(body) is not dict or type(body.get("type")) is not str:
             raise ValueError(f"a submission must be an object with a `type`, not {shown(body)}")
         argument = body.pop("argument", None)
-        submission: Submission[Any] = Submission(body.pop("type"), body.pop("data", None), **body)
+        submission: Submission[Any] = Submission(body.pop("type"), body.pop("data", None))
+        submission.options = cast("SubmitOptions", body)  # Its writer was warned of unknown ones.
         submission.argument = argument
         return submission
 

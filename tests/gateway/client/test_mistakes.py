@@ -31,7 +31,9 @@ def test_a_handler_warns_once_and_keeps_the_option_for_the_node_to_refuse():
     with pytest.warns(UserWarning, match="'resize': colour$"):
         misspelt = resize.using(colour="red")
 
-    assert misspelt.submission(1).body()["colour"] == "red"
+    stored = misspelt.submission(1).to_json()
+
+    assert Submission.from_json(stored).body()["colour"] == "red"
 
 
 def test_data_by_keyword_are_no_mistake():
