@@ -19,10 +19,13 @@ from datetime import MAXYEAR, datetime, timedelta
 from functools import lru_cache
 from heapq import merge
 from itertools import count, takewhile
+from typing import TYPE_CHECKING
 from zoneinfo import ZoneInfo
 
 from quorate.cluster.cron import Cron, parse
-from quorate.cluster.state_machine.schedules.records import Timing
+
+if TYPE_CHECKING:  # `@schedule` uses this module, and must not load the state machine.
+    from quorate.cluster.state_machine.schedules.records import Timing
 
 _MINUTE = timedelta(minutes=1)
 _MINUTE_MS = 60_000

@@ -7,6 +7,8 @@ import dataclasses
 import inspect
 import pydoc
 import re
+import subprocess
+import sys
 import tomllib
 from pathlib import Path
 
@@ -85,3 +87,17 @@ def test_the_help_of_a_context_describes_each_field_and_hides_the_workers():
     assert fields <= set(re.findall(r"\w+", Context.__doc__))
     shown = help_of(Context).partition("Data and other attributes")[0]  # Those of any dataclass.
     assert not re.search(r"_source|_workflow", shown)
+
+
+def test_what_a_module_of_handlers_imports_loads_neither_a_node_nor_the_worker():
+    names = ", ".join(sorted(exports.HOMES.keys() - {"Worker", "WorkerSettings"}))
+    program = f"import sys; from quorate import {names}; schedule('@daily'); print(*sys.modules)"
+
+    loaded = subprocess.check_output([sys.executable, "-c", program], text=True, timeout=60)
+
+    assert "quorate.node.worker.schedules" in loaded
+    assert not re.findall(
+        r"quorate\.(cluster\.(?:state_machine|raft)|gateway\.server"
+        r"|node\.worker\.(?:loading|session|runs|processes))",
+        loaded,
+    )
