@@ -53,23 +53,3 @@ def values_of_event(event: Event) -> tuple[Any, ...]:
     if event.by is not None:
         return event
     return event[:-1] if event.schedule is not None else event[:-2]
-
-
-# In these events of the store, `queue` is the bucket and `error` is the key.
-KEY_EVENT_KINDS: Final = ("key_stored", "key_deleted", "key_expired", "key_evicted")
-EVENT_KINDS: Final = (
-    "submitted", "ready", "leased", "released", "retrying", "snoozed", "progress",
-    "cancel_requested", "completed", "failed", "cancelled", "expired", "removed",
-    "queue_paused", "queue_resumed",
-    "worker_joined", "worker_draining", "worker_left", "worker_lost", "leader_changed",
-    "node_suspended", "node_resumed",
-    "schedule_changed", "schedule_deleted", "schedule_paused", "schedule_resumed",
-    "schedule_missed", "schedule_skipped",
-    "queue_changed", "limit_changed", "limit_deleted", "limit_paused", "limit_resumed",
-    "owners_changed",
-    "cluster_changed", "output",
-    "blocked", "step", "restarted", "scheduled", "warning",
-    "maintenance_began", "maintenance_ended", "type_refused", "type_accepted",
-    "notification_refused", "operation_cancelled",
-    *KEY_EVENT_KINDS,
-)  # fmt: skip

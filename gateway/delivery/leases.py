@@ -3,51 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Annotated, NotRequired, TypedDict, cast
+from typing import cast
 
 from quorate.cluster.state_machine.model import Lease
-from quorate.gateway.responses.steps import StepPageResponse, page_bytes_max, shown_page
+from quorate.gateway import types
+from quorate.gateway.responses.steps import page_bytes_max, shown_page
 from quorate.gateway.schema.response_sizes import (
     AROUND_BYTES_MAX,
     HEADER_BYTES_MAX,
     fitting_count,
     text_bytes_max,
 )
-from quorate.gateway.schema.responses import Count, Id, LargeSize, LeaseToken, Seconds, Time, stored
+from quorate.gateway.schema.responses import stored
 from quorate.gateway.validation.field_types import number
 from quorate.gateway.wire import timestamps, trace_context
 from quorate.gateway.wire.encoding import Stored, pack
-
-
-class LeasedTask(TypedDict):
-    """What a worker needs to start a task, or to continue an earlier attempt."""
-
-    id: Id
-    lease_token: LeaseToken
-    attempt: Count
-    type: str
-    data: object
-    data_bytes: NotRequired[LargeSize]
-    queue: str
-    priority: Count
-    timeout: Seconds | None
-    meta: dict[str, str]
-    traceparent: str | None
-    tracestate: str | None
-    cancel_requested: bool
-    progress: object
-    argument: str | None
-    failed_starts: Count
-    scheduled_for: Time | None
-    waited: Seconds | None
-    deliveries: Annotated[Count, "How often the task was leased, including this lease."]
-    max_attempts: Count
-    tenant: str | None
-    key: str | None
-    steps: Annotated[StepPageResponse | None, "The first page of the task's steps, if it has any."]
-    depends_on: list[Id] | None
-    parent: Id | None
-    replay: Annotated[Count, "The version by which a worker that has it must replay the steps."]
 
 
 def leases_fitting(leases: Sequence[Lease], bytes_max: int) -> int:
@@ -56,11 +26,11 @@ def leases_fitting(leases: Sequence[Lease], bytes_max: int) -> int:
 
 
 # Copying this is much quicker than building so large a dict for each task.
-_EMPTY = cast("LeasedTask", dict.fromkeys(LeasedTask.__annotations__))
+_EMPTY = cast("types.LeasedTask", dict.fromkeys(types.LeasedTask.__annotations__))
 del _EMPTY["data_bytes"]
 
 
-def shown_lease(given: Lease) -> LeasedTask:
+def shown_lease(given: Lease) -> types.LeasedTask:
     shown = _EMPTY.copy()
     shown["id"] = given.task_id
     shown["lease_token"] = given.token

@@ -16,10 +16,12 @@ from typing import NamedTuple
 
 from aiohttp import web
 
+from quorate.cluster.constants import EVENT_KINDS, KEY_EVENT_KINDS
 from quorate.cluster.errors import EventsLost
 from quorate.cluster.replication.event_stream import From, Watch
 from quorate.cluster.state_machine.event_queries import GetEventSpan
-from quorate.cluster.state_machine.events import EVENT_KINDS, KEY_EVENT_KINDS, Event, Position
+from quorate.cluster.state_machine.events import Event, Position
+from quorate.gateway import types
 from quorate.gateway.access.callers import Caller
 from quorate.gateway.access.permits import current_caller, unchanged, while_allowed
 from quorate.gateway.access.roles import READ
@@ -61,7 +63,7 @@ class EventFilter(NamedTuple):
         return event.queue is not None and self.caller.may_use(event.queue)
 
 
-def event(happened: Event, cluster_prefix: str) -> dict[str, object]:
+def event(happened: Event, cluster_prefix: str) -> types.Event:
     """Convert the event *happened* to its API form. Fields that do not apply are null.
 
     `time` is cluster time, in milliseconds.

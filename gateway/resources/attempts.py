@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from functools import partial
 from itertools import accumulate
-from typing import Annotated, Literal, NotRequired, TypedDict
 
 from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily, Metric
 
@@ -31,6 +30,7 @@ from quorate.cluster.state_machine.tasks.commands import (
     Report,
 )
 from quorate.cluster.state_machine.tasks.queries import ListDurations
+from quorate.gateway import types
 from quorate.gateway.access.roles import WORK
 from quorate.gateway.resources import polls
 from quorate.gateway.resources.tasks import TASK_ID
@@ -39,7 +39,7 @@ from quorate.gateway.routing.calls import Body, BodyParser, Call
 from quorate.gateway.routing.resource import CALL, OWN_QUEUES, Feature, Resource, members_of
 from quorate.gateway.schema import problems
 from quorate.gateway.schema.outcomes import write_headers
-from quorate.gateway.schema.responses import Id, LargeSize, Reply, Status, stored
+from quorate.gateway.schema.responses import Reply, stored
 from quorate.gateway.server.service import Service
 from quorate.gateway.server.uploads import owner
 from quorate.gateway.submitting.submissions import bounded, check_null
@@ -244,21 +244,6 @@ def _batch_of(body: Body) -> CompleteBatch:
     return CompleteBatch(problems.parse(COMPLETIONS, body.value)[RESULTS], body.written_in.value)
 
 
-class SettledResponse(TypedDict):
-    success: Literal[True]
-    task_id: Id
-    status: Status
-    duplicate: NotRequired[
-        Annotated[Literal[True], "The outcome was reported before; this request changed nothing."]
-    ]
-    result: NotRequired[Annotated[object, "On a repeated completion: the stored result."]]
-    result_bytes: NotRequired[LargeSize]
-
-
-class CompletionsResponse(TypedDict):
-    refused: Sequence[object]
-
-
 @resource.route(
     "POST",
     "/{id}/complete",
@@ -268,7 +253,7 @@ class CompletionsResponse(TypedDict):
     body=BodyParser(COMPLETION, _result_of, stored=RESULT.name, takes_large=True, uses_rules=True),
     problems=[*LEASE_PROBLEMS, "upload_unknown", "upgrade_pending", "cluster_full"],
 )
-async def complete(call: Call, task_id: str, given: tuple[_Value, bool]) -> Reply[SettledResponse]:
+async def complete(call: Call, task_id: str, given: tuple[_Value, bool]) -> Reply[types.Settled]:
     """Complete a task with its result."""
     result, is_uploaded = given
     if is_uploaded:
@@ -295,7 +280,7 @@ async def complete(call: Call, task_id: str, given: tuple[_Value, bool]) -> Repl
     body=BodyParser(COMPLETIONS, _batch_of),
     since=Feature("complete_batch", BATCHES_FROM),
 )
-async def complete_batch(call: Call, command: CompleteBatch) -> Reply[CompletionsResponse]:
+async def complete_batch(call: Call, command: CompleteBatch) -> Reply[types.Completions]:
     """Store the results of several tasks."""
     committed = await call.service.propose(command)
     return Reply({"refused": list(committed.reply.refused)}, headers=write_headers(committed))
@@ -310,7 +295,7 @@ async def complete_batch(call: Call, command: CompleteBatch) -> Reply[Completion
     body=BodyParser(FAILURE, _failure_of, uses_rules=True),
     problems=[*LEASE_PROBLEMS, "limit_unused", "limit_unknown", "upgrade_pending"],
 )
-async def fail(call: Call, task_id: str, failure: _Failure) -> Reply[SettledResponse]:
+async def fail(call: Call, task_id: str, failure: _Failure) -> Reply[types.Settled]:
     """Report that an attempt failed, or that the task should run again later."""
     command = failure(task_id)
     if command.chooses_retry:
@@ -329,7 +314,7 @@ async def fail(call: Call, task_id: str, failure: _Failure) -> Reply[SettledResp
     body=members_of(HAND_BACK),
     problems=LEASE_PROBLEMS,
 )
-async def release(call: Call, task_id: str, body: Members) -> Reply[SettledResponse]:
+async def release(call: Call, task_id: str, body: Members) -> Reply[types.Settled]:
     """Return an unfinished task to its queue; the attempt does not count."""
     return settled(await call.service.propose(Release(task_id, body[LEASE_TOKEN])))
 
@@ -343,18 +328,18 @@ async def release(call: Call, task_id: str, body: Members) -> Reply[SettledRespo
     body=BodyParser(REPORT, _progress_of, stored=PROGRESS.name),
     problems=[*LEASE_PROBLEMS, "cluster_full"],
 )
-async def progress(call: Call, task_id: str, report: _Value) -> Reply[SettledResponse]:
+async def progress(call: Call, task_id: str, report: _Value) -> Reply[types.Settled]:
     """Report the progress of a running task."""
     return settled(await call.service.propose(Report(task_id, *report)))
 
 
-def settled(committed: Committed[Accepted]) -> Reply[SettledResponse]:
+def settled(committed: Committed[Accepted]) -> Reply[types.Settled]:
     """The response to a worker's report."""
     accepted = committed.reply
-    answer: SettledResponse = {
+    answer: types.Settled = {
         "success": True,
         "task_id": accepted.task_id,
-        "status": str(accepted.status),
+        "status": accepted.status.value,
     }
     if accepted.is_duplicate:
         answer["duplicate"] = True

@@ -8,19 +8,18 @@ repeated request for it succeeds.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
-from typing import Annotated, Literal, NotRequired, TypedDict, cast
+from typing import cast
 
 from quorate.cluster.replication.log_reader import EntryView
 from quorate.cluster.replication.newcomer import Joining
-from quorate.cluster.replication.status import MemberStatus, Role
+from quorate.cluster.replication.status import MemberStatus
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Committed
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.tasks.queries import GetCounts
-from quorate.gateway import time_slices
+from quorate.gateway import time_slices, types
 from quorate.gateway.access.permits import current_caller
 from quorate.gateway.access.roles import ADMIN, ALL, OPEN, READ
-from quorate.gateway.responses.trouble import ShownTrouble, as_allowed, shown_trouble
+from quorate.gateway.responses.trouble import as_allowed, shown_trouble
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import (
     ALL_QUEUES,
@@ -35,16 +34,8 @@ from quorate.gateway.schema.outcomes import succeeded
 from quorate.gateway.schema.problems import RETRY_LATER, Problem
 from quorate.gateway.schema.queries import IGNORED_QUERY, STALE, WAIT_SECONDS_MAX
 from quorate.gateway.schema.responses import (
-    ClusterTime,
-    Count,
     Reply,
-    Seconds,
-    SuccessResponse,
-    Time,
-    one_of,
 )
-from quorate.gateway.server.history import HistoryResponse
-from quorate.gateway.server.installation import Protection
 from quorate.gateway.server.member_views import url_of
 from quorate.gateway.server.service import Service
 from quorate.gateway.validation import field_types
@@ -71,98 +62,13 @@ resource = Resource("", key=PathParameter(field_types.name().schema, _read_membe
 
 # This node's view.
 
-_Role = Annotated[str, one_of(Role)]
-
-
-class HealthResponse(TypedDict):
-    status: Literal["healthy", "unhealthy"]
-    gateway: str
-    workers: Count
-    pending_tasks: Count
-    completed_tasks: Count
-    timestamp: Time
-    leader: str | None
-    term: Count
-
-
-class _ShownMember(TypedDict):
-    id: str
-    raft: str
-    http: str | None
-    role: _Role | None
-    match_index: Count | None
-    last_contact: Seconds | None
-    reachable: bool
-    waits_for: list[str]
-    disk_bytes_max: Count | None
-
-
-class _ShownJoining(TypedDict):
-    id: str
-    copied_bytes: Count
-    match_index: Count
-
-
-class ClusterResponse(TypedDict):
-    node_id: str
-    role: _Role
-    term: Count
-    leader: str | None
-    commit_index: Count
-    applied_index: Count
-    members: list[_ShownMember]
-    joining: Annotated[_ShownJoining | None, "On the leader: the new node that is catching up."]
-    quorum: bool
-    state_hash: str
-    cluster_time: ClusterTime
-    version: str
-    rules: Count
-    upgrade_pending: bool
-    maintenance: Annotated[bool, "Whether the cluster is in maintenance mode."]
-    refused_types: Count
-    clock_error: float
-    state_bytes: Count
-    state_bytes_max: Count | None
-    unfinished_bytes: Count
-    unfinished_bytes_max: Count | None
-    stored_bytes: Count
-    stored_bytes_max: Count | None
-    unfinished_stored_bytes: Count
-    unfinished_stored_bytes_max: Count | None
-    disk_bytes: Count
-    disk_bytes_max: Count | None
-    disk_free_bytes: Annotated[Count | None, "What the file system of the data can still take."]
-    backup_age_seconds: Seconds | None
-    backup_interval_seconds: Seconds | None
-    certificates: Annotated[dict[str, str], "When each expires, by the option that names its file."]
-    protection: Protection
-    damaged_files: Count
-    lost_backups: Count
-    missing_bodies: Count
-    trouble: ShownTrouble | None
-    heals: Count
-    evidence_files: Count
-    sync_seconds: Seconds | None
-    uptime_seconds: Seconds
-
-
-class _ShownNode(TypedDict):
-    id: str
-    url: str | None
-    cluster: ClusterResponse | None
-    error: str | None
-
-
-class NodesResponse(TypedDict):
-    nodes: list[_ShownNode]
-
 
 @resource.get("/health", roles=READ, scope=OWN_QUEUES, query=IGNORED_QUERY, statuses=[200, 503])
-async def get_health(call: Call) -> Reply[HealthResponse]:
+async def get_health(call: Call) -> Reply[types.Health]:
     """Get a health summary of the cluster, as this node sees it."""
     status = call.service.replica.status()
     counts = (await call.service.read(GetCounts(), STALE)).value
-    page: HealthResponse = {
+    page: types.Health = {
         "status": "healthy" if status.has_quorum else "unhealthy",
         "gateway": status.node_id,
         "workers": counts.workers_active,
@@ -176,18 +82,18 @@ async def get_health(call: Call) -> Reply[HealthResponse]:
 
 
 @resource.get("/cluster", roles=READ, scope=OWN_QUEUES, query=IGNORED_QUERY)
-async def get_cluster(call: Call) -> Reply[ClusterResponse]:
+async def get_cluster(call: Call) -> Reply[types.Cluster]:
     """Get the cluster's members and log positions, as this node sees them."""
     return Reply(_own_view(call.service))
 
 
 @resource.get("/cluster/nodes", roles=READ, scope=OWN_QUEUES)
-async def list_nodes(call: Call) -> Reply[NodesResponse]:
+async def list_nodes(call: Call) -> Reply[types.Nodes]:
     """Get each node's own view of the cluster."""
     replica, own_view = call.service.replica, _own_view(call.service)
-    shown: dict[str, _ShownNode] = {}
+    shown: dict[str, types.Node] = {}
     for id_, url, answer, error in await call.service.member_views.ask():
-        view = cast("ClusterResponse | None", answer)
+        view = cast("types.Cluster | None", answer)
         if view is not None and (trouble := view.get("trouble")):
             view = {**view, "trouble": as_allowed(trouble)}
         shown[id_] = {"id": id_, "url": url, "cluster": view, "error": error}
@@ -198,12 +104,12 @@ async def list_nodes(call: Call) -> Reply[NodesResponse]:
 
 
 @resource.get("/cluster/history", roles=READ, scope=ALL_QUEUES)
-async def get_cluster_history(call: Call) -> Reply[HistoryResponse]:
+async def get_cluster_history(call: Call) -> Reply[types.History]:
     """Get the throughput and the elections of the last hour."""
     return Reply(call.service.recorder.history.shown())
 
 
-def _own_view(service: Service) -> ClusterResponse:
+def _own_view(service: Service) -> types.Cluster:
     """This node's own view of the cluster, and the memory and disk space that it uses."""
     status, usage = service.replica.status(), service.replica.usage()
     installation, backups = service.installation, service.backups
@@ -253,13 +159,13 @@ def _own_view(service: Service) -> ClusterResponse:
     }
 
 
-def _joining(node: Joining | None) -> _ShownJoining | None:
+def _joining(node: Joining | None) -> types.JoiningMember | None:
     if node is None:
         return None
     return {"id": node.id, "copied_bytes": node.copied_bytes, "match_index": node.match_index}
 
 
-def _member(member: MemberStatus, disk_bytes_max: int | None) -> _ShownMember:
+def _member(member: MemberStatus, disk_bytes_max: int | None) -> types.Member:
     return {
         "id": member.id,
         "raft": member.raft,
@@ -300,36 +206,10 @@ LOG_QUERY = queries.query_of(
 )
 
 
-class _ShownEntry(TypedDict):
-    index: Count
-    term: Count
-    time: ClusterTime | None
-    wall_time: Time | None
-    commit_seconds: Annotated[
-        Seconds | None,
-        "How long a majority took to store the entry. Null unless this node appended the entry as "
-        "leader. A leader keeps this value for its last 10,000 entries.",
-    ]
-    commands: Sequence[Mapping[str, object]]
-    events: NotRequired[
-        Annotated[
-            list[dict[str, object]] | None,
-            "With `events=true`: the events that the entry caused; null if the node no longer has "
-            "them.",
-        ]
-    ]
-
-
-class LogPageResponse(TypedDict):
-    entries: list[_ShownEntry]
-    first: Count | None
-    last: Count | None
-
-
 @resource.get(
     "/cluster/log", roles=READ, scope=ALL_QUEUES, query=LOG_QUERY, problems=["entries_gone"]
 )
-async def get_cluster_log(call: Call, query: Members) -> Reply[LogPageResponse]:
+async def get_cluster_log(call: Call, query: Members) -> Reply[types.LogPage]:
     """Read the replicated log, with payloads truncated.
 
     It has only applied entries, and no values of `meta`.
@@ -348,8 +228,10 @@ async def get_cluster_log(call: Call, query: Members) -> Reply[LogPageResponse]:
     return Reply({"entries": shown, "first": raw.first, "last": raw.last})
 
 
-def _shown_entry(view: EntryView, commit_seconds: float | None, *, has_events: bool) -> _ShownEntry:
-    entry: _ShownEntry = {
+def _shown_entry(
+    view: EntryView, commit_seconds: float | None, *, has_events: bool
+) -> types.LogEntry:
+    entry: types.LogEntry = {
         "index": view.index,
         "term": view.term,
         "time": view.cluster_time_ms,
@@ -432,7 +314,7 @@ _CHANGE_PROBLEMS = ("member_unknown", "change_refused")
     body=members_of(MEMBER),
     problems=["change_refused"],
 )
-async def add_member(call: Call, body: Members) -> Reply[SuccessResponse]:
+async def add_member(call: Call, body: Members) -> Reply[types.Success]:
     """Add a running node to the cluster.
 
     It becomes a voter once it has caught up. If that takes longer than a request may wait, repeat
@@ -452,7 +334,7 @@ async def add_member(call: Call, body: Members) -> Reply[SuccessResponse]:
     retry=RetrySafety.NEVER,
     problems=_CHANGE_PROBLEMS,
 )
-async def remove_member(call: Call, node_id: str) -> Reply[SuccessResponse]:
+async def remove_member(call: Call, node_id: str) -> Reply[types.Success]:
     """Remove a node from the cluster."""
     await call.service.replica.remove_member(node_id, timeout_seconds=PROPOSE_TIMEOUT_SECONDS)
     await call.service.note_change("member removed", node_id)
@@ -468,7 +350,7 @@ async def remove_member(call: Call, node_id: str) -> Reply[SuccessResponse]:
     body=members_of(LEADER),
     problems=_CHANGE_PROBLEMS,
 )
-async def change_leader(call: Call, body: Members) -> Reply[SuccessResponse]:
+async def change_leader(call: Call, body: Members) -> Reply[types.Success]:
     """Transfer leadership to another node."""
     await call.service.replica.change_leader(body.get(TO, None))
     await call.service.note_change("leadership transferred", body.get(TO, None))
@@ -484,7 +366,7 @@ async def change_leader(call: Call, body: Members) -> Reply[SuccessResponse]:
     body=EMPTY_BODY,
     problems=["change_refused"],
 )
-async def upgrade_cluster(call: Call) -> Reply[SuccessResponse]:
+async def upgrade_cluster(call: Call) -> Reply[types.Success]:
     """Enable the features of the newest version. After that, no node can run an older version."""
     await call.service.replica.upgrade()
     await call.service.note_change("rules upgraded")
@@ -500,7 +382,7 @@ async def upgrade_cluster(call: Call) -> Reply[SuccessResponse]:
     body=members_of(MISSING),
     problems=_CHANGE_PROBLEMS,
 )
-async def continue_without(call: Call, body: Members) -> Reply[SuccessResponse]:
+async def continue_without(call: Call, body: Members) -> Reply[types.Success]:
     """Let nodes whose disks are older copies vote without a member that is gone for good. Tasks
     that only this member has are lost.
 
@@ -510,7 +392,7 @@ async def continue_without(call: Call, body: Members) -> Reply[SuccessResponse]:
     return _done(call)
 
 
-def _done(call: Call) -> Reply[SuccessResponse]:
+def _done(call: Call) -> Reply[types.Success]:
     """The response to a successful change. This node may not have applied the change yet."""
     status = call.service.replica.status()
     return succeeded(Committed(None, status.applied_index, status.term))
@@ -519,29 +401,11 @@ def _done(call: Call) -> Reply[SuccessResponse]:
 # The caller, and the process.
 
 
-class AccessResponse(TypedDict):
-    needs_token: bool
-    name: str | None
-    roles: list[Annotated[str, one_of(ALL)]]
-    queues: list[str] | None
-    warning: str | None
-
-
-class LifeResponse(TypedDict):
-    status: Literal["alive"]
-
-
-class ReadinessResponse(TypedDict):
-    status: Literal["ready", "not ready"]
-    reason: NotRequired[str]
-    traceback: NotRequired[Annotated[str, "Of the exception at which the node has halted."]]
-
-
 @resource.get("/access", roles=ALL, scope=OWN_QUEUES)
-async def get_access(call: Call) -> Reply[AccessResponse]:
+async def get_access(call: Call) -> Reply[types.Access]:
     """Get the name and permissions of the caller's token."""
     caller, authenticator = current_caller(), call.service.authenticator
-    shown: AccessResponse = {
+    shown: types.Access = {
         "needs_token": not authenticator.is_open,
         "name": None if caller is None else caller.name,
         "roles": [role.value for role in ALL if caller is None or role in caller.roles],
@@ -552,18 +416,18 @@ async def get_access(call: Call) -> Reply[AccessResponse]:
 
 
 @resource.get("/livez", roles=OPEN, scope=OWN_QUEUES, query=IGNORED_QUERY)
-async def livez(_call: Call) -> Reply[LifeResponse]:
+async def livez(_call: Call) -> Reply[types.Life]:
     """Check that the process responds."""
     return Reply({"status": "alive"})
 
 
 @resource.get("/readyz", roles=OPEN, scope=OWN_QUEUES, query=IGNORED_QUERY, statuses=[200, 503])
-async def readyz(call: Call) -> Reply[ReadinessResponse]:
+async def readyz(call: Call) -> Reply[types.Readiness]:
     """Check that the node is up to date and sees a quorum."""
     reason = call.service.readiness.why_not()
     if reason is None:
         return Reply({"status": "ready"})
-    shown: ReadinessResponse = {"status": "not ready", "reason": reason}
+    shown: types.Readiness = {"status": "not ready", "reason": reason}
     if (trouble := call.service.replica.status().trouble) and trouble.traceback:
         shown["traceback"] = trouble.traceback
     return Reply(shown, 503, RETRY_LATER)

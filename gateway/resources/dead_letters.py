@@ -3,25 +3,24 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TypedDict
 
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations.commands import RetryDead
 from quorate.cluster.state_machine.searches.queries import GetStatus, ListDead
 from quorate.cluster.state_machine.tasks.commands import RemoveDead, Retry
-from quorate.gateway import time_slices
+from quorate.gateway import time_slices, types
 from quorate.gateway.access.roles import OPERATE, READ
 from quorate.gateway.resources import searches
-from quorate.gateway.resources.operations import StartedResponse, started
+from quorate.gateway.resources.operations import started
 from quorate.gateway.resources.tasks import TASK_ID, moved
-from quorate.gateway.responses.tasks import MovedTaskResponse, TaskResponse, shown_task
+from quorate.gateway.responses.tasks import shown_task
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import EMPTY_BODY, LOCATION, OWN_QUEUES, Resource, members_of
 from quorate.gateway.schema import queries
 from quorate.gateway.schema.outcomes import read_headers, succeeded
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.queries import FRESH, Reading
-from quorate.gateway.schema.responses import Count, Cursor, Reply, SuccessResponse
+from quorate.gateway.schema.responses import Reply
 from quorate.gateway.validation.fields import Field, Members, Shape
 from quorate.gateway.validation.task_options import check_name, check_type
 from quorate.gateway.wire.ids import new_id
@@ -45,17 +44,10 @@ def _listing_of(members: Members) -> tuple[ListDead, Reading]:
 LISTING = queries.query_of(_listing_of, searches.QUEUE, searches.TYPE, *PAGING.fields)
 
 
-class DeadLetterPageResponse(TypedDict):
-    total: Count
-    tasks: list[TaskResponse]
-    count: Count
-    next: Cursor
-
-
 @resource.get("/failed-tasks", roles=READ, scope=OWN_QUEUES, query=LISTING)
 async def list_dead_letters(
     call: Call, listing: tuple[ListDead, Reading]
-) -> Reply[DeadLetterPageResponse]:
+) -> Reply[types.DeadLetterPage]:
     """List dead letters, oldest first."""
     query, reading = listing
     answered = await searches.page(
@@ -79,7 +71,7 @@ async def list_dead_letters(
     statuses=[202],
     problems=["task_unknown", "not_retryable"],
 )
-async def retry_dead_letter(call: Call, task_id: str) -> Reply[MovedTaskResponse]:
+async def retry_dead_letter(call: Call, task_id: str) -> Reply[types.MovedTask]:
     """Retry a dead letter."""
     task = (await call.service.read(GetStatus(task_id), FRESH)).value
     if task is not None and task.status is not TaskStatus.FAILED:
@@ -95,7 +87,7 @@ async def retry_dead_letter(call: Call, task_id: str) -> Reply[MovedTaskResponse
     retry=RetrySafety.NEVER,
     problems=["task_unknown", "not_removable"],
 )
-async def delete_dead_letter(call: Call, task_id: str) -> Reply[SuccessResponse]:
+async def delete_dead_letter(call: Call, task_id: str) -> Reply[types.Success]:
     """Delete a dead letter permanently."""
     return succeeded(await call.service.propose(RemoveDead(task_id)))
 
@@ -111,7 +103,7 @@ async def delete_dead_letter(call: Call, task_id: str) -> Reply[SuccessResponse]
     problems=["operations_full"],
     response_headers=LOCATION,
 )
-async def retry_dead_letters(call: Call, body: Members) -> Reply[StartedResponse]:
+async def retry_dead_letters(call: Call, body: Members) -> Reply[types.Started]:
     """Retry all dead letters, or those of one queue or type."""
     command = RetryDead(new_id(), queue=body.get(QUEUE, None), type=body.get(TYPE, None))
     return await started(call, command)

@@ -5,11 +5,9 @@ The command line imports this module, so it must not import the server.
 
 from __future__ import annotations
 
-from typing import TypedDict
-
 from quorate.cluster.constants import COUNT_MAX
 from quorate.cluster.state_machine.records.settings import Rate
-from quorate.gateway.schema.responses import Count, Seconds
+from quorate.gateway import types
 from quorate.gateway.validation import field_types
 from quorate.gateway.validation.field_types import Check, number
 from quorate.gateway.validation.fields import Field, Shape
@@ -44,13 +42,7 @@ def _check_rate() -> Check[Rate | None]:
 check_rate = _check_rate()
 
 
-class ShownRate(TypedDict):
-    count: Count
-    seconds: Seconds
-    burst: Count
-
-
-def shown_rate(rate: Rate | None) -> ShownRate | None:
+def shown_rate(rate: Rate | None) -> types.Rate | None:
     """A rate in the form in which requests give it."""
     if rate is None:
         return None

@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal, TypedDict
-
 from prometheus_client.core import Metric
 
-from quorate.cluster.constants import PAUSED_TENANTS_MAX
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, ResumeLimit, SetLimit
 from quorate.cluster.state_machine.flow_control.queries import (
     GetLimit,
@@ -17,11 +14,11 @@ from quorate.cluster.state_machine.flow_control.queries import (
 from quorate.cluster.state_machine.owners.disowning import Kind
 from quorate.cluster.state_machine.records.settings import LimitSettings
 from quorate.cluster.state_machine.rule_versions import FLOW_CONTROL_FROM
+from quorate.gateway import types
 from quorate.gateway.access.permits import current_caller
 from quorate.gateway.access.roles import OPERATE, READ
 from quorate.gateway.resources import owners
-from quorate.gateway.resources.flow_control import ShownRate, check_maximum, check_rate, shown_rate
-from quorate.gateway.resources.owners import ShownOwners
+from quorate.gateway.resources.flow_control import check_maximum, check_rate, shown_rate
 from quorate.gateway.routing.calls import Body, BodyParser, Call
 from quorate.gateway.routing.resource import (
     ALL_QUEUES,
@@ -35,7 +32,7 @@ from quorate.gateway.schema import metrics, problems, queries
 from quorate.gateway.schema.outcomes import known, read_headers, succeeded, write_headers
 from quorate.gateway.schema.queries import READING, PageRequest, Reading
 from quorate.gateway.schema.response_sizes import AROUND_BYTES_MAX, fitting_count, text_bytes_max
-from quorate.gateway.schema.responses import Count, Cursor, Id, Reply, SuccessResponse, Time
+from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server.service import Service
 from quorate.gateway.validation import field_types
 from quorate.gateway.validation.field_types import Schema
@@ -96,50 +93,8 @@ def _command_of(body: Body) -> SetLimit:
     )
 
 
-class LimitResponse(TypedDict):
-    name: str
-    concurrency: Count | None
-    rate: ShownRate | None
-    per: Literal["tenant"] | None
-    in_use: Annotated[Count, "Units of this limit that running tasks use, summed over all tenants."]
-    waiting: Annotated[
-        Count,
-        "Pending tasks that list this limit, unless they wait for a key. With tasks of many "
-        "thousand tenants, only a part is counted.",
-    ]
-    paused_until: Annotated[
-        Time | None,
-        "The end of the pause that a handler has asked for. With `per`, this is the pause of the "
-        "tasks without a tenant.",
-    ]
-    paused_tenants: Annotated[
-        dict[str, Time],
-        f"With `per`: the first {PAUSED_TENANTS_MAX} paused tenants by name, and the end of each "
-        "pause. Empty for a token that is limited to queues.",
-    ]
-    pauses: Annotated[Count, "Number of pauses: 1 at most, or with `per` 1 for each tenant."]
-    owners: ShownOwners
-
-
-class _UnknownLimit(TypedDict):
-    name: str
-    queue: str
-    task_id: Annotated[Id, "The latest task of the queue that started without the limit."]
-    type: Annotated[str, "The type of that task."]
-
-
-class LimitPageResponse(TypedDict):
-    limits: list[LimitResponse]
-    count: Count
-    next: Cursor
-    unknown: Annotated[
-        list[_UnknownLimit],
-        "Limits that do not exist, but that tasks have named in the last ten minutes.",
-    ]
-
-
 @resource.get("", roles=READ, scope=OWN_QUEUES, query=PAGING.query)
-async def list_limits(call: Call, page: PageRequest[str]) -> Reply[LimitPageResponse]:
+async def list_limits(call: Call, page: PageRequest[str]) -> Reply[types.LimitPage]:
     """List the limits."""
     answered = await call.service.read(ListLimits(page.limit, page.cursor), page.reading)
     sizes = map(_bytes_max, answered.value.limits)
@@ -147,7 +102,7 @@ async def list_limits(call: Call, page: PageRequest[str]) -> Reply[LimitPageResp
         answered = await call.service.read(ListLimits(count, page.cursor), page.reading)
     uses = (await call.service.read_after(ListUnknownLimits(), answered.index)).value
     limits = [_shown(view) for view in answered.value.limits]
-    unknown: list[_UnknownLimit] = [
+    unknown: list[types.UnknownLimit] = [
         {"name": use.name, "queue": use.queue, "task_id": use.task_id, "type": use.type}
         for use in uses
     ]
@@ -163,7 +118,7 @@ async def list_limits(call: Call, page: PageRequest[str]) -> Reply[LimitPageResp
 
 
 @resource.get("/{name}", roles=READ, scope=OWN_QUEUES, query=READING, problems=["limit_unknown"])
-async def get_limit(call: Call, name: str, reading: Reading) -> Reply[LimitResponse]:
+async def get_limit(call: Call, name: str, reading: Reading) -> Reply[types.Limit]:
     """Get a limit, and how much of it is in use."""
     answered = await call.service.read(GetLimit(name), reading)
     headers = read_headers(answered, reading)
@@ -180,7 +135,7 @@ async def get_limit(call: Call, name: str, reading: Reading) -> Reply[LimitRespo
     statuses=[200, 201],
     problems=["limits_full", *owners.PROBLEMS],
 )
-async def set_limit(call: Call, name: str, command: SetLimit) -> Reply[LimitResponse]:
+async def set_limit(call: Call, name: str, command: SetLimit) -> Reply[types.Limit]:
     """Create or replace a limit. It applies to all tasks that list it in their `limits`."""
     await owners.check_rules(call, command.owners)
     if command.only_if_missing:
@@ -200,7 +155,7 @@ async def set_limit(call: Call, name: str, command: SetLimit) -> Reply[LimitResp
     retry=RetrySafety.NEVER,
     problems=["limit_unknown"],
 )
-async def delete_limit(call: Call, name: str) -> Reply[SuccessResponse]:
+async def delete_limit(call: Call, name: str) -> Reply[types.Success]:
     """Delete a limit. Tasks that list it in their `limits` are no longer restricted by it."""
     return succeeded(await call.service.propose(DeleteLimit(name)))
 
@@ -214,7 +169,7 @@ async def delete_limit(call: Call, name: str) -> Reply[SuccessResponse]:
     body=members_of(Shape("LimitResumption", TENANT)),
     problems=["limit_unknown"],
 )
-async def resume_limit(call: Call, name: str, body: Members) -> Reply[LimitResponse]:
+async def resume_limit(call: Call, name: str, body: Members) -> Reply[types.Limit]:
     """End the pauses of a limit now. Tasks that wait for their own retry keep their time."""
     committed = await call.service.propose(ResumeLimit(name, body.get(TENANT, None)))
     view = (await call.service.read_after(GetLimit(name), committed.index)).value
@@ -232,7 +187,7 @@ async def resume_limit(call: Call, name: str, body: Members) -> Reply[LimitRespo
     since=owners.FEATURE,
     problems=["limit_unknown"],
 )
-async def disown_limit(call: Call, name: str, body: Members) -> Reply[owners.DisownedResponse]:
+async def disown_limit(call: Call, name: str, body: Members) -> Reply[types.Disowned]:
     """Remove owners from a limit. If they were its last, the limit is deleted."""
     return await owners.disown(call, Kind.LIMIT, name, body)
 
@@ -275,7 +230,7 @@ def _bytes_max(view: LimitView) -> int:
     return AROUND_BYTES_MAX + owners.bytes_max(view.owners) + tenants
 
 
-def _shown(view: LimitView) -> LimitResponse:
+def _shown(view: LimitView) -> types.Limit:
     settings, caller = view.settings, current_caller()
     # The tenants may be those of queues that the caller must not see.
     tenants = () if caller is not None and caller.is_limited else view.paused_tenants

@@ -5,8 +5,6 @@ A change that has already been made succeeds, and keeps its first reason.
 
 from __future__ import annotations
 
-from typing import Annotated, TypedDict
-
 from prometheus_client.core import Metric
 
 from quorate.cluster.state_machine.commands import Command, Noted, Refused
@@ -15,13 +13,14 @@ from quorate.cluster.state_machine.maintenance.part import GetMaintenance, Maint
 from quorate.cluster.state_machine.maintenance.refused_types import AcceptType, RefuseType
 from quorate.cluster.state_machine.records.maintenance import Stop
 from quorate.cluster.state_machine.rule_versions import MAINTENANCE_FROM
+from quorate.gateway import types
 from quorate.gateway.access.roles import ADMIN, READ
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import ALL_QUEUES, EMPTY_BODY, Feature, Resource, members_of
 from quorate.gateway.schema import metrics
 from quorate.gateway.schema.outcomes import after_step, read_headers, write_headers
 from quorate.gateway.schema.queries import READING, Reading
-from quorate.gateway.schema.responses import Reply, Time
+from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server.service import Service
 from quorate.gateway.validation import field_types
 from quorate.gateway.validation.fields import Field, Members, Shape
@@ -39,23 +38,8 @@ REASON = Field(
 TYPE = Field("type", check_type, "The task type.", is_required=True)
 
 
-class _ShownStop(TypedDict):
-    since: Time
-    reason: str | None
-    by: Annotated[str | None, "The name of the operator's token."]
-
-
-class _RefusedType(_ShownStop):
-    type: str
-
-
-class MaintenanceResponse(TypedDict):
-    mode: Annotated[_ShownStop | None, "Null while the maintenance mode is off."]
-    refused_types: list[_RefusedType]
-
-
 @resource.get("", roles=READ, scope=ALL_QUEUES, query=READING)
-async def get_maintenance(call: Call, reading: Reading) -> Reply[MaintenanceResponse]:
+async def get_maintenance(call: Call, reading: Reading) -> Reply[types.Maintenance]:
     """Get the maintenance mode and the refused task types."""
     answered = await call.service.read(GetMaintenance(), reading)
     return Reply(_shown(answered.value), headers=read_headers(answered, reading))
@@ -69,7 +53,7 @@ async def get_maintenance(call: Call, reading: Reading) -> Reply[MaintenanceResp
     retry=RetrySafety.ALWAYS,
     body=members_of(Shape("MaintenanceReason", REASON)),
 )
-async def begin_maintenance(call: Call, body: Members) -> Reply[MaintenanceResponse]:
+async def begin_maintenance(call: Call, body: Members) -> Reply[types.Maintenance]:
     """Turn the maintenance mode on: hold timers, leases, upkeep and submissions."""
     return await _changed(call, BeginMaintenance(body.get(REASON, None)))
 
@@ -77,7 +61,7 @@ async def begin_maintenance(call: Call, body: Members) -> Reply[MaintenanceRespo
 @resource.route(
     "POST", "/end", roles=ADMIN, scope=ALL_QUEUES, retry=RetrySafety.ALWAYS, body=EMPTY_BODY
 )
-async def end_maintenance(call: Call) -> Reply[MaintenanceResponse]:
+async def end_maintenance(call: Call) -> Reply[types.Maintenance]:
     """Turn the maintenance mode off. Refused types stay refused."""
     return await _changed(call, EndMaintenance())
 
@@ -91,7 +75,7 @@ async def end_maintenance(call: Call) -> Reply[MaintenanceResponse]:
     body=members_of(Shape("TypeRefusal", TYPE, REASON)),
     problems=["types_full"],
 )
-async def refuse_type(call: Call, body: Members) -> Reply[MaintenanceResponse]:
+async def refuse_type(call: Call, body: Members) -> Reply[types.Maintenance]:
     """Refuse new tasks of a type, with or without the maintenance mode."""
     return await _changed(call, RefuseType(body[TYPE], body.get(REASON, None)))
 
@@ -104,7 +88,7 @@ async def refuse_type(call: Call, body: Members) -> Reply[MaintenanceResponse]:
     retry=RetrySafety.ALWAYS,
     body=members_of(Shape("TypeAcceptance", TYPE)),
 )
-async def accept_type(call: Call, body: Members) -> Reply[MaintenanceResponse]:
+async def accept_type(call: Call, body: Members) -> Reply[types.Maintenance]:
     """Accept new tasks of a refused type again."""
     return await _changed(call, AcceptType(body[TYPE]))
 
@@ -119,19 +103,19 @@ def _metrics(service: Service) -> list[Metric]:
     ]
 
 
-async def _changed(call: Call, command: Command[Noted | Refused]) -> Reply[MaintenanceResponse]:
+async def _changed(call: Call, command: Command[Noted | Refused]) -> Reply[types.Maintenance]:
     committed = await call.service.propose(command)
     with after_step("the change was made"):
         answered = await call.service.read_after(GetMaintenance(), committed.index)
     return Reply(_shown(answered.value), headers=write_headers(committed))
 
 
-def _shown(view: MaintenanceView) -> MaintenanceResponse:
+def _shown(view: MaintenanceView) -> types.Maintenance:
     return {
         "mode": None if view.mode is None else _stop(view.mode),
         "refused_types": [{"type": type_, **_stop(stop)} for type_, stop in view.refused_types],
     }
 
 
-def _stop(stop: Stop) -> _ShownStop:
+def _stop(stop: Stop) -> types.Stop:
     return {"since": timestamps.written(stop.since_ms), "reason": stop.reason, "by": stop.by}

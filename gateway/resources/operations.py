@@ -5,8 +5,6 @@ The request that starts an operation gets its id. A finished operation can be re
 
 from __future__ import annotations
 
-from typing import Annotated, NotRequired, TypedDict
-
 from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.operations.bulk_operations import unknown
 from quorate.cluster.state_machine.operations.commands import CancelOperation, Started
@@ -15,46 +13,22 @@ from quorate.cluster.state_machine.operations.queries import (
     ListOperations,
     OperationView,
 )
-from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.rule_versions import MAINTENANCE_FROM
+from quorate.gateway import types
 from quorate.gateway.access.roles import OPERATE, READ
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import EMPTY_BODY, OWN_QUEUES, Feature, Resource, path_id
 from quorate.gateway.schema.outcomes import after_step, read_headers, write_headers
 from quorate.gateway.schema.problems import of_refusal
 from quorate.gateway.schema.queries import READING, Reading
-from quorate.gateway.schema.responses import Count, Id, Reply, one_of
+from quorate.gateway.schema.responses import Reply
 from quorate.gateway.wire.retry_safety import RetrySafety
 
 resource = Resource("/operations", key=path_id("operation_unknown"))
 
 
-class OperationResponse(TypedDict):
-    id: Id
-    kind: Annotated[str, one_of(OperationKind)]
-    queue: str | None
-    type: str | None
-    done: Count
-    total: Count
-    finished: bool
-    cut_short: NotRequired[
-        Annotated[bool, "Set if a retry ended early because the cluster was full."]
-    ]
-    cancelled: NotRequired[Annotated[bool, "Set if it ended early because it was cancelled."]]
-    held: NotRequired[Annotated[bool, "Set while it waits for the end of the maintenance mode."]]
-    by: NotRequired[Annotated[str, "The name of the token that started it."]]
-
-
-class OperationsResponse(TypedDict):
-    operations: list[OperationResponse]
-
-
-class StartedResponse(TypedDict):
-    operation: Id
-
-
 @resource.get("", roles=READ, scope=OWN_QUEUES, query=READING)
-async def list_operations(call: Call, reading: Reading) -> Reply[OperationsResponse]:
+async def list_operations(call: Call, reading: Reading) -> Reply[types.Operations]:
     """List the unfinished operations, the oldest first. There are 100 at most."""
     answered = await call.service.read(ListOperations(), reading)
     shown = [_shown(view) for view in answered.value]
@@ -62,9 +36,7 @@ async def list_operations(call: Call, reading: Reading) -> Reply[OperationsRespo
 
 
 @resource.get("/{id}", roles=READ, scope=OWN_QUEUES, query=READING, problems=["operation_unknown"])
-async def get_operation(
-    call: Call, operation_id: str, reading: Reading
-) -> Reply[OperationResponse]:
+async def get_operation(call: Call, operation_id: str, reading: Reading) -> Reply[types.Operation]:
     """Get the progress of an operation."""
     answered = await call.service.read(GetOperation(operation_id), reading)
     headers = read_headers(answered, reading)
@@ -83,7 +55,7 @@ async def get_operation(
     since=Feature("cancelling an operation", MAINTENANCE_FROM),
     problems=["operation_unknown"],
 )
-async def cancel_operation(call: Call, operation_id: str) -> Reply[OperationResponse]:
+async def cancel_operation(call: Call, operation_id: str) -> Reply[types.Operation]:
     """Stop an operation. The tasks that it has changed stay changed.
 
     If it had finished already, the response lacks `cancelled`.
@@ -96,7 +68,7 @@ async def cancel_operation(call: Call, operation_id: str) -> Reply[OperationResp
     return Reply(_shown(answered.value), headers=write_headers(committed))
 
 
-async def started(call: Call, command: Command[Started | Refused]) -> Reply[StartedResponse]:
+async def started(call: Call, command: Command[Started | Refused]) -> Reply[types.Started]:
     """Start an operation; the response has its id."""
     committed = await call.service.propose(command)
     operation_id = committed.reply.operation_id
@@ -104,8 +76,8 @@ async def started(call: Call, command: Command[Started | Refused]) -> Reply[Star
     return Reply({"operation": operation_id}, 202, headers)
 
 
-def _shown(view: OperationView) -> OperationResponse:
-    shown: OperationResponse = {
+def _shown(view: OperationView) -> types.Operation:
+    shown: types.Operation = {
         "id": view.id,
         "kind": view.kind.value,
         "queue": view.queue,

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from hashlib import blake2b
-from typing import Annotated, Any, Literal, NamedTuple, TypedDict
+from typing import Any, NamedTuple
 
 from aiohttp import web
 from prometheus_client.core import Metric
@@ -33,18 +33,19 @@ from quorate.cluster.state_machine.records.sources import Source
 from quorate.cluster.state_machine.records.streams import size_of
 from quorate.cluster.state_machine.rule_versions import OUTPUT_FROM
 from quorate.cluster.state_machine.searches.queries import GetTask, TaskView
+from quorate.gateway import types
 from quorate.gateway.access.roles import READ, SUBMIT, WORK
 from quorate.gateway.resources.attempts import LEASE_TOKEN
 from quorate.gateway.resources.polls import WAIT, Poll, cursor_field, poll_of, polling, read_news
 from quorate.gateway.resources.tasks import TASK_ID
-from quorate.gateway.responses.tasks import TaskResponse, shown_task
+from quorate.gateway.responses.tasks import shown_task
 from quorate.gateway.routing.calls import Body, BodyParser, Call, HttpCall
 from quorate.gateway.routing.resource import OWN_QUEUES, Feature, Resource
 from quorate.gateway.schema import metrics, problems, queries
 from quorate.gateway.schema.outcomes import known, read_headers, write_headers
 from quorate.gateway.schema.problems import FieldError, Problem, invalid
 from quorate.gateway.schema.queries import FRESH, READING, Reading
-from quorate.gateway.schema.responses import Count, Reply, Status, Time
+from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server import streams
 from quorate.gateway.server.service import Service
 from quorate.gateway.validation import field_types
@@ -135,11 +136,6 @@ def _batch_of(members: Members, values: tuple[bytes, ...], name: str) -> _Batch:
     return members[LEASE_TOKEN], members[OFFSET], values
 
 
-class AppendedResponse(TypedDict):
-    success: Literal[True]
-    added: Annotated[Count, "How many of the items were new."]
-
-
 @resource.route(
     "POST",
     "/{id}/output",
@@ -149,7 +145,7 @@ class AppendedResponse(TypedDict):
     body=BodyParser(EMISSION, _emission_of),
     problems=["task_unknown", "lease_lost"],
 )
-async def emit(call: Call, task_id: str, emission: _Emission) -> Reply[AppendedResponse]:
+async def emit(call: Call, task_id: str, emission: _Emission) -> Reply[types.Appended]:
     """Append values to the output of a running task."""
     committed = await call.service.propose(Emit(task_id, *emission.batch, steps=emission.steps))
     call.service.measures.output_values += committed.reply.added
@@ -166,34 +162,20 @@ async def emit(call: Call, task_id: str, emission: _Emission) -> Reply[AppendedR
     body=BodyParser(LOGGED, _logged_of),
     problems=["task_unknown", "lease_lost"],
 )
-async def keep_logs(call: Call, task_id: str, batch: _Batch) -> Reply[AppendedResponse]:
+async def keep_logs(call: Call, task_id: str, batch: _Batch) -> Reply[types.Appended]:
     """Append lines to the logs of a running task."""
     return _appended(await call.service.propose(KeepLogs(task_id, *batch)))
 
 
-def _appended(committed: Committed[Appended]) -> Reply[AppendedResponse]:
+def _appended(committed: Committed[Appended]) -> Reply[types.Appended]:
     return Reply({"success": True, "added": committed.reply.added}, 200, write_headers(committed))
 
 
 # Reading the logs.
 
 
-class _Line(TypedDict):
-    time: Time
-    attempt: Count
-    run: Annotated[Count, "Which run has logged it. One attempt may have several runs."]
-    level: str
-    logger: str
-    message: str
-
-
-class LogsResponse(TypedDict):
-    lines: list[_Line]
-    dropped: Annotated[Count, "How many older lines are no longer kept."]
-
-
 @resource.get("/{id}/logs", roles=READ, scope=OWN_QUEUES, query=READING, problems=["task_unknown"])
-async def get_task_logs(call: Call, task_id: str, reading: Reading) -> Reply[LogsResponse]:
+async def get_task_logs(call: Call, task_id: str, reading: Reading) -> Reply[types.Logs]:
     """Get the newest 64 KiB of what a task's runs have logged, if their workers keep logs."""
     answered = await call.service.read(GetLogs(task_id), reading)
     headers = read_headers(answered, reading)
@@ -202,7 +184,7 @@ async def get_task_logs(call: Call, task_id: str, reading: Reading) -> Reply[Log
     return Reply({"lines": lines, "dropped": logs.dropped}, headers=headers)
 
 
-def _shown_line(packed: bytes) -> _Line:
+def _shown_line(packed: bytes) -> types.LogLine:
     values: Any = decode_stored(packed, Format.MSGPACK)
     time_ms, attempt, level, logger, message, run = values
     return {
@@ -222,11 +204,6 @@ CHANGE_CURSOR = cursor_field(
 )
 
 
-class TaskChangeResponse(TypedDict):
-    task: TaskResponse
-    next: Annotated[str, "It differs from `cursor` if status, progress or steps have changed."]
-
-
 @resource.get(
     "/{id}/watch",
     roles=READ + SUBMIT,
@@ -234,7 +211,7 @@ class TaskChangeResponse(TypedDict):
     query=polling(CHANGE_CURSOR),
     problems=["task_unknown"],
 )
-async def watch_task(call: Call, task_id: str, poll: Poll) -> Reply[TaskChangeResponse]:
+async def watch_task(call: Call, task_id: str, poll: Poll) -> Reply[types.TaskChange]:
     """Get a task, or wait until its status, its progress or its steps change."""
     answered = await read_news(
         call.service, task_id, GetTask(task_id), poll, lambda now: _version_of(now) != poll.cursor
@@ -282,26 +259,6 @@ _OUTPUT_QUERY = queries.query_of(
 STREAM_WAIT_SECONDS = 5.0
 
 
-class _Item(TypedDict):
-    run: Annotated[Count, "Which run has emitted the value: the task's `deliveries` at that time."]
-    step: Annotated[str | None, "The step whose function has emitted the value."]
-    value: object
-
-
-class OutputResponse(TypedDict):
-    items: list[_Item]
-    next: Annotated[str, "The cursor after these items. It is valid on every node."]
-    status: Annotated[
-        Status,
-        "The task's status at `next`. It is `processing` while more items follow, so the output is "
-        "complete when the status is final.",
-    ]
-    restarted: Annotated[
-        bool, "A new run has replaced the values before `cursor`: discard them, then use `items`."
-    ]
-    rewound: Annotated[Count, "With `replace=newest`: discard this many values before `cursor`."]
-
-
 async def _follow_output(request: web.Request, service: Service) -> web.StreamResponse:
     """Stream the output until the task ends. After any error, the reader reconnects."""
     poll, rewinds = _OUTPUT_QUERY.parse(HttpCall(service, request).query)
@@ -336,13 +293,13 @@ async def _follow_output(request: web.Request, service: Service) -> web.StreamRe
     problems=["task_unknown", "output_gone", "upgrade_pending"],
     events=_follow_output,
 )
-async def get_task_output(call: Call, task_id: str, reader: _Reader) -> Reply[OutputResponse]:
+async def get_task_output(call: Call, task_id: str, reader: _Reader) -> Reply[types.Output]:
     """Get the values that a task has emitted, or wait for the next ones.
 
     With `Accept: text/event-stream`, the values are streamed until the task ends.
     """
     page, headers = await _page(call.service, task_id, reader)
-    output: OutputResponse = {
+    output: types.Output = {
         "items": _items(page),
         "next": _written(page.next),
         "status": page.status.value,
@@ -393,7 +350,7 @@ def _has_news(page: OutputPage) -> bool:
     )
 
 
-def _items(page: OutputPage) -> list[_Item]:
+def _items(page: OutputPage) -> list[types.OutputItem]:
     sources = page.sources or [Source(None, page.run, 0)] * len(page.values)
     return [
         {"run": source.run, "step": source.step, "value": Stored(value, Format.MSGPACK)}

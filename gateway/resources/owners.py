@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Annotated, TypedDict
-
 from quorate.cluster.state_machine.owners.disowning import Disown, Kind
 from quorate.cluster.state_machine.records.owners import OWNERS_MAX, Owners
 from quorate.cluster.state_machine.rule_versions import OWNERS_FROM
+from quorate.gateway import types
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import Feature, members_of
 from quorate.gateway.schema.outcomes import write_headers
@@ -30,13 +29,6 @@ OWNERS = Field(
 LEAVING = Field("owners", _check_owners, "The owners to remove.", is_required=True)
 DISOWNING = members_of(Shape("Disowning", LEAVING))
 
-ShownOwners = Annotated[list[str], "The modules that declare it: see `quorate apply`."]
-
-
-class DisownedResponse(TypedDict):
-    owners: Annotated[list[str], "The owners that are left."]
-    deleted: Annotated[bool, "Whether this request removed the last owner."]
-
 
 async def check_rules(call: Call, owners: Owners) -> None:
     """Refuse *owners* until the cluster's rules record them."""
@@ -44,7 +36,7 @@ async def check_rules(call: Call, owners: Owners) -> None:
         await call.service.check_rules(FEATURE.first_version, FEATURE.name)
 
 
-async def disown(call: Call, kind: Kind, name: str, body: Members) -> Reply[DisownedResponse]:
+async def disown(call: Call, kind: Kind, name: str, body: Members) -> Reply[types.Disowned]:
     """Remove the owners that *body* names from an item."""
     committed = await call.service.propose(Disown(kind, name, body[LEAVING]))
     left, is_deleted = committed.reply

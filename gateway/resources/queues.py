@@ -6,7 +6,7 @@ Queues need not be created: any valid name is a queue.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Annotated, TypedDict
+from typing import cast
 
 from prometheus_client.core import GaugeMetricFamily, Metric
 
@@ -20,12 +20,11 @@ from quorate.cluster.state_machine.rule_versions import FLOW_CONTROL_FROM
 from quorate.cluster.state_machine.scheduling.commands import PauseQueue, ResumeQueue
 from quorate.cluster.state_machine.scheduling.queries import GetQueue, ListQueues, QueueView
 from quorate.cluster.state_machine.tasks.queries import GetCounts
-from quorate.gateway import time_slices
+from quorate.gateway import time_slices, types
 from quorate.gateway.access.roles import OPERATE, READ
 from quorate.gateway.resources import owners
-from quorate.gateway.resources.flow_control import ShownRate, check_maximum, check_rate, shown_rate
-from quorate.gateway.resources.operations import StartedResponse, started
-from quorate.gateway.resources.owners import ShownOwners
+from quorate.gateway.resources.flow_control import check_maximum, check_rate, shown_rate
+from quorate.gateway.resources.operations import started
 from quorate.gateway.routing.calls import Body, BodyParser, Call
 from quorate.gateway.routing.resource import (
     EMPTY_BODY,
@@ -45,13 +44,7 @@ from quorate.gateway.schema.response_sizes import (
     text_bytes_max,
 )
 from quorate.gateway.schema.responses import (
-    Count,
-    Cursor,
-    Keywords,
     Reply,
-    Seconds,
-    SuccessResponse,
-    schema_of,
 )
 from quorate.gateway.server.measurements import OTHER
 from quorate.gateway.server.service import Service
@@ -130,44 +123,8 @@ def _command_of(body: Body) -> SetQueue:
     return SetQueue(body.call.path["name"], settings, owners=members[owners.OWNERS])
 
 
-class _ShownSettings(TypedDict):
-    max_concurrency: Count | None
-    rate: ShownRate | None
-    max_length: Count | None
-    weight: Count
-    tenant_concurrency: Count | None
-    tenant_rate: ShownRate | None
-    tenant_weights: dict[str, Count]
-
-
-_COUNTS = {status.value: schema_of(Count) for status in TaskStatus}
-
-
-class QueueResponse(TypedDict):
-    name: str
-    paused: bool
-    depth: Annotated[dict[str, object], Keywords(properties=_COUNTS, required=list(_COUNTS))]
-    dead_letters: Annotated[Count, "The failed tasks that are not children of other tasks."]
-    oldest_seconds: Seconds | None
-    submitted_per_second: Seconds | None
-    completed_per_second: Seconds | None
-    # The next four fields repeat values from `settings`, because old clients read them here.
-    max_concurrency: Count | None
-    rate_per_second: Seconds | None
-    max_length: Count | None
-    weight: Count
-    settings: _ShownSettings
-    owners: ShownOwners
-
-
-class QueuePageResponse(TypedDict):
-    queues: list[QueueResponse]
-    count: Count
-    next: Cursor
-
-
 @resource.get("", roles=READ, scope=OWN_QUEUES, query=PAGING.query)
-async def list_queues(call: Call, page: PageRequest[str]) -> Reply[QueuePageResponse]:
+async def list_queues(call: Call, page: PageRequest[str]) -> Reply[types.QueuePage]:
     """List the queues that have tasks or settings, or are paused."""
     answered = await call.service.read(ListQueues(page.limit, page.cursor), page.reading)
     count = fitting_count(map(_bytes_max, answered.value.queues))
@@ -181,7 +138,7 @@ async def list_queues(call: Call, page: PageRequest[str]) -> Reply[QueuePageResp
 
 
 @resource.get("/{name}", roles=READ, scope=OWN_QUEUES, query=READING)
-async def get_queue(call: Call, name: str, reading: Reading) -> Reply[QueueResponse]:
+async def get_queue(call: Call, name: str, reading: Reading) -> Reply[types.Queue]:
     """Get a queue. An unused queue name returns an empty queue, not an error."""
     answered = await call.service.read(GetQueue(name), reading)
     queue = _shown(call.service, answered.value or _empty(name))
@@ -198,7 +155,7 @@ async def get_queue(call: Call, name: str, reading: Reading) -> Reply[QueueRespo
     since=Feature("settings of queues", FLOW_CONTROL_FROM),
     problems=["queues_full", *owners.PROBLEMS],
 )
-async def set_queue(call: Call, name: str, command: SetQueue) -> Reply[QueueResponse]:
+async def set_queue(call: Call, name: str, command: SetQueue) -> Reply[types.Queue]:
     """Replace all settings of a queue. A setting that is omitted or null is removed."""
     await owners.check_rules(call, command.owners)
     committed = await call.service.propose(command)
@@ -215,7 +172,7 @@ async def set_queue(call: Call, name: str, command: SetQueue) -> Reply[QueueResp
     body=EMPTY_BODY,
     problems=["queues_full"],
 )
-async def pause_queue(call: Call, name: str) -> Reply[SuccessResponse]:
+async def pause_queue(call: Call, name: str) -> Reply[types.Success]:
     """Pause a queue: waiting tasks do not start, running ones continue."""
     return succeeded(await call.service.propose(PauseQueue(name)))
 
@@ -228,7 +185,7 @@ async def pause_queue(call: Call, name: str) -> Reply[SuccessResponse]:
     retry=RetrySafety.ALWAYS,
     body=EMPTY_BODY,
 )
-async def resume_queue(call: Call, name: str) -> Reply[SuccessResponse]:
+async def resume_queue(call: Call, name: str) -> Reply[types.Success]:
     """Resume a paused queue."""
     return succeeded(await call.service.propose(ResumeQueue(name)))
 
@@ -243,7 +200,7 @@ async def resume_queue(call: Call, name: str) -> Reply[SuccessResponse]:
     problems=["operations_full"],
     response_headers=LOCATION,
 )
-async def purge_queue(call: Call, name: str) -> Reply[StartedResponse]:
+async def purge_queue(call: Call, name: str) -> Reply[types.Started]:
     """Remove all waiting tasks from a queue."""
     return await started(call, PurgeQueue(new_id(), name))
 
@@ -257,7 +214,7 @@ async def purge_queue(call: Call, name: str) -> Reply[StartedResponse]:
     body=owners.DISOWNING,
     since=owners.FEATURE,
 )
-async def disown_queue(call: Call, name: str, body: Members) -> Reply[owners.DisownedResponse]:
+async def disown_queue(call: Call, name: str, body: Members) -> Reply[types.Disowned]:
     """Remove owners from a queue. If they were its last, the queue's settings are removed."""
     return await owners.disown(call, Kind.QUEUE, name, body)
 
@@ -319,13 +276,13 @@ def _task_counts(queues: Iterable[QueueView], totals: Mapping[TaskStatus, int]) 
     return tasks
 
 
-def _shown(service: Service, view: QueueView) -> QueueResponse:
+def _shown(service: Service, view: QueueView) -> types.Queue:
     since_ms, now_ms = view.pending_since_ms, service.replica.cluster_now_ms()
     settings, rate = view.settings, view.settings.rate
     return {
         "name": view.name,
         "paused": view.is_paused,
-        "depth": {status.value: count for status, count in view.by_status},
+        "depth": cast("types.QueueDepth", {name.value: count for name, count in view.by_status}),
         "dead_letters": view.dead_letters,
         "oldest_seconds": None if since_ms is None else number(max(0, now_ms - since_ms)),
         "submitted_per_second": service.recorder.rate(view.name, "submitted"),
@@ -339,7 +296,7 @@ def _shown(service: Service, view: QueueView) -> QueueResponse:
     }
 
 
-def _shown_settings(settings: QueueSettings) -> _ShownSettings:
+def _shown_settings(settings: QueueSettings) -> types.QueueSettings:
     """The settings of a queue, as `PUT /queues/{name}` takes them."""
     return {
         "max_concurrency": settings.max_concurrency,

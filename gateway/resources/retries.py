@@ -2,21 +2,21 @@
 
 from __future__ import annotations
 
-from typing import Annotated, NotRequired, TypedDict, cast
+from typing import cast
 
 from quorate.cluster.state_machine.rule_versions import DISCARDED_SIGNALS_FROM, STEPS_FROM
 from quorate.cluster.state_machine.tasks.commands import Retry
 from quorate.cluster.state_machine.workflows.queries import GetLaterSignals
+from quorate.gateway import types
 from quorate.gateway.access.roles import OPERATE, READ
 from quorate.gateway.resources.tasks import TASK_ID, moved
 from quorate.gateway.responses.steps import check_step_name
-from quorate.gateway.responses.tasks import BriefTask, TaskResponse
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import OWN_QUEUES, Resource, members_of
 from quorate.gateway.schema import queries
 from quorate.gateway.schema.outcomes import known, read_headers
 from quorate.gateway.schema.problems import of_refusal
-from quorate.gateway.schema.responses import Named, Reply
+from quorate.gateway.schema.responses import Reply
 from quorate.gateway.validation import field_types
 from quorate.gateway.validation.fields import Field, Members, Shape
 from quorate.gateway.wire.retry_safety import RetrySafety
@@ -34,26 +34,6 @@ SIGNALS = Field(
 AFTER_STEP = Field("from", check_step_name, "The step, as in a retry.", is_required=True)
 
 
-class _Signals(TypedDict):
-    reused_signals: NotRequired[Annotated[list[str], "With `from`: the later signals, if kept."]]
-    discarded_signals: NotRequired[Annotated[list[str], "The later signals, if discarded."]]
-
-
-class RetriedWholeTask(TaskResponse, _Signals):
-    pass
-
-
-class RetriedBriefTask(BriefTask, _Signals):
-    pass
-
-
-RetriedTaskResponse = Annotated[RetriedWholeTask | RetriedBriefTask, Named("RetriedTask")]
-
-
-class LaterSignalsResponse(TypedDict):
-    signals: Annotated[list[str], "The names of their steps, oldest first."]
-
-
 @resource.route(
     "POST",
     "/{id}/retry",
@@ -64,11 +44,11 @@ class LaterSignalsResponse(TypedDict):
     statuses=[202],
     problems=["task_unknown", "not_retryable", "upgrade_pending"],
 )
-async def retry(call: Call, task_id: str, body: Members) -> Reply[RetriedTaskResponse]:
+async def retry(call: Call, task_id: str, body: Members) -> Reply[types.RetriedTask]:
     """Retry a failed, cancelled or expired task. It keeps its completed steps."""
     start, discards = body.get(FROM_STEP, None), body.get(SIGNALS, None) == "discard"
     if start is None:
-        return cast("Reply[RetriedTaskResponse]", await moved(call, Retry(task_id)))
+        return cast("Reply[types.RetriedTask]", await moved(call, Retry(task_id)))
     await call.service.check_rules(STEPS_FROM, "a retry from a step")
     if discards:
         await call.service.check_rules(DISCARDED_SIGNALS_FROM, "discarding signals")
@@ -76,7 +56,7 @@ async def retry(call: Call, task_id: str, body: Members) -> Reply[RetriedTaskRes
     later = (await call.service.read(GetLaterSignals(task_id, start), queries.FRESH)).value
     names = [] if later is None else list(later.names)
     command = Retry(task_id, from_step=start, discards_signals=discards)
-    reply = cast("Reply[RetriedTaskResponse]", await moved(call, command))
+    reply = cast("Reply[types.RetriedTask]", await moved(call, command))
     reply.value["discarded_signals" if discards else "reused_signals"] = names
     return reply
 
@@ -88,9 +68,7 @@ async def retry(call: Call, task_id: str, body: Members) -> Reply[RetriedTaskRes
     query=queries.query_of(lambda members: members, AFTER_STEP, *queries.FRESHNESS),
     problems=["task_unknown"],
 )
-async def get_later_signals(
-    call: Call, task_id: str, query: Members
-) -> Reply[LaterSignalsResponse]:
+async def get_later_signals(call: Call, task_id: str, query: Members) -> Reply[types.LaterSignals]:
     """List the signals that arrived after a step. A retry from that step would reuse them."""
     reading = queries.reading_of(query)
     answered = await call.service.read(GetLaterSignals(task_id, query[AFTER_STEP]), reading)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from itertools import islice
-from typing import Annotated, Literal, NamedTuple, TypedDict, cast
+from typing import NamedTuple, cast
 
 from prometheus_client.core import Metric
 
@@ -30,12 +30,11 @@ from quorate.cluster.state_machine.schedules.queries import (
 )
 from quorate.cluster.state_machine.schedules.records import CatchUp, Definition, Overlap, Timing
 from quorate.cluster.state_machine.schedules.sizes import definition_bytes
-from quorate.gateway import time_slices
+from quorate.gateway import time_slices, types
 from quorate.gateway.access.roles import OPERATE, READ
 from quorate.gateway.resources import owners
-from quorate.gateway.resources.owners import ShownOwners
 from quorate.gateway.responses.options import given_options
-from quorate.gateway.responses.tasks import GONE, StatusOrGone
+from quorate.gateway.responses.tasks import GONE
 from quorate.gateway.routing.calls import Body, BodyParser, Call
 from quorate.gateway.routing.resource import (
     ANY_VERSION,
@@ -52,20 +51,11 @@ from quorate.gateway.schema.outcomes import known, read_headers, succeeded, writ
 from quorate.gateway.schema.queries import FRESH, READING, STALE, PageRequest, Reading
 from quorate.gateway.schema.response_sizes import fitting_count
 from quorate.gateway.schema.responses import (
-    Count,
-    Cursor,
-    Id,
-    Keywords,
-    Named,
     Reply,
-    Seconds,
-    SuccessResponse,
-    Time,
-    one_of,
 )
 from quorate.gateway.server.service import Service
 from quorate.gateway.submitting import submissions
-from quorate.gateway.submitting.routes import SubmittedTaskResponse, submitted_reply
+from quorate.gateway.submitting.routes import submitted_reply
 from quorate.gateway.validation import field_types, task_options
 from quorate.gateway.validation.field_types import Check, number
 from quorate.gateway.validation.fields import Field, Members, Shape
@@ -260,68 +250,11 @@ def _rules(service: Service) -> int:
 # Responses.
 
 
-class _LastRun(TypedDict):
-    at: Time
-    task_id: Id
-    status: StatusOrGone
-
-
-class ScheduleResponse(TypedDict):
-    name: str
-    cron: str | list[str] | None
-    every: Seconds | None
-    timezone: str
-    task: Annotated[
-        dict[str, object],
-        Keywords(required=["type", "data"]),
-        "The task, with the options that were set.",
-    ]
-    overlap: Annotated[str, one_of(Overlap)]
-    catch_up: Annotated[str, one_of(CatchUp)]
-    jitter: Seconds
-    starts_at: Time | None
-    ends_at: Time | None
-    paused: bool
-    note: str | None
-    next: Annotated[list[Time], "The next due times, five at most."]
-    queued: Annotated[
-        Time | None, "Due time of the run that is waiting for the previous task to end."
-    ]
-    backlog: Annotated[Count, "Number of missed runs that still wait to be caught up."]
-    last: _LastRun | None
-    submitted: Annotated[Count, "Number of tasks."]
-    missed: Annotated[Count, "Number of scheduled runs missed because of an outage or a pause."]
-    skipped: Annotated[
-        Count, "Number of scheduled runs skipped because of an earlier task or a refused type."
-    ]
-    owners: ShownOwners
-
-
-class SchedulePageResponse(TypedDict):
-    schedules: list[ScheduleResponse]
-    count: Count
-    next: Cursor
-
-
-class _Change(TypedDict):
-    change: Annotated[
-        Literal["created", "updated", "none"],
-        "What the request changed. `dry_run` returns only this field.",
-    ]
-
-
-class _ScheduleWithChange(ScheduleResponse, _Change):
-    pass
-
-
-ChangedScheduleResponse = Annotated[_ScheduleWithChange | _Change, Named("ChangedSchedule")]
-
-
 # Routes.
 
 
 @resource.get("", roles=READ, scope=OWN_QUEUES, query=PAGING.query)
-async def list_schedules(call: Call, page: PageRequest[str]) -> Reply[SchedulePageResponse]:
+async def list_schedules(call: Call, page: PageRequest[str]) -> Reply[types.SchedulePage]:
     """List the schedules."""
     answered = await call.service.read(ListSchedules(page.limit, page.cursor), page.reading)
     count = fitting_count(
@@ -338,7 +271,7 @@ async def list_schedules(call: Call, page: PageRequest[str]) -> Reply[SchedulePa
 
 
 @resource.get("/{name}", roles=READ, scope=OWN_QUEUES, query=READING, problems=["schedule_unknown"])
-async def get_schedule(call: Call, name: str, reading: Reading) -> Reply[ScheduleResponse]:
+async def get_schedule(call: Call, name: str, reading: Reading) -> Reply[types.Schedule]:
     """Get a schedule."""
     answered = await call.service.read(GetSchedule(name), reading)
     headers = read_headers(answered, reading)
@@ -357,7 +290,7 @@ async def get_schedule(call: Call, name: str, reading: Reading) -> Reply[Schedul
     statuses=[200, 201],
     problems=["upgrade_pending", "id_conflict", "schedules_full", "cluster_full", *owners.PROBLEMS],
 )
-async def put_schedule(call: Call, name: str, put: _Put) -> Reply[ChangedScheduleResponse]:
+async def put_schedule(call: Call, name: str, put: _Put) -> Reply[types.ChangedSchedule]:
     """Create or replace a schedule. Repeating the request changes nothing."""
     service = call.service
     if needed := task_options.rules_needed([put.definition], _rules(service)):
@@ -377,7 +310,7 @@ async def put_schedule(call: Call, name: str, put: _Put) -> Reply[ChangedSchedul
     change = _change(is_new=is_new, is_unchanged=committed.reply.is_duplicate)
     view = (await service.read_after(GetSchedule(name), committed.index)).value
     # The schedule was stored, even if another request has already deleted it.
-    shown: _ScheduleWithChange = {**await _shown(view or _ended(command)), **change}
+    shown: types.ScheduleWithChange = {**await _shown(view or _ended(command)), **change}
     return Reply(shown, 201 if is_new else 200, write_headers(committed))
 
 
@@ -389,7 +322,7 @@ async def put_schedule(call: Call, name: str, put: _Put) -> Reply[ChangedSchedul
     retry=RetrySafety.NEVER,
     problems=["schedule_unknown"],
 )
-async def delete_schedule(call: Call, name: str) -> Reply[SuccessResponse]:
+async def delete_schedule(call: Call, name: str) -> Reply[types.Success]:
     """Delete a schedule. Tasks that the schedule has already submitted are kept."""
     return succeeded(await call.service.propose(DeleteSchedule(name)))
 
@@ -403,7 +336,7 @@ async def delete_schedule(call: Call, name: str) -> Reply[SuccessResponse]:
     body=members_of(PAUSE),
     problems=["schedule_unknown"],
 )
-async def pause_schedule(call: Call, name: str, body: Members) -> Reply[ScheduleResponse]:
+async def pause_schedule(call: Call, name: str, body: Members) -> Reply[types.Schedule]:
     """Pause a schedule: it submits no tasks."""
     return await _changed(call, PauseSchedule(name, body.get(NOTE, None)))
 
@@ -417,7 +350,7 @@ async def pause_schedule(call: Call, name: str, body: Members) -> Reply[Schedule
     body=EMPTY_BODY,
     problems=["schedule_unknown"],
 )
-async def resume_schedule(call: Call, name: str) -> Reply[ScheduleResponse]:
+async def resume_schedule(call: Call, name: str) -> Reply[types.Schedule]:
     """Resume a paused schedule."""
     return await _changed(call, ResumeSchedule(name))
 
@@ -440,7 +373,7 @@ async def resume_schedule(call: Call, name: str) -> Reply[ScheduleResponse]:
     ],
     response_headers=LOCATION,
 )
-async def run_schedule(call: Call, name: str, body: Members) -> Reply[SubmittedTaskResponse]:
+async def run_schedule(call: Call, name: str, body: Members) -> Reply[types.SubmittedTask]:
     """Submit a task of a schedule now, even if the schedule is paused."""
     committed = await call.service.propose(RunSchedule(name, body.get(RUN_ID, "") or new_id()))
     return await submitted_reply(call, committed.reply, committed.index, write_headers(committed))
@@ -456,7 +389,7 @@ async def run_schedule(call: Call, name: str, body: Members) -> Reply[SubmittedT
     since=owners.FEATURE,
     problems=["schedule_unknown"],
 )
-async def disown_schedule(call: Call, name: str, body: Members) -> Reply[owners.DisownedResponse]:
+async def disown_schedule(call: Call, name: str, body: Members) -> Reply[types.Disowned]:
     """Remove owners from a schedule. If they were its last, the schedule is deleted."""
     return await owners.disown(call, Kind.SCHEDULE, name, body)
 
@@ -483,14 +416,14 @@ def _metrics(service: Service) -> list[Metric]:
 
 async def _changed(
     call: Call, command: Command[ScheduleChanged | Refused]
-) -> Reply[ScheduleResponse]:
+) -> Reply[types.Schedule]:
     committed = await call.service.propose(command)
     name, headers = committed.reply.name, write_headers(committed)
     view = (await call.service.read_after(GetSchedule(name), committed.index)).value
     return Reply(await _shown(known(view, "schedule", name, headers)), headers=headers)
 
 
-def _change(*, is_new: bool, is_unchanged: bool) -> _Change:
+def _change(*, is_new: bool, is_unchanged: bool) -> types.ScheduleChange:
     return {"change": "created" if is_new else "none" if is_unchanged else "updated"}
 
 
@@ -530,13 +463,13 @@ def _in_known_encoding(command: PutSchedule, existing: ScheduleView) -> PutSched
     return replace(command, definition=new._replace(payload=old.payload, spec=spec))
 
 
-async def _shown(view: ScheduleView) -> ScheduleResponse:
+async def _shown(view: ScheduleView) -> types.Schedule:
     if _is_unplanned(view):
         return await run_on_thread(_schedule, view)
     return _schedule(view)
 
 
-async def _all_shown(views: Sequence[ScheduleView]) -> list[ScheduleResponse]:
+async def _all_shown(views: Sequence[ScheduleView]) -> list[types.Schedule]:
     shown = []
     for view in views:
         await time_slices.next_step()
@@ -544,7 +477,7 @@ async def _all_shown(views: Sequence[ScheduleView]) -> list[ScheduleResponse]:
     return shown
 
 
-def _schedule(view: ScheduleView) -> ScheduleResponse:
+def _schedule(view: ScheduleView) -> types.Schedule:
     """A schedule as clients get it."""
     definition, last = view.definition, view.last
     timing = definition.timing
@@ -568,7 +501,7 @@ def _schedule(view: ScheduleView) -> ScheduleResponse:
         and {
             "at": timestamps.written(last.occurrence_ms),
             "task_id": last.task_id,
-            "status": last.status or GONE,
+            "status": last.status.value if last.status else GONE,
         },
         "submitted": view.submitted,
         "missed": view.missed,

@@ -11,7 +11,7 @@ import asyncio
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import replace
-from typing import Annotated, Any, NamedTuple, TypedDict, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from quorate.cluster.results import Answered, Consistency
 from quorate.cluster.state_machine.event_queries import GetEventSpan
@@ -29,12 +29,12 @@ from quorate.cluster.state_machine.searches.failures import (
     joined,
 )
 from quorate.cluster.state_machine.searches.queries import CountTasks, DeadPage, ListTasks, TaskPage
-from quorate.gateway import time_slices
+from quorate.gateway import time_slices, types
 from quorate.gateway.access.roles import OPERATE, READ
 from quorate.gateway.resources import workers
-from quorate.gateway.resources.operations import StartedResponse, started
+from quorate.gateway.resources.operations import started
 from quorate.gateway.responses.steps import check_signal_name
-from quorate.gateway.responses.tasks import TaskResponse, shown_task, tasks_fitting
+from quorate.gateway.responses.tasks import shown_task, tasks_fitting
 from quorate.gateway.routing.calls import BodyParser, Call
 from quorate.gateway.routing.resource import LOCATION, OWN_QUEUES, Resource, Route, RouteHandler
 from quorate.gateway.schema import problems, queries
@@ -42,7 +42,7 @@ from quorate.gateway.schema.outcomes import read_headers
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.queries import FRESH, QueryParser, Reading
 from quorate.gateway.schema.response_sizes import ANSWER_BYTES_MAX
-from quorate.gateway.schema.responses import Count, Cursor, Id, Keywords, Named, Reply, Time
+from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server.service import Service
 from quorate.gateway.validation import field_types
 from quorate.gateway.validation.field_types import Check, Schema
@@ -247,36 +247,8 @@ FAILURE_LISTING = QueryParser(
 )
 
 
-class TaskPageResponse(TypedDict):
-    tasks: list[TaskResponse]
-    count: Count
-    next: Cursor
-
-
-class _ShownFailures(TypedDict):
-    type: str
-    error: Annotated[
-        str,
-        "First line of the group's error messages, 256 characters at most. If the lines differ, "
-        "`…` replaces quoted text and words with digits.",
-    ]
-    count: Count
-    first_at: Time
-    last_at: Time
-    last_task_id: Id
-    steps: Annotated[list[Count], "Number of failed tasks in each interval of `step_seconds`."]
-
-
-class FailuresResponse(TypedDict):
-    failures: list[_ShownFailures]
-    count: Count
-    others: Annotated[Count, "Number of failed tasks in the groups cut off by `limit`."]
-    until: Annotated[Time, "End of the last interval in `steps`."]
-    step_seconds: Count
-
-
 @resource.get("", roles=READ, scope=OWN_QUEUES, query=LISTING)
-async def list_tasks(call: Call, listing: tuple[ListTasks, Reading]) -> Reply[TaskPageResponse]:
+async def list_tasks(call: Call, listing: tuple[ListTasks, Reading]) -> Reply[types.TaskPage]:
     """List tasks, newest first."""
     query, reading = listing
     answered = await _found(call.service, query, reading)
@@ -288,7 +260,7 @@ async def list_tasks(call: Call, listing: tuple[ListTasks, Reading]) -> Reply[Ta
 
 
 @resource.get("/failures", roles=READ, scope=OWN_QUEUES, query=FAILURE_LISTING)
-async def list_failures(call: Call, members: Members) -> Reply[FailuresResponse]:
+async def list_failures(call: Call, members: Members) -> Reply[types.Failures]:
     """Group failed tasks by type and error, newest first."""
     limit, reading = queries.limit_of(members), queries.reading_of(members)
     until_ms = (wall_ms() // FAILURE_STEP_MS + 1) * FAILURE_STEP_MS
@@ -311,7 +283,7 @@ async def list_failures(call: Call, members: Members) -> Reply[FailuresResponse]
         query = replace(query, cursor=answered.value.next)
         answered = await _next(call.service, query, answered.index, until)
     failures = [_shown_group(group) for group in groups.values()]
-    listed: FailuresResponse = {
+    listed: types.Failures = {
         "failures": failures,
         "count": len(failures),
         "others": others,
@@ -321,7 +293,7 @@ async def list_failures(call: Call, members: Members) -> Reply[FailuresResponse]
     return Reply(listed, headers=read_headers(answered, reading))
 
 
-def _shown_group(view: FailureGroup) -> _ShownFailures:
+def _shown_group(view: FailureGroup) -> types.FailureGroup:
     """Failed tasks of one type whose errors have the same pattern."""
     return {
         "type": view.type,
@@ -400,17 +372,6 @@ class _Action(NamedTuple):
     is_dry_run: bool
 
 
-class _Matching(TypedDict):
-    matching: Annotated[Count, "With `dry_run`: how many tasks would change."]
-
-
-ActionResponse = Annotated[
-    StartedResponse | _Matching,
-    Named("TaskActionStarted"),
-    Keywords(oneOf=[{"required": ["operation"]}, {"required": ["matching"]}]),
-]
-
-
 def _action_shape(name: str, *statuses: TaskStatus, more: tuple[Field[Any], ...] = ()) -> Shape:
     """Build the request schema for a bulk action on tasks with these *statuses*.
 
@@ -470,7 +431,7 @@ _DELETION = _action_shape(
 
 
 @_action_route("/retry", OperationKind.RETRY, _RETRY)
-async def retry_tasks(call: Call, action: _Action) -> Reply[ActionResponse]:
+async def retry_tasks(call: Call, action: _Action) -> Reply[types.TaskActionStarted]:
     """Retry the failed tasks that match the filters. To retry cancelled or expired tasks, set
     `status`.
     """
@@ -478,18 +439,18 @@ async def retry_tasks(call: Call, action: _Action) -> Reply[ActionResponse]:
 
 
 @_action_route("/cancel", OperationKind.CANCEL, _CANCELLATION)
-async def cancel_tasks(call: Call, action: _Action) -> Reply[ActionResponse]:
+async def cancel_tasks(call: Call, action: _Action) -> Reply[types.TaskActionStarted]:
     """Cancel the unfinished tasks that match the filters."""
     return await _act(call, action)
 
 
 @_action_route("/delete", OperationKind.DELETE, _DELETION)
-async def delete_tasks(call: Call, action: _Action) -> Reply[ActionResponse]:
+async def delete_tasks(call: Call, action: _Action) -> Reply[types.TaskActionStarted]:
     """Permanently delete the tasks that match the filters, except running tasks."""
     return await _act(call, action)
 
 
-async def _act(call: Call, action: _Action) -> Reply[ActionResponse]:
+async def _act(call: Call, action: _Action) -> Reply[types.TaskActionStarted]:
     """Start the operation. A dry run only counts its tasks, which works under all rules."""
     command, is_dry_run = action
     if is_dry_run:
@@ -507,7 +468,7 @@ async def _act(call: Call, action: _Action) -> Reply[ActionResponse]:
     return await started(call, command)
 
 
-async def _count(service: Service, query: CountTasks) -> Reply[_Matching]:
+async def _count(service: Service, query: CountTasks) -> Reply[types.Matching]:
     until = _end_of_search()
     answered = await service.read(query, FRESH)
     matching = answered.value.matching

@@ -9,6 +9,7 @@ from typing import NamedTuple, TypeVar
 from quorate.cluster.state_machine.records.statistics import RANGES_MS
 from quorate.cluster.state_machine.rule_versions import STATISTICS_FROM
 from quorate.cluster.state_machine.statistics.queries import GetStatistics, TableView
+from quorate.gateway import types
 from quorate.gateway.access.permits import renewed_caller
 from quorate.gateway.access.roles import READ
 from quorate.gateway.resources.searches import QUEUE, TENANT, TYPE
@@ -19,12 +20,6 @@ from quorate.gateway.schema.outcomes import read_headers
 from quorate.gateway.schema.queries import STALE, QueryParser, Reading
 from quorate.gateway.schema.responses import Reply
 from quorate.gateway.statistics import breakdowns, throughput
-from quorate.gateway.statistics.breakdowns import (
-    QueueStatisticsResponse,
-    TenantStatisticsResponse,
-    TypeStatisticsResponse,
-)
-from quorate.gateway.statistics.throughput import StatisticsResponse
 from quorate.gateway.statistics.window import RANGES, Window
 from quorate.gateway.validation import field_types
 from quorate.gateway.validation.fields import Field, Members
@@ -59,25 +54,25 @@ def _query_of(table: str, name: Field[str] | None = None, limit: int = 100) -> Q
 
 
 @_get("", query=_query_of("queues", limit=10))
-async def get_statistics(call: Call, wanted: _Wanted) -> Reply[StatisticsResponse]:
+async def get_statistics(call: Call, wanted: _Wanted) -> Reply[types.Statistics]:
     """Get how many tasks came, waited, ran and ended over time, and the busiest queues."""
     return await _answer(call, wanted, throughput.summarize)
 
 
 @_get("/types", query=_query_of("types", TYPE))
-async def get_type_statistics(call: Call, wanted: _Wanted) -> Reply[TypeStatisticsResponse]:
+async def get_type_statistics(call: Call, wanted: _Wanted) -> Reply[types.TypeStatistics]:
     """Get the failures and durations of the busiest task types, by code version."""
     return await _answer(call, wanted, breakdowns.by_type)
 
 
 @_get("/tenants", query=_query_of("tenants", TENANT))
-async def get_tenant_statistics(call: Call, wanted: _Wanted) -> Reply[TenantStatisticsResponse]:
+async def get_tenant_statistics(call: Call, wanted: _Wanted) -> Reply[types.TenantStatistics]:
     """Get the failures and durations of the busiest tenants."""
     return await _answer(call, wanted, breakdowns.by_tenant)
 
 
 @_get("/queues", query=_query_of("types", TYPE))
-async def get_queue_statistics(call: Call, wanted: _Wanted) -> Reply[QueueStatisticsResponse]:
+async def get_queue_statistics(call: Call, wanted: _Wanted) -> Reply[types.QueueStatistics]:
     """Get the failures and durations of the busiest queues."""
     return await _answer(call, wanted, breakdowns.by_queue)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from typing import Annotated, Literal, NotRequired, TypedDict, cast
+from typing import cast
 
 from quorate.cluster.state_machine.model import FINAL
 from quorate.cluster.state_machine.rule_versions import REPLAY_FROM, STEPS_FROM
@@ -16,17 +16,17 @@ from quorate.cluster.state_machine.step_values import (
 )
 from quorate.cluster.state_machine.workflows.commands import AddSteps, Restart, Signal, Suspend
 from quorate.cluster.state_machine.workflows.queries import GetSteps
+from quorate.gateway import types
 from quorate.gateway.access.permits import renewed_caller
 from quorate.gateway.access.roles import READ, SUBMIT, WORK
 from quorate.gateway.resources import polls
-from quorate.gateway.resources.attempts import LEASE_PROBLEMS, LEASE_TOKEN, SettledResponse, settled
+from quorate.gateway.resources.attempts import LEASE_PROBLEMS, LEASE_TOKEN, settled
 from quorate.gateway.resources.new_steps import ADDING, KNOWN, REPLAY, Adding, has_newer_fields
 from quorate.gateway.resources.polls import Poll
 from quorate.gateway.resources.tasks import TASK_ID
 from quorate.gateway.responses.steps import (
     CURSOR,
     SIGNAL_NAME,
-    StepPageResponse,
     check_signal_name,
     check_step_name,
     cursor_of,
@@ -62,7 +62,7 @@ AFTER = polls.cursor_field(
     query=polls.polling(AFTER),
     problems=["task_unknown", "upgrade_pending"],
 )
-async def get_steps(call: Call, task_id: str, poll: Poll) -> Reply[StepPageResponse]:
+async def get_steps(call: Call, task_id: str, poll: Poll) -> Reply[types.StepPage]:
     """Get the steps that were added or ended after a cursor, or wait for a change.
 
     A change of the task's status or progress ends the wait too.
@@ -91,7 +91,7 @@ async def get_steps(call: Call, task_id: str, poll: Poll) -> Reply[StepPageRespo
     body=ADDING,
     problems=[*LEASE_PROBLEMS, "cluster_full", "upload_unknown"],
 )
-async def add_steps(call: Call, task_id: str, adding: Adding) -> Reply[StepPageResponse]:
+async def add_steps(call: Call, task_id: str, adding: Adding) -> Reply[types.StepPage]:
     """Add up to 1,000 steps to a running task. A child also needs the role `submit`."""
     command = adding(task_id)
     if command.tasks and (caller := renewed_caller()) is not None:
@@ -102,7 +102,7 @@ async def add_steps(call: Call, task_id: str, adding: Adding) -> Reply[StepPageR
     return await page_after_adding(command, committed.index, call)
 
 
-async def page_after_adding(command: AddSteps, index: int, call: Call) -> Reply[StepPageResponse]:
+async def page_after_adding(command: AddSteps, index: int, call: Call) -> Reply[types.StepPage]:
     """The response to a *command* that was committed at *index*."""
     task_id = command.task_id
     query = GetSteps(task_id, cast("StepCursor | None", command.cursor))
@@ -191,7 +191,7 @@ def _restart_of(body: Body) -> _Restarting:
     body=members_of(Shape("Suspension", LEASE_TOKEN, UNTIL, KEPT, REPLAY, SEEN)),
     problems=LEASE_PROBLEMS,
 )
-async def suspend(call: Call, task_id: str, body: Members) -> Reply[SettledResponse]:
+async def suspend(call: Call, task_id: str, body: Members) -> Reply[types.Settled]:
     """End a run, and block the task until some of its steps have ended. This uses no attempt."""
     cursor, replay, seen = cursor_of(body[KEPT]), body[REPLAY], body.get(SEEN, None)
     if replay != FIRST_REPLAY or seen is not None:
@@ -209,7 +209,7 @@ async def suspend(call: Call, task_id: str, body: Members) -> Reply[SettledRespo
     body=BodyParser(RESTART, _restart_of),
     problems=[*LEASE_PROBLEMS, "cluster_full"],
 )
-async def restart(call: Call, task_id: str, restarting: _Restarting) -> Reply[SettledResponse]:
+async def restart(call: Call, task_id: str, restarting: _Restarting) -> Reply[types.Settled]:
     """End a run, and queue the task with no steps but its dependencies and unread signals."""
     return settled(await call.service.propose(Restart(task_id, *restarting)))
 
@@ -233,11 +233,6 @@ def _signal_of(body: Body) -> _Sent:
     return payload, str(body.written_in), members.get(SIGNAL_ID, None)
 
 
-class SignalledResponse(TypedDict):
-    step: Annotated[str, "The step that stores the signal, such as `signal:approved#1`."]
-    duplicate: NotRequired[Annotated[Literal[True], "The signal had already been stored."]]
-
-
 # Over `/connect`, path and body share one map, in which `id` is the signal's.
 @resource.route(
     "POST",
@@ -250,7 +245,7 @@ class SignalledResponse(TypedDict):
     statuses=[201, 200],
     problems=["task_unknown", "task_ended", "steps_full", "cluster_full", "in_maintenance"],
 )
-async def signal(call: Call, task_id: str, name: str, sent: _Sent) -> Reply[SignalledResponse]:
+async def signal(call: Call, task_id: str, name: str, sent: _Sent) -> Reply[types.Signalled]:
     """Send a signal to an unfinished task."""
     committed = await call.service.propose(Signal(task_id, name, *sent))
     step, headers = committed.reply.step, write_headers(committed)

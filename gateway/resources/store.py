@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from functools import partial
-from typing import Annotated, NamedTuple, NotRequired, TypedDict
+from typing import NamedTuple
 
 from prometheus_client.core import Metric
 
@@ -30,6 +30,7 @@ from quorate.cluster.state_machine.store.queries import (
     ListKeys,
     ReadKeys,
 )
+from quorate.gateway import types
 from quorate.gateway.access.permits import while_allowed
 from quorate.gateway.access.roles import READ, STORE
 from quorate.gateway.resources.polls import WAIT
@@ -46,7 +47,7 @@ from quorate.gateway.schema import metrics, problems, queries
 from quorate.gateway.schema.outcomes import known, read_headers, write_headers
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.queries import FRESH, WAIT_SECONDS_MAX, PageRequest, Reading
-from quorate.gateway.schema.responses import Count, Cursor, Reply, Time, stored
+from quorate.gateway.schema.responses import Reply, stored
 from quorate.gateway.server.service import Service
 from quorate.gateway.validation import field_types
 from quorate.gateway.validation.field_types import Check
@@ -79,9 +80,6 @@ KEY = path_name(check_key, "key")
 resource = Resource(
     "/store", key=path_name(field_types.name(), "bucket"), since=Feature("the store", STORE_FROM)
 )
-
-Version = Annotated[Count, "It is higher for each later put. 0 if the key does not exist."]
-KeyCount = Annotated[Count, "How many keys the bucket has."]
 
 
 def _query(*fields: Field[object]) -> queries.QueryParser[Members]:
@@ -152,13 +150,6 @@ def _put_of(body: Body) -> _Put:
     return _Put(members[LINGER], at)
 
 
-class KeyWrittenResponse(TypedDict):
-    stored: Annotated[bool, "False if the key has another version than `if_version`, or is final."]
-    version: Annotated[Count, "The new version, or else the present one: 0 for a missing key."]
-    count: KeyCount
-    value: NotRequired[Annotated[object, "The present value, if the new one was not stored."]]
-
-
 @resource.route(
     "PUT",
     "/{bucket}/{key}",
@@ -169,7 +160,7 @@ class KeyWrittenResponse(TypedDict):
     body=BodyParser(PUT, _put_of, stored=VALUE.name),
     problems=["cluster_full"],
 )
-async def put_key(call: Call, bucket: str, key: str, put: _Put) -> Reply[KeyWrittenResponse]:
+async def put_key(call: Call, bucket: str, key: str, put: _Put) -> Reply[types.KeyWritten]:
     """Store a value."""
     if put.lingers and not call.service.notifier.is_watched(bucket, key):
         await call.service.lingering.wait()
@@ -192,11 +183,6 @@ DELETED_VERSION = Field(
 )
 
 
-class KeyDeletedResponse(TypedDict):
-    deleted: Annotated[bool, "False if the key is missing, or has another version."]
-    count: KeyCount
-
-
 @resource.route(
     "DELETE",
     "/{bucket}/{key}",
@@ -207,18 +193,12 @@ class KeyDeletedResponse(TypedDict):
     query=_query(DELETED_VERSION, WRITE_ID),
     problems=["cluster_full"],
 )
-async def delete_key(
-    call: Call, bucket: str, key: str, query: Members
-) -> Reply[KeyDeletedResponse]:
+async def delete_key(call: Call, bucket: str, key: str, query: Members) -> Reply[types.KeyDeleted]:
     """Delete a key."""
     command = DeleteKey(bucket, key, query[WRITE_ID], query[DELETED_VERSION])
     committed = await call.service.propose(command)
     version, count = committed.reply
     return Reply({"deleted": version != MISSING, "count": count}, 200, write_headers(committed))
-
-
-class BucketClearedResponse(TypedDict):
-    count: Annotated[Count, "How many keys are left."]
 
 
 @resource.route(
@@ -230,7 +210,7 @@ class BucketClearedResponse(TypedDict):
     query=_query(WRITE_ID),
     problems=["cluster_full"],
 )
-async def clear_bucket(call: Call, bucket: str, query: Members) -> Reply[BucketClearedResponse]:
+async def clear_bucket(call: Call, bucket: str, query: Members) -> Reply[types.BucketCleared]:
     """Delete up to 1,000 keys of a bucket."""
     committed = await call.service.propose(ClearBucket(bucket, query[WRITE_ID]))
     return Reply({"count": committed.reply.keys}, 200, write_headers(committed))
@@ -239,17 +219,7 @@ async def clear_bucket(call: Call, bucket: str, query: Members) -> Reply[BucketC
 # Reading and watching.
 
 
-class StoreEntryResponse(TypedDict):
-    key: str
-    value: object
-    version: Version
-    bytes: Annotated[Count, "The size of the value."]
-    expires_at: Time | None
-    evictable: bool
-    final: bool
-
-
-def _shown(view: KeyView) -> StoreEntryResponse:
+def _shown(view: KeyView) -> types.StoreEntry:
     expires_ms = view.expires_at_ms
     return {
         "key": view.key,
@@ -278,7 +248,7 @@ KNOWN_VERSION = Field(
     query=_query(WAIT, KNOWN_VERSION, *queries.FRESHNESS),
     problems=["key_unknown"],
 )
-async def get_key(call: Call, bucket: str, key: str, query: Members) -> Reply[StoreEntryResponse]:
+async def get_key(call: Call, bucket: str, key: str, query: Members) -> Reply[types.StoreEntry]:
     """Get a value, or wait for it."""
     service, reading = call.service, queries.reading_of(query)
     changed = ReadKeys(bucket, ((key, query[KNOWN_VERSION] if query[WAIT] else None),))
@@ -299,12 +269,6 @@ KNOWN = Field(
 CHANGE_WAIT = Field("wait", field_types.wait_seconds, WAIT.description, default=0)
 
 
-class ChangedKeysResponse(TypedDict):
-    entries: Annotated[list[StoreEntryResponse], "The keys that have another version now."]
-    count: KeyCount
-    more: Annotated[bool, "Whether some were left out because of their size. Ask again for them."]
-
-
 @resource.route(
     "POST",
     "/{bucket}",
@@ -314,7 +278,7 @@ class ChangedKeysResponse(TypedDict):
     since=ANY_VERSION,
     body=members_of(Shape("KnownKeys", KNOWN, CHANGE_WAIT)),
 )
-async def read_keys(call: Call, bucket: str, body: Members) -> Reply[ChangedKeysResponse]:
+async def read_keys(call: Call, bucket: str, body: Members) -> Reply[types.ChangedKeys]:
     """Get several keys, or wait until one of them changes."""
     query = ReadKeys(bucket, tuple(body[KNOWN].items()))
     answered = await _read_changes(call.service, query, body[CHANGE_WAIT], FRESH)
@@ -360,25 +324,19 @@ VALUES = Field(
 )
 
 
-class KeyPageResponse(TypedDict):
-    entries: list[StoreEntryResponse]
-    count: KeyCount
-    next: Cursor
-
-
 @resource.get(
     "/{bucket}",
     roles=STORE + READ,
     scope=OWN_QUEUES,
     query=_query(PREFIX, VALUES, *KEY_PAGING.fields),
 )
-async def list_keys(call: Call, bucket: str, query: Members) -> Reply[KeyPageResponse]:
+async def list_keys(call: Call, bucket: str, query: Members) -> Reply[types.KeyPage]:
     """List the keys of a bucket in order, with their values."""
     limit, cursor, reading = KEY_PAGING.request_of(query)
     listing = ListKeys(bucket, limit, cursor, query[PREFIX], query[VALUES])
     answered = await call.service.read(listing, reading)
     views, count, has_more = answered.value
-    page: KeyPageResponse = {
+    page: types.KeyPage = {
         "entries": list(map(_shown, views)),
         "count": count,
         "next": KEY_PAGING.written(views[-1].key if has_more else None),
@@ -386,23 +344,12 @@ async def list_keys(call: Call, bucket: str, query: Members) -> Reply[KeyPageRes
     return Reply(page, headers=read_headers(answered, reading))
 
 
-class _Bucket(TypedDict):
-    name: str
-    count: KeyCount
-    bytes: Annotated[Count, "The size of its values."]
-
-
-class BucketPageResponse(TypedDict):
-    buckets: list[_Bucket]
-    next: Cursor
-
-
 @resource.get("", roles=STORE + READ, scope=OWN_QUEUES, query=BUCKET_PAGING.query)
-async def list_buckets(call: Call, asked: PageRequest[str]) -> Reply[BucketPageResponse]:
+async def list_buckets(call: Call, asked: PageRequest[str]) -> Reply[types.BucketPage]:
     """List the buckets that have keys, by name."""
     answered = await call.service.read(ListBuckets(asked.limit, asked.cursor), asked.reading)
     buckets, cursor = answered.value
-    page: BucketPageResponse = {
+    page: types.BucketPage = {
         "buckets": [{"name": name, "count": count, "bytes": size} for name, count, size in buckets],
         "next": BUCKET_PAGING.written(cursor),
     }

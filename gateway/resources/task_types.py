@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import Annotated, TypedDict
 
 from quorate.cluster.state_machine.new_task import TypeOptions
 from quorate.cluster.state_machine.rule_versions import OPTIONS_KEPT_FROM, STEPS_FROM
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.scheduling.queries import GetTypeOptions
+from quorate.gateway import types
 from quorate.gateway.access.permits import current_caller, may_name
 from quorate.gateway.access.roles import OPERATE, Role
 from quorate.gateway.routing.calls import Call
@@ -34,10 +34,6 @@ OPTIONS = Field(
 DRY_RUN = Field("dry_run", field_types.boolean, "Only say what would change.", default=False)
 
 
-class TypeChangesResponse(TypedDict):
-    changed: Annotated[list[str], "The types that had other options."]
-
-
 @resource.route(
     "POST",
     "/options",
@@ -46,7 +42,7 @@ class TypeChangesResponse(TypedDict):
     retry=RetrySafety.ALWAYS,
     body=members_of(Shape("OptionsOfTypes", OPTIONS, DRY_RUN)),
 )
-async def set_type_options(call: Call, body: Members) -> Reply[TypeChangesResponse]:
+async def set_type_options(call: Call, body: Members) -> Reply[types.TypeChanges]:
     """Replace the default options of task types. They apply when a submission omits an option."""
     service = call.service
     options = (
@@ -59,7 +55,7 @@ async def set_type_options(call: Call, body: Members) -> Reply[TypeChangesRespon
         await service.check_rules(STEPS_FROM, "types with notify")
     stored = (await service.replica.read(GetTypeOptions(command.types))).value
     differing = {each.type for each in set(stored) ^ set(command.options)}
-    changes: TypeChangesResponse = {"changed": sorted(differing)}
+    changes: types.TypeChanges = {"changed": sorted(differing)}
     if body[DRY_RUN] or not differing:
         return Reply(changes)
     return Reply(changes, headers=write_headers(await service.propose(command)))

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Annotated, TypedDict
+from typing import TYPE_CHECKING
 
 from prometheus_client.core import Metric
 
@@ -16,7 +16,6 @@ from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.errors import EntriesGone
 from quorate.cluster.results import Answered, Consistency
 from quorate.cluster.state_machine.commands import Command, Refused
-from quorate.cluster.state_machine.events import EVENT_KINDS
 from quorate.cluster.state_machine.records.archive import Archive
 from quorate.cluster.state_machine.records.idempotency import KEYS_MAX, Keys
 from quorate.cluster.state_machine.records.sizes import KEY_BYTES
@@ -28,12 +27,10 @@ from quorate.cluster.state_machine.tasks.commands import (
     DeleteTask,
 )
 from quorate.cluster.state_machine.tasks.queries import GetCounts, GetTimeline, TaskTimeline
+from quorate.gateway import types
 from quorate.gateway.access.roles import OPERATE, READ, SUBMIT
 from quorate.gateway.access.scopes import unknown_task
 from quorate.gateway.responses.tasks import (
-    BriefTask,
-    MovedTaskResponse,
-    TaskResponse,
     shown_task,
 )
 from quorate.gateway.routing.calls import Call
@@ -43,15 +40,7 @@ from quorate.gateway.schema.outcomes import known, read_headers, succeeded, writ
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.queries import READING, STALE, WAIT_SECONDS_MAX, Reading
 from quorate.gateway.schema.responses import (
-    ClusterTime,
-    Count,
-    Id,
-    LeaseToken,
     Reply,
-    Seconds,
-    Status,
-    SuccessResponse,
-    one_of,
 )
 from quorate.gateway.server.service import Service
 from quorate.gateway.validation import field_types
@@ -82,43 +71,10 @@ def _wait_of(members: Members) -> tuple[float, Reading]:
 WAITING = queries.query_of(_wait_of, WAIT, *queries.FRESHNESS)
 
 
-class _TaskEvent(TypedDict):
-    position: str | None
-    index: Count
-    term: Count
-    time: ClusterTime
-    kind: Annotated[str, one_of(EVENT_KINDS)]
-    status: Status
-    worker_id: Id | None
-    lease_token: LeaseToken | None
-    attempt: Count | None
-    error: str | None
-
-
-class TimelineResponse(TypedDict):
-    events: list[_TaskEvent]
-    count: Count
-    dropped: Annotated[
-        Count,
-        "Number of old events that were discarded. They happened between the first and the second "
-        "item of `events`.",
-    ]
-
-
-class TaskPathResponse(TypedDict):
-    index: Annotated[Count, "Index of the log entry that contains the submission."]
-    term: Count
-    received_by: Annotated[str | None, "The node that got the request."]
-    appended_by: Annotated[str | None, "The leader that wrote the entry."]
-    commit_seconds: Annotated[
-        Seconds | None, "How long it took until a majority had the entry on disk."
-    ]
-
-
 @resource.get(
     "/{id}", roles=READ + SUBMIT, scope=OWN_QUEUES, query=WAITING, problems=["task_unknown"]
 )
-async def get_task(call: Call, task_id: str, wait: tuple[float, Reading]) -> Reply[TaskResponse]:
+async def get_task(call: Call, task_id: str, wait: tuple[float, Reading]) -> Reply[types.Task]:
     """Get a task, or wait until it ends."""
     wait_seconds, reading = wait
     answered = await _task_when_ended(call, task_id, wait_seconds, reading)
@@ -136,7 +92,7 @@ async def get_task(call: Call, task_id: str, wait: tuple[float, Reading]) -> Rep
 @resource.get(
     "/{id}/events", roles=READ, scope=OWN_QUEUES, query=READING, problems=["task_unknown"]
 )
-async def list_task_events(call: Call, task_id: str, reading: Reading) -> Reply[TimelineResponse]:
+async def list_task_events(call: Call, task_id: str, reading: Reading) -> Reply[types.Timeline]:
     """List the events of a task, oldest first."""
     answered = await call.service.read(GetTimeline(task_id), reading)
     headers = read_headers(answered, reading)
@@ -148,7 +104,7 @@ async def list_task_events(call: Call, task_id: str, reading: Reading) -> Reply[
 
 
 @resource.get("/{id}/path", roles=READ, scope=OWN_QUEUES, problems=["task_unknown"])
-async def get_task_path(call: Call, task_id: str) -> Reply[TaskPathResponse]:
+async def get_task_path(call: Call, task_id: str) -> Reply[types.TaskPath]:
     """Get the nodes that handled a task's submission. Values that are not known are null.
 
     The replicated log says which node received a submission. The leader that appended it remembers
@@ -158,7 +114,7 @@ async def get_task_path(call: Call, task_id: str) -> Reply[TaskPathResponse]:
     submission = known(timeline, "task", task_id, {}).entries[0]
     received_by = await _received_by(call.service, task_id, submission.index)
     appended_by, seconds = await _committed(call.service, submission.index, submission.term)
-    path: TaskPathResponse = {
+    path: types.TaskPath = {
         "index": submission.index,
         "term": submission.term,
         "received_by": received_by,
@@ -187,7 +143,7 @@ FORCE = Field(
     statuses=[202],
     problems=["task_unknown", "not_cancellable", "upgrade_pending"],
 )
-async def cancel(call: Call, task_id: str, query: Members) -> Reply[MovedTaskResponse]:
+async def cancel(call: Call, task_id: str, query: Members) -> Reply[types.MovedTask]:
     """Cancel a task. If the task is running or has steps, its handler is told to stop."""
     if query[FORCE]:
         await call.service.check_rules(STEPS_FROM, "force")
@@ -202,17 +158,17 @@ async def cancel(call: Call, task_id: str, query: Members) -> Reply[MovedTaskRes
     retry=RetrySafety.NEVER,
     problems=["task_unknown", "not_removable", "upgrade_pending"],
 )
-async def delete_task(call: Call, task_id: str) -> Reply[SuccessResponse]:
+async def delete_task(call: Call, task_id: str) -> Reply[types.Success]:
     """Delete a task permanently, unless it is running."""
     return succeeded(await call.service.propose(DeleteTask(task_id)))
 
 
-async def moved(call: Call, command: Command[Accepted | Refused]) -> Reply[MovedTaskResponse]:
+async def moved(call: Call, command: Command[Accepted | Refused]) -> Reply[types.MovedTask]:
     """Commit a command that changes the status of a task, and respond with the task."""
     committed = await call.service.propose(command)
     accepted = committed.reply
     view = await call.service.task_after(committed.index, accepted.task_id)
-    brief: BriefTask = {"id": accepted.task_id, "status": str(accepted.status)}
+    brief: types.BriefTask = {"id": accepted.task_id, "status": accepted.status.value}
     return Reply(brief if view is None else shown_task(view), 202, write_headers(committed))
 
 
@@ -234,7 +190,7 @@ async def _task_when_ended(
         return await call.service.read(GetTask(task_id), since)
 
 
-def _shown_events(view: TaskTimeline, cluster_prefix: str) -> list[_TaskEvent]:
+def _shown_events(view: TaskTimeline, cluster_prefix: str) -> list[types.TaskEvent]:
     """A task's events, as `/events` sends them."""
     return [
         {

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Annotated, NamedTuple, TypedDict
+from typing import NamedTuple
 
 from aiohttp import web
 from prometheus_client.core import Metric
 
 from quorate.cluster.topics.buffer import Message
 from quorate.cluster.topics.relay import MESSAGE_BYTES_MAX
-from quorate.gateway import time_slices
+from quorate.gateway import time_slices, types
 from quorate.gateway.access.callers import Caller
 from quorate.gateway.access.permits import renewed_caller, while_allowed
 from quorate.gateway.access.roles import READ, TOPICS
@@ -19,7 +19,7 @@ from quorate.gateway.routing.calls import Body, BodyParser, Call, HttpCall
 from quorate.gateway.routing.resource import OWN_QUEUES, PATH_NAME, Resource
 from quorate.gateway.schema import metrics, problems, queries
 from quorate.gateway.schema.problems import Problem
-from quorate.gateway.schema.responses import Reply, SuccessResponse
+from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server import streams
 from quorate.gateway.server.service import Service
 from quorate.gateway.submitting.submissions import bounded
@@ -50,7 +50,7 @@ def _content_of(body: Body) -> bytes:
     retry=RetrySafety.NEVER,
     body=BodyParser(PUBLICATION, _content_of),
 )
-async def publish(call: Call, name: str, content: bytes) -> Reply[SuccessResponse]:
+async def publish(call: Call, name: str, content: bytes) -> Reply[types.Success]:
     """Send a message to the present subscribers of a topic, at most once. It is not stored."""
     if caller := renewed_caller():
         caller.check_queue(name)
@@ -87,17 +87,6 @@ def _subscriber_of(members: Members) -> _Subscriber:
 _QUERY = queries.query_of(_subscriber_of, PREFIX, CURSOR, WAIT)
 
 
-class _Message(TypedDict):
-    topic: str
-    data: object
-
-
-class MessagesResponse(TypedDict):
-    messages: list[_Message]
-    next: Annotated[str, "The cursor after these messages. On another node, it gives a gap."]
-    gap: Annotated[bool, "Whether messages may be missing between `cursor` and these."]
-
-
 async def _stream_messages(request: web.Request, service: Service) -> web.StreamResponse:
     query = dict(HttpCall(service, request).query)
     if seen := request.headers.get(streams.LAST_SEEN):
@@ -119,7 +108,7 @@ async def _stream_messages(request: web.Request, service: Service) -> web.Stream
 
 
 @resource.get("", roles=TOPICS + READ, scope=OWN_QUEUES, query=_QUERY, events=_stream_messages)
-async def subscribe(call: Call, subscriber: _Subscriber) -> Reply[MessagesResponse]:
+async def subscribe(call: Call, subscriber: _Subscriber) -> Reply[types.Messages]:
     """Get the messages after a cursor, or wait for the next ones.
 
     With `Accept: text/event-stream`, the messages are streamed.
@@ -127,7 +116,7 @@ async def subscribe(call: Call, subscriber: _Subscriber) -> Reply[MessagesRespon
     return Reply(await _page(call.service, subscriber))
 
 
-async def _page(service: Service, subscriber: _Subscriber) -> MessagesResponse:
+async def _page(service: Service, subscriber: _Subscriber) -> types.Messages:
     buffer, (prefix, cursor, seconds) = service.replica.topics.buffer, subscriber
     own = f"m{service.start_id}-"
     position, is_gap = buffer.end, cursor is not None
@@ -138,7 +127,7 @@ async def _page(service: Service, subscriber: _Subscriber) -> MessagesResponse:
         await time_slices.next_step()
         subscriber.check(caller := renewed_caller())
         page = buffer.page(prefix, position)
-        messages: list[_Message] = [
+        messages: list[types.Message] = [
             {"topic": topic, "data": Stored(content, Format.MSGPACK)}
             for topic, content in page.messages
             if caller is None or caller.may_use(topic)
@@ -150,7 +139,7 @@ async def _page(service: Service, subscriber: _Subscriber) -> MessagesResponse:
             position = await buffer.wait(prefix, page.next, until - service.now())
 
 
-async def _frames(page: MessagesResponse) -> bytes:
+async def _frames(page: types.Messages) -> bytes:
     """A page as server-sent events.
 
     Until its end, the id is a cursor of no node. So a subscriber that has received only a part of

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import Annotated, TypedDict, cast
+from typing import cast
 
 from prometheus_client.core import Metric
 
@@ -14,6 +14,7 @@ from quorate.cluster.state_machine.rule_versions import LARGE_FROM
 from quorate.cluster.state_machine.tasks.uploads import disk_bytes
 from quorate.cluster.state_machine.uploads.changes import AddChunk, DropUpload
 from quorate.cluster.state_machine.uploads.queries import Chunk, GetChunk
+from quorate.gateway import types
 from quorate.gateway.access.permits import current_caller
 from quorate.gateway.access.roles import READ, SUBMIT, WORK
 from quorate.gateway.resources.tasks import TASK_ID
@@ -24,7 +25,7 @@ from quorate.gateway.schema import metrics, queries
 from quorate.gateway.schema.outcomes import known, read_headers, succeeded, write_headers
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.queries import Reading
-from quorate.gateway.schema.responses import Count, Reply, SuccessResponse
+from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server.service import Service
 from quorate.gateway.server.uploads import commit_chunk, owner
 from quorate.gateway.validation import field_types, tickets
@@ -57,19 +58,6 @@ WANTED = Field(
 STEP = Field("step", check_step_name, "Read the result of this step, and not that of the task.")
 
 
-class UploadResponse(TypedDict):
-    upload: Annotated[str, "Names the upload up to this chunk."]
-    size: Count
-
-
-class ChunkResponse(TypedDict):
-    content: object
-    chunks: Count
-    size: Count
-    digest: str
-    content_type: str | None
-
-
 @resource.route(
     CALL,
     "",
@@ -79,7 +67,7 @@ class ChunkResponse(TypedDict):
     body=members_of(Shape("NewChunk", ID, NUMBER, CONTENT, RESULT_OF)),
     since=_LARGE,
 )
-async def add_chunk(call: Call, body: Members) -> Reply[UploadResponse]:
+async def add_chunk(call: Call, body: Members) -> Reply[types.Upload]:
     """Add the next chunk to an upload."""
     if body[RESULT_OF] is not None and (caller := current_caller()) is not None:
         caller.check_roles(WORK)  # No quota limits a result.
@@ -101,7 +89,7 @@ async def add_chunk(call: Call, body: Members) -> Reply[UploadResponse]:
     body=members_of(Shape("DroppedUpload", ID)),
     since=_LARGE,
 )
-async def drop_upload(call: Call, body: Members) -> Reply[SuccessResponse]:
+async def drop_upload(call: Call, body: Members) -> Reply[types.Success]:
     """Remove an upload that no task has taken."""
     return succeeded(await call.service.propose(DropUpload(owner(), body[ID])))
 
@@ -114,14 +102,14 @@ async def drop_upload(call: Call, body: Members) -> Reply[SuccessResponse]:
     retry=RetrySafety.ALWAYS,
     query=queries.query_of(lambda members: members, OF, WANTED, STEP, *queries.FRESHNESS),
 )
-async def task_chunk(call: Call, task_id: str, query: Members) -> Reply[ChunkResponse]:
+async def task_chunk(call: Call, task_id: str, query: Members) -> Reply[types.Chunk]:
     """Get one chunk of a task's data or result."""
     wanted = GetChunk(task_id, query[WANTED], query[OF], query.get(STEP, None))
     answered = await read_unless_large(call.service, wanted, queries.reading_of(query))
     if answered.value.is_skipped:
         answered = await read_large(call.service, wanted, is_stream=False)
     chunk = answered.value
-    shown: ChunkResponse = {
+    shown: types.Chunk = {
         "content": chunk.content,
         "chunks": chunk.chunks,
         "size": chunk.size,

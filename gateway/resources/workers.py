@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Annotated, NamedTuple, NotRequired, TypedDict, TypeVar
+from typing import NamedTuple, TypeVar
 
 from prometheus_client.core import Metric
 
 from quorate.cluster.constants import DEFAULT_QUEUE
-from quorate.cluster.state_machine.model import AHEAD_TYPES_MAX, SLOTS_MAX, WorkerStatus
+from quorate.cluster.state_machine.model import AHEAD_TYPES_MAX, SLOTS_MAX
 from quorate.cluster.state_machine.rule_versions import (
     BATCHES_FROM,
     BLOCKED_SLOTS_FROM,
@@ -27,10 +27,10 @@ from quorate.cluster.state_machine.scheduling.commands import (
 from quorate.cluster.state_machine.scheduling.queries import GetWorker, ListWorkers, WorkerView
 from quorate.cluster.state_machine.step_values import FIRST_REPLAY, NEWEST_REPLAY
 from quorate.cluster.state_machine.tasks.queries import GetCounts
-from quorate.gateway import time_slices
+from quorate.gateway import time_slices, types
 from quorate.gateway.access.roles import OPERATE, READ, WORK
 from quorate.gateway.access.scopes import unknown_worker
-from quorate.gateway.delivery.leases import LeasedTask, shown_lease
+from quorate.gateway.delivery.leases import shown_lease
 from quorate.gateway.delivery.long_poll import PollRequest
 from quorate.gateway.delivery.registrations import Abilities
 from quorate.gateway.delivery.worker_push import Offering
@@ -56,15 +56,7 @@ from quorate.gateway.schema.queries import (
     Reading,
 )
 from quorate.gateway.schema.responses import (
-    Count,
-    Cursor,
-    Id,
-    LeaseToken,
     Reply,
-    Seconds,
-    SuccessResponse,
-    Time,
-    one_of,
 )
 from quorate.gateway.server.service import Service
 from quorate.gateway.server.submit_defaults import SubmitDefaults
@@ -299,75 +291,8 @@ def _distinct(items: tuple[T, ...]) -> tuple[T, ...]:
     return tuple(dict.fromkeys(items))
 
 
-class _RunningTask(TypedDict):
-    id: Id
-    type: str
-    started_at: Time | None
-
-
-class WorkerResponse(TypedDict):
-    id: Id
-    name: str
-    status: Annotated[str, one_of(WorkerStatus)]
-    queues: list[str]
-    types: list[str]
-    tags: list[str]
-    slots: Count
-    blocked_slots: Count
-    current_tasks: list[Id]
-    running: list[_RunningTask]
-    leased_ahead: Annotated[Count, "Number of prefetched tasks waiting for a slot."]
-    tasks_processed: Count
-    attempts_failed: Annotated[Count, "Number of failed attempts. `tasks_processed` includes them."]
-    child_processes: Annotated[bool, "Whether all handlers run in child processes."]
-    steps: Annotated[bool, "Whether the worker gets tasks with steps."]
-    replay: Annotated[Count, "The newest version by which it replays them."]
-    large: Annotated[bool, "Whether the worker gets tasks with more than 1 MiB of data."]
-    code_version: str | None
-    started_at: Time
-    last_heartbeat: Time
-    node: str
-
-
-class WorkerPageResponse(TypedDict):
-    workers: list[WorkerResponse]
-    count: Count
-    next: Cursor
-
-
-class SessionResponse(TypedDict):
-    worker_id: Id
-    lease_seconds: Seconds
-    heartbeat_seconds: Seconds
-    ignored_options: NotRequired[
-        Annotated[
-            list[str],
-            "The types whose `options` are not in effect, because the token is limited to queues, "
-            "or lacks the role `submit` for their `notify`.",
-        ]
-    ]
-
-
-class LeasesResponse(TypedDict):
-    tasks: list[LeasedTask]
-
-
-class OfferResponse(SuccessResponse):
-    complete_batch: bool
-
-
-class OrdersResponse(TypedDict):
-    cancel: list[Id]
-    lost: list[LeaseToken]
-    drain: bool
-
-
-class DrainingResponse(SuccessResponse):
-    current_tasks: list[Id]
-
-
 @resource.get("", roles=READ, scope=OWN_QUEUES, query=PAGING.query)
-async def list_workers(call: Call, page: PageRequest[int]) -> Reply[WorkerPageResponse]:
+async def list_workers(call: Call, page: PageRequest[int]) -> Reply[types.WorkerPage]:
     """List workers. Lost workers stay listed for an hour."""
     answered = await call.service.read(ListWorkers(page.limit, page.cursor), page.reading)
     workers = await time_slices.each(_shown, answered.value.workers)
@@ -388,7 +313,7 @@ async def list_workers(call: Call, page: PageRequest[int]) -> Reply[WorkerPageRe
     problems=["worker_lost", "id_conflict"],
     response_headers=LOCATION,
 )
-async def register(call: Call, registration: Registration) -> Reply[SessionResponse]:
+async def register(call: Call, registration: Registration) -> Reply[types.Session]:
     """Register a worker, which starts its session."""
     session, options, abilities = registration
     allowed = options and allowed_for_worker(call, options)
@@ -397,7 +322,7 @@ async def register(call: Call, registration: Registration) -> Reply[SessionRespo
     if not abilities.are_known_of(session):
         call.service.registrations.enable(session.worker_id, abilities)
     lease_ms = round(call.service.lease_seconds * 1000)
-    registered: SessionResponse = {
+    registered: types.Session = {
         "worker_id": committed.reply.worker_id,
         "lease_seconds": number(lease_ms),
         "heartbeat_seconds": number(lease_ms // HEARTBEATS_PER_LEASE),
@@ -409,7 +334,7 @@ async def register(call: Call, registration: Registration) -> Reply[SessionRespo
 
 
 @resource.get("/{id}", roles=READ, scope=OWN_QUEUES, query=READING, problems=["worker_unknown"])
-async def get_worker(call: Call, worker_id: str, reading: Reading) -> Reply[WorkerResponse]:
+async def get_worker(call: Call, worker_id: str, reading: Reading) -> Reply[types.Worker]:
     """Get a worker."""
     answered = await call.service.read(GetWorker(worker_id), reading)
     headers = read_headers(answered, reading)
@@ -425,7 +350,7 @@ async def get_worker(call: Call, worker_id: str, reading: Reading) -> Reply[Work
     body=EMPTY_BODY,
     problems=_SESSION_PROBLEMS,
 )
-async def drain(call: Call, worker_id: str) -> Reply[DrainingResponse]:
+async def drain(call: Call, worker_id: str) -> Reply[types.Draining]:
     """Drain a worker: it finishes its tasks and gets no new ones."""
     committed = await call.service.propose(Drain(worker_id))
     running = list(committed.reply.task_ids)
@@ -440,7 +365,7 @@ async def drain(call: Call, worker_id: str) -> Reply[DrainingResponse]:
     retry=RetrySafety.ALWAYS,
     problems=_SESSION_PROBLEMS,
 )
-async def leave(call: Call, worker_id: str) -> Reply[SuccessResponse]:
+async def leave(call: Call, worker_id: str) -> Reply[types.Success]:
     """Deregister a worker; its tasks return to their queues."""
     return succeeded(await call.service.propose(Leave(worker_id)))
 
@@ -454,7 +379,7 @@ async def leave(call: Call, worker_id: str) -> Reply[SuccessResponse]:
     body=BodyParser(WISH, lambda body: poll_of(body.value)),
     problems=_SESSION_PROBLEMS,
 )
-async def lease(call: Call, worker_id: str, request: PollRequest) -> Reply[LeasesResponse]:
+async def lease(call: Call, worker_id: str, request: PollRequest) -> Reply[types.Leases]:
     """Lease tasks to a worker. If there are none, the request waits."""
     service = call.service
     await service.check_worker(worker_id)
@@ -474,14 +399,14 @@ async def lease(call: Call, worker_id: str, request: PollRequest) -> Reply[Lease
     body=BodyParser(OFFER, _offering_of),
     query=IGNORED_QUERY,
 )
-async def offer(call: Call, worker_id: str, offering: Offering) -> Reply[OfferResponse]:
+async def offer(call: Call, worker_id: str, offering: Offering) -> Reply[types.Offer]:
     """Push tasks to a worker over this connection from now on."""
     assert isinstance(call, FrameCall), "the route is served only over /connect"
     service = call.service
     await service.check_worker(worker_id)
     index = await service.sessions.offer(worker_id, offering, call.outbox, service.timeout_seconds)
     service.registrations.enable(worker_id, offering.abilities)
-    offered: OfferResponse = {"success": True, "complete_batch": service.rules >= BATCHES_FROM}
+    offered: types.Offer = {"success": True, "complete_batch": service.rules >= BATCHES_FROM}
     return Reply(offered, headers={"Quorate-Applied-Index": str(index)})
 
 
@@ -494,7 +419,7 @@ async def offer(call: Call, worker_id: str, offering: Offering) -> Reply[OfferRe
     body=members_of(HEARTBEAT),
     problems=_SESSION_PROBLEMS,
 )
-async def heartbeat(call: Call, worker_id: str, body: Members) -> Reply[OrdersResponse]:
+async def heartbeat(call: Call, worker_id: str, body: Members) -> Reply[types.Orders]:
     """Renew a worker's session and the listed leases.
 
     The response tells the worker which tasks to stop.
@@ -524,7 +449,7 @@ def _metrics(service: Service) -> list[Metric]:
     ]
 
 
-def _shown(view: WorkerView) -> WorkerResponse:
+def _shown(view: WorkerView) -> types.Worker:
     return {
         "id": view.id,
         "name": view.name,

@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 import re
-from typing import Annotated, NotRequired, TypedDict
+from typing import cast
 
 from quorate.cluster.state_machine.step_values import (
     StepCursor,
-    StepKind,
     StepPage,
-    StepStatus,
     StepView,
 )
-from quorate.gateway.responses.tasks import DescribedException, described_exception
+from quorate.gateway import types
+from quorate.gateway.responses.tasks import described_exception
 from quorate.gateway.schema.response_sizes import stored_bytes, text_bytes_max
-from quorate.gateway.schema.responses import Count, Id, LargeSize, Status, Time, one_of, stored
+from quorate.gateway.schema.responses import stored
 from quorate.gateway.validation import field_types
 from quorate.gateway.validation.field_types import Check
 from quorate.gateway.wire import timestamps
@@ -36,49 +35,6 @@ def _signal_name(value: object) -> str:
 check_signal_name = Check(_signal_name, {"type": "string", "pattern": f"^{SIGNAL_NAME}$"})
 
 
-class _Step(TypedDict):
-    name: str
-    kind: Annotated[str, one_of(StepKind)]
-    status: Annotated[str, one_of(StepStatus)]
-    added: Annotated[Count, "Sorts the steps in the order in which they were added."]
-    position: Annotated[Count | None, "The order in which the steps ended."]
-    result: object
-    result_bytes: NotRequired[LargeSize]
-    error: str | None
-    exception: DescribedException | None
-    task_id: Annotated[Id | None, "The child or the dependency."]
-    until: Annotated[Time | None, "The end of a sleep, or of the backoff of a function."]
-    created_at: Time
-    finished_at: Time | None
-    code_version: str | None
-    inputs: NotRequired[Annotated[str, "The worker's digest of what the step was called with."]]
-    compensates: NotRequired[Annotated[str, "What the step reacts to, if it is a compensation."]]
-    failed_attempts: NotRequired[Annotated[Count, "How often a function was left to a retry."]]
-
-
-class StepPageResponse(TypedDict):
-    steps: Annotated[list[_Step], "In the order of their last change."]
-    status: Status
-    progress: object
-    more: Annotated[bool, "Whether further steps follow at once."]
-    next: Annotated[str, "The cursor after these steps. It is valid on every node."]
-    after: Annotated[
-        str | None,
-        "The cursor that this page continues. If it is null, the page starts at the beginning: "
-        "forget the steps that you have, because a retry or a restart may have discarded them.",
-    ]
-    restarts: Annotated[Count, "How often the task has restarted."]
-    emitted: Annotated[Count, "How many of the values that it emits outside steps a replay skips."]
-    discarded: Annotated[
-        dict[str, Count],
-        "How often a retry has discarded each function step since the last restart. It is empty "
-        "unless `after` is null.",
-    ]
-    warnings: NotRequired[Annotated[list[str], "Those of the task, if `after` is null."]]
-    seen: NotRequired[Annotated[Count, "The last position that the handler has reacted to."]]
-    worker_lost: NotRequired[Annotated[bool, "Whether a worker was lost since the last step."]]
-
-
 def cursor_of(text: str | None) -> StepCursor | None:
     """Read a cursor that matches `CURSOR`."""
     if text is None:
@@ -87,10 +43,10 @@ def cursor_of(text: str | None) -> StepCursor | None:
     return StepCursor(int(epoch, 16), int(change, 16))
 
 
-def shown_page(page: StepPage) -> StepPageResponse:
-    shown: StepPageResponse = {
+def shown_page(page: StepPage) -> types.StepPage:
+    shown: types.StepPage = {
         "steps": [_shown(step) for step in page.steps],
-        "status": page.status,
+        "status": cast("types.TaskStatus", page.status),
         "progress": stored(page.progress, page.progress_content_type),
         "more": page.more,
         "next": _written(page.next),
@@ -123,11 +79,11 @@ def _written(cursor: StepCursor) -> str:
     return f"s{cursor.epoch:x}-{cursor.change:x}"
 
 
-def _shown(step: StepView) -> _Step:
-    shown: _Step = {
+def _shown(step: StepView) -> types.Step:
+    shown: types.Step = {
         "name": step.name,
-        "kind": step.kind,
-        "status": step.status,
+        "kind": step.kind.value,
+        "status": step.status.value,
         "added": step.added,
         "position": step.position,
         "result": stored(step.result, step.content_type, step.result_bytes),

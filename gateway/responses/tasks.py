@@ -6,163 +6,22 @@ The command line imports this module, so it must not import the server.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Annotated, Any, Literal, NotRequired, TypedDict, cast
+from typing import Any, Final, cast
 
 import msgspec
 
-from quorate.cluster.constants import PRIORITY_MAX
-from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask, UniqueAmong
+from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask
 from quorate.cluster.state_machine.searches.queries import TaskView
+from quorate.gateway import types
 from quorate.gateway.responses.options import returned_options
 from quorate.gateway.schema.response_sizes import AROUND_BYTES_MAX, fitting_count, stored_bytes
 from quorate.gateway.schema.responses import (
-    Count,
-    Id,
-    Keywords,
-    LargeSize,
-    LeaseToken,
-    Named,
-    Seconds,
-    Status,
-    Time,
-    one_of,
     stored,
 )
-from quorate.gateway.validation import task_options
 from quorate.gateway.wire import timestamps, trace_context
 from quorate.gateway.wire.encoding import Format, Stored, decode_stored, pack
 
-GONE = "gone"  # The status of a task that was removed.
-
-# The reasons why a pending or snoozed task does not run.
-_REASONS = (
-    "paused",
-    "worker",
-    "key",
-    "earlier_run",
-    "queue",
-    "tenant",
-    "rate",
-    "notifications",
-    "free_worker",
-    "slot",
-    "snooze",
-)
-_WaitingFor = (
-    Annotated[str, one_of(_REASONS)]
-    | Annotated[str, Keywords(pattern="^limit:"), "`limit:` and a limit name."]
-)
-StatusOrGone = Annotated[str, one_of([*TaskStatus, GONE])]
-
-
-class _ShownBackoff(TypedDict):
-    initial: Seconds
-    multiplier: Seconds
-    max: Seconds
-    jitter: Seconds
-
-
-class DescribedException(TypedDict):
-    type: str | None
-    traceback: str | None
-    attributes: Annotated[object, Keywords(type="object")]
-
-
-class _ShownException(DescribedException):
-    attempt: Count
-    lease_token: LeaseToken
-    code_version: str | None
-
-
-class _ShownNotify(TypedDict):
-    type: str
-    queue: NotRequired[str]
-    on: list[Annotated[str, one_of(task_options.ENDINGS)]]
-
-
-class ReturnedOptions(TypedDict):
-    """The options that are shown with a task. A test compares them with the table of options."""
-
-    queue: str
-    priority: Annotated[Count, Keywords(maximum=PRIORITY_MAX)]
-    max_attempts: Count
-    backoff: _ShownBackoff
-    timeout: Seconds | None
-    ttl: Seconds | None
-    retention: Seconds
-    requires: list[str]
-    meta: dict[str, str]
-    key: str | None
-    key_on_failure: Literal["continue", "hold"] | None
-    tenant: str | None
-    limits: dict[str, Count]
-    unique: Annotated[str, one_of([UniqueAmong.WAITING, UniqueAmong.UNFINISHED])] | Seconds | None
-    origin: Annotated[Id | None, "The task whose handler submitted this task."]
-    depends_on: list[Id]
-    on_dependency: Literal["cancel", "run"] | None
-    notify: _ShownNotify | None
-
-
-class _TaskIdentity(TypedDict):
-    id: Id
-    type: str
-    data: object
-
-
-class _OptionalFields(TypedDict):
-    argument: NotRequired[Annotated[str, "As it was submitted. A copy of the task needs it too."]]
-    data_bytes: NotRequired[LargeSize]
-    result_bytes: NotRequired[LargeSize]
-    body_unavailable: NotRequired[
-        Annotated[Literal[True], "Only in lists: values that could not be read are shown as null."]
-    ]
-
-
-class TaskResponse(_TaskIdentity, ReturnedOptions, _OptionalFields):
-    status: Status
-    attempts: Annotated[Count, "How many attempts have failed."]
-    deliveries: Count
-    traceparent: str | None
-    tracestate: str | None
-    submitted_by: str | None
-    created_at: Time
-    run_at: Time | None
-    started_at: Time | None
-    finished_at: Time | None
-    retry_at: Time | None
-    worker_id: Id | None
-    code_version: Annotated[
-        str | None, "Version of the code that ran the task last, if its worker stated it."
-    ]
-    lease_token: LeaseToken | None
-    progress: Annotated[object, "What the task's worker reported last."]
-    last_progress: Annotated[object, "The handler's progress, without its checkpoint."]
-    checkpoint: Annotated[object, "The handler's checkpoint, which its next run gets."]
-    result: object
-    error: str | None
-    exceptions: Annotated[
-        list[_ShownException],
-        "The exceptions of the last ten failed attempts, oldest first, if their workers reported "
-        "them. A manual retry clears this list.",
-    ]
-    cancel_requested: bool
-    waiting_for: _WaitingFor | None
-    waiting_detail: str | None
-    schedule: Annotated[str | None, "The schedule that submitted the task."]
-    parent: Annotated[Id | None, "The task of which this task is a step."]
-    step_counts: Annotated[dict[str, Count] | None, "The number of its steps, by their status."]
-    blocked_on: Annotated[list[str], "The first ten of the steps that the task waits for."]
-    warnings: Annotated[list[str], "What may keep a replay from doing what the first run did."]
-
-
-class BriefTask(TypedDict):
-    id: Id
-    status: Status
-
-
-# A write returns the whole task, or only its id and status if reading it back fails.
-MovedTaskResponse = Annotated[TaskResponse | BriefTask, Named("MovedTask")]
+GONE: Final = "gone"  # The status of a task that was removed.
 
 
 class _Checkpointed(msgspec.Struct, forbid_unknown_fields=True):
@@ -178,20 +37,20 @@ _CHECKPOINT_READERS: Mapping[str, Callable[[bytes], _Checkpointed]] = {
 }
 
 
-def shown_task(view: TaskView) -> TaskResponse:
+def shown_task(view: TaskView) -> types.Task:
     """A task as clients get it. Fields that do not apply are null, unless they are optional."""
     parent, state = _trace_of(view.traceparent)
     progress = stored(view.progress, view.progress_content_type)
     last_progress, checkpoint = (None, None) if progress is None else _split(progress)
     counts = view.step_counts
-    shown: TaskResponse = {
+    shown: types.Task = {
         "id": view.id,
         "type": view.type,
         "data": stored(view.payload, view.content_type, view.payload_bytes),
         "status": view.status.value,
         "attempts": view.attempts,
         "deliveries": view.deliveries,
-        **cast("ReturnedOptions", returned_options(view)),
+        **cast("types.ReturnedOptions", returned_options(view)),
         "traceparent": parent,
         "tracestate": state,
         "submitted_by": view.submitted_by,
@@ -222,7 +81,7 @@ def shown_task(view: TaskView) -> TaskResponse:
     return shown
 
 
-def shown_like(new: NewTask, other: TaskView, other_shown: TaskResponse) -> TaskResponse:
+def shown_like(new: NewTask, other: TaskView, other_shown: types.Task) -> types.Task:
     """`shown_task` for the task of *new*, which has the same `likeness` as *other*."""
     shown = other_shown.copy()
     shown["id"], shown["data"] = new.id, Stored(new.payload, other.content_type)
@@ -239,8 +98,8 @@ def _trace_of(stored: str | None) -> tuple[str | None, str | None]:
     return trace_context.parts(stored) if stored else (None, None)
 
 
-def _optional_fields(view: TaskView) -> _OptionalFields:
-    shown: _OptionalFields = {}
+def _optional_fields(view: TaskView) -> types.OptionalTaskFields:
+    shown: types.OptionalTaskFields = {}
     if view.spec.argument is not None:
         shown["argument"] = view.spec.argument
     if view.payload_bytes:
@@ -269,7 +128,7 @@ def _split(report: Stored) -> tuple[Stored | None, Stored | None]:
 
 def _exception(
     attempt: int, lease_token: int, description: bytes, code_version: str | None
-) -> _ShownException:
+) -> types.AttemptException:
     return {
         "attempt": attempt,
         "lease_token": lease_token,
@@ -278,7 +137,7 @@ def _exception(
     }
 
 
-def described_exception(description: bytes) -> DescribedException:
+def described_exception(description: bytes) -> types.DescribedException:
     """A stored exception. Fields that its worker omitted are null or empty."""
     described: Any = decode_stored(description, Format.MSGPACK)
     return {

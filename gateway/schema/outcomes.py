@@ -10,9 +10,10 @@ from typing import TypeVar
 from quorate.cluster.errors import BodyUnavailable, NotCaughtUp, NotCommitted, OutcomeUnknown
 from quorate.cluster.results import Answered, Committed, Consistency
 from quorate.cluster.state_machine.commands import Refused
+from quorate.gateway import types
 from quorate.gateway.schema.problems import Problem, of_refusal
 from quorate.gateway.schema.queries import Reading
-from quorate.gateway.schema.responses import Reply, SuccessResponse
+from quorate.gateway.schema.responses import Reply
 
 R = TypeVar("R")
 A = TypeVar("A")
@@ -31,7 +32,7 @@ def accepted(committed: Committed[R | Refused]) -> Committed[R]:
     return committed  # type: ignore[return-value]  # The reply was checked above.
 
 
-def succeeded(committed: Committed[R]) -> Reply[SuccessResponse]:
+def succeeded(committed: Committed[R]) -> Reply[types.Success]:
     """The response to a write that has nothing more to say."""
     return Reply({"success": True}, headers=write_headers(committed))
 

@@ -1,25 +1,19 @@
 """What handlers return, and the JSON Schema of it.
 
-A response is a `TypedDict`, so mypy checks each handler against the type that `/openapi.json`
-describes. Nothing is checked at run time. In `Annotated`, a string describes the field.
-
-Times are RFC 3339 in UTC with milliseconds, durations are seconds, fractions are plain numbers.
-Fields that do not apply to an object are null, not absent.
+A response is one of `gateway/types`, so mypy checks each handler against the type that
+`/openapi.json` describes and the client returns. Nothing is checked at run time.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from enum import Enum
 from types import NoneType, UnionType
 from typing import (
     Annotated,
     Any,
     Generic,
     Literal,
-    NamedTuple,
     NotRequired,
-    TypedDict,
     TypeVar,
     Union,
     get_args,
@@ -30,7 +24,7 @@ from typing import (
 
 from msgspec import Struct
 
-from quorate.cluster.state_machine.model import TaskStatus
+from quorate.gateway.types.values import Keywords, Named
 from quorate.gateway.validation.field_types import Schema
 from quorate.gateway.wire.encoding import Stored
 
@@ -45,42 +39,6 @@ class Reply(Struct, Generic[T_co], frozen=True):
     headers: Mapping[str, str] = {}
 
 
-class Keywords:
-    """In `Annotated`: keywords to add to the schema of the type."""
-
-    def __init__(self, **keywords: object) -> None:
-        self.keywords = keywords
-
-
-class Named(NamedTuple):
-    """In `Annotated`: the name in `/openapi.json` of a response that is a union of objects."""
-
-    name: str
-
-
-def one_of(choices: Iterable[Enum | str]) -> Keywords:
-    """In `Annotated`: the strings that a field can have."""
-    return Keywords(enum=[each.value if isinstance(each, Enum) else each for each in choices])
-
-
-Id = Annotated[str, Keywords(format="uuid")]
-Time = Annotated[str, Keywords(format="date-time")]
-Count = Annotated[int, Keywords(minimum=0)]
-Seconds = Annotated[float, Keywords(minimum=0)]
-LeaseToken = Annotated[int, Keywords(minimum=1)]
-ClusterTime = Annotated[int, "Cluster time, in milliseconds."]
-Cursor = Annotated[str | None, "Cursor of the next page; null on the last page."]
-LargeSize = Annotated[
-    Count,
-    "Only for a value over 1 MiB, which is shown as null: see `/tasks/{id}/data` and `/result`.",
-]
-Status = Annotated[str, one_of(TaskStatus)]
-
-
-class SuccessResponse(TypedDict):
-    success: Literal[True]
-
-
 def stored(
     payload: bytes | None, content_type: str | None, large_size: int | None = None
 ) -> Stored | None:
@@ -91,9 +49,9 @@ def stored(
 
 
 def name_of(response: Any) -> str:
-    """The name of a response type in `/openapi.json`: `Limit` for `LimitResponse`."""
+    """The name of a response type in `/openapi.json`: its name in `quorate.types`."""
     if is_typeddict(response):
-        return str(response.__name__).removesuffix("Response")
+        return str(response.__name__)
     return next(each.name for each in get_args(response) if isinstance(each, Named))
 
 
@@ -116,9 +74,9 @@ def schema_of(response: Any, named: Collection[Any] = ()) -> Schema:
     if origin in (Union, UnionType):
         if all(map(is_typeddict, arguments)):
             return _object(arguments, named)
-        return _union(arguments, named)
+        return {"anyOf": [_inner(each, named) for each in arguments]}
     if origin is Literal:
-        return {"const": True} if arguments == (True,) else {"enum": list(arguments)}
+        return {"const": True} if arguments == (True,) else {"type": "string", "enum": [*arguments]}
     if origin in (list, Sequence):
         return {"type": "array", "items": _inner(arguments[0], named)}
     if origin in (dict, Mapping):
@@ -153,13 +111,3 @@ def _object(forms: Sequence[Any], named: Collection[Any]) -> Schema:
             required += [] if is_optional else [name]
     in_all = [name for name in properties if required.count(name) == len(forms)]
     return {"type": "object", "properties": properties} | ({"required": in_all} if in_all else {})
-
-
-def _union(types: Sequence[Any], named: Collection[Any]) -> Schema:
-    """Any of *types*. If there are literals, null is listed with them."""
-    values = [value for each in types if get_origin(each) is Literal for value in get_args(each)]
-    if not values:
-        return {"anyOf": [_inner(each, named) for each in types]}
-    listed: Schema = {"enum": [*values, None] if NoneType in types else values}
-    others = [each for each in types if each is not NoneType and get_origin(each) is not Literal]
-    return {"anyOf": [listed, *(_inner(each, named) for each in others)]} if others else listed

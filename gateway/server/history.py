@@ -12,7 +12,7 @@ import contextlib
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Mapping
 from operator import sub
-from typing import Any, NamedTuple, TypedDict
+from typing import Any, NamedTuple
 
 from quorate.cluster.errors import NotCaughtUp
 from quorate.cluster.histogram import Distribution
@@ -20,11 +20,11 @@ from quorate.cluster.replica import Replica
 from quorate.cluster.replication.status import ClusterStatus
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.scheduling.queries import ListQueues
+from quorate.gateway import types
 from quorate.gateway.delivery.notifier import Notifier
 from quorate.gateway.schema.queries import LIST_LIMIT_MAX, STALE
-from quorate.gateway.schema.responses import Count, Seconds, Time
 from quorate.gateway.server.member_views import MemberViews
-from quorate.gateway.server.queue_history import QueueHistory, ShownQueueHistory
+from quorate.gateway.server.queue_history import QueueHistory
 from quorate.gateway.wire import timestamps
 from quorate.gateway.wire.ids import wall_ms
 
@@ -55,30 +55,6 @@ class Mark(NamedTuple):
     time_ms: int
     kind: str  # leader_changed, quorum_lost, node_lost, node_back or node_started.
     node: str
-
-
-class _ShownSteps(TypedDict):
-    submitted: list[Count | None]
-    completed: list[Count | None]
-    failed: list[Count | None]
-    retrying: list[Count | None]
-    waiting: list[Count | None]
-    oldest_seconds: list[Seconds | None]
-
-
-class _ShownMark(TypedDict):
-    time: Time
-    kind: str
-    node: str
-
-
-class HistoryResponse(TypedDict):
-    leader_since: Time
-    until: Time
-    step_seconds: Count
-    steps: _ShownSteps
-    marks: list[_ShownMark]
-    queues: ShownQueueHistory
 
 
 class History:
@@ -129,7 +105,7 @@ class History:
         self._marks = deque([*earlier, *self._marks], maxlen=MARKS_MAX)
         self.queues.adopt(shown["queues"])
 
-    def shown(self) -> HistoryResponse:
+    def shown(self) -> types.History:
         """The history as the API describes it. Steps without data are null."""
         last = max(self._steps, default=self._marks[-1].time_ms // STEP_MS - 1)
         first = min(self._steps, default=last + 1)

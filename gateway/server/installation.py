@@ -7,20 +7,12 @@ from __future__ import annotations
 
 import shutil
 from pathlib import Path
-from typing import Annotated, TypedDict
 
 from quorate.cluster.settings import ReplicaSettings
+from quorate.gateway import types
 from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.access.certificates import authority_expiry_ms, chain_expiry_ms
 from quorate.gateway.access.tls import ServerTls
-
-
-class Protection(TypedDict):
-    tokens: Annotated[bool, "Whether requests need a token."]
-    https: bool
-    client_certificates: Annotated[bool, "Whether HTTPS clients need a certificate."]
-    secret: Annotated[bool, "Whether the nodes share a secret."]
-    raft_tls: Annotated[bool, "Whether the traffic between the nodes is encrypted."]
 
 
 class Installation:
@@ -31,7 +23,7 @@ class Installation:
     ) -> None:
         self._data = settings.data
         self._https = https
-        self.protection: Protection = {
+        self.protection: types.Protection = {
             "tokens": not authenticator.is_open,
             "https": https is not None,
             "client_certificates": https is not None and https.verifies_clients,

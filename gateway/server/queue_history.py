@@ -7,20 +7,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from heapq import nlargest
-from typing import Any, TypedDict
+from typing import Any
 
-from quorate.gateway.schema.responses import Count, Time
+from quorate.gateway import types
 from quorate.gateway.wire import timestamps
 
 STEP_MS = 120_000
 STEPS_MAX = 30
 QUEUES_MAX = 100
-
-
-class ShownQueueHistory(TypedDict):
-    until: Time
-    step_seconds: Count
-    waiting: dict[str, list[Count | None]]
 
 
 class QueueHistory:
@@ -56,7 +50,7 @@ class QueueHistory:
                     steps.setdefault(number, {})[str(name)] = int(count)
         self._steps = {number: _largest(step) for number, step in steps.items()} | self._steps
 
-    def shown(self, now_ms: int) -> ShownQueueHistory:
+    def shown(self, now_ms: int) -> types.QueueHistory:
         """The history as the API describes it. Steps without data are null."""
         last = now_ms // STEP_MS
         steps = [self._steps.get(number) for number in range(last - STEPS_MAX + 1, last + 1)]

@@ -5,84 +5,17 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import AsyncIterator, Iterable
 from heapq import nlargest
-from typing import Annotated, Any, TypedDict
+from typing import Any
 
 from quorate.cluster.state_machine.records.figures import Figures, Histogram, percentile_ms
 from quorate.cluster.state_machine.records.statistics import Key
 from quorate.cluster.state_machine.statistics.queries import TableView
-from quorate.gateway import time_slices
-from quorate.gateway.schema.responses import Count, Seconds, Time
-from quorate.gateway.statistics.versions import Change, change_of, newest_first
-from quorate.gateway.statistics.window import ShownWindow, Window
+from quorate.gateway import time_slices, types
+from quorate.gateway.statistics.versions import change_of, newest_first
+from quorate.gateway.statistics.window import Window
 
 NAMES_MAX = 10  # How many versions and queues of one type or tenant are shown.
 _QUEUE, _NAME, _VERSION = range(3)  # The parts of a key.
-
-
-class _Percentiles(TypedDict):
-    median_seconds: Seconds
-    p95_seconds: Seconds
-
-
-class _Figures(TypedDict):
-    completed: Count
-    failed: Annotated[Count, "Tasks that have failed for good, without children."]
-    attempts: Annotated[Count, "Runs that have completed or failed."]
-    failed_attempts: Count
-    failure_rate: Annotated[float | None, "`failed_attempts` divided by `attempts`."]
-    wait: Annotated[_Percentiles | None, "From being ready until a worker got the task."]
-    run: Annotated[_Percentiles | None, "From then until the attempt ended."]
-    busy_seconds: Annotated[Seconds, "The sum of the run times."]
-
-
-class _Steps(TypedDict):
-    attempts: list[Count]
-    failed_attempts: list[Count]
-    run_mean_seconds: list[Seconds | None]
-
-
-class _Row(_Figures):
-    steps: _Steps
-
-
-class _Version(_Figures):
-    code_version: str | None
-    first_seen: Time
-    last_seen: Time
-
-
-class _Type(_Row):
-    type: str
-    queues: list[str]
-    versions: Annotated[list[_Version], "The newest first."]
-    change: Annotated[Change | None, "The first of `versions` against the second."]
-
-
-class _Tenant(_Row):
-    tenant: str
-    queues: list[str]
-
-
-class _Queue(_Row):
-    queue: str
-
-
-class _Breakdown(ShownWindow):
-    total: _Figures
-    steps: Annotated[list[_Figures], "`total` for each step."]
-    other: Annotated[_Figures | None, "What is beyond `limit`, or was not counted by name."]
-
-
-class TypeStatisticsResponse(_Breakdown):
-    types: list[_Type]
-
-
-class TenantStatisticsResponse(_Breakdown):
-    tenants: list[_Tenant]
-
-
-class QueueStatisticsResponse(_Breakdown):
-    queues: list[_Queue]
 
 
 class _Group:
@@ -100,7 +33,7 @@ class _Group:
         self.versions[key[_VERSION]].add(plain)
         self._steps[step].add_counts(plain)
 
-    def as_type(self) -> _Type:
+    def as_type(self) -> types.TypeFigures:
         return {
             "type": self.name,
             "queues": sorted(self.queues)[:NAMES_MAX],
@@ -109,13 +42,13 @@ class _Group:
             "change": change_of(self.versions, self._window),
         }
 
-    def as_tenant(self) -> _Tenant:
+    def as_tenant(self) -> types.TenantFigures:
         return {"tenant": self.name, "queues": sorted(self.queues)[:NAMES_MAX], **self._row()}
 
-    def as_queue(self) -> _Queue:
+    def as_queue(self) -> types.QueueFigures:
         return {"queue": self.name, **self._row()}
 
-    def _version(self, name: str) -> _Version:
+    def _version(self, name: str) -> types.VersionFigures:
         row = self.versions[name]
         return {
             "code_version": name or None,
@@ -124,7 +57,7 @@ class _Group:
             **_shown(row),
         }
 
-    def _row(self) -> _Row:
+    def _row(self) -> types.SeriesFigures:
         steps = [self._steps[step] for step in range(self._window.steps)]
         return {
             **_shown(_sum(self.versions.values())),
@@ -139,19 +72,19 @@ class _Group:
         }
 
 
-async def by_type(view: TableView, window: Window, limit: int) -> TypeStatisticsResponse:
+async def by_type(view: TableView, window: Window, limit: int) -> types.TypeStatistics:
     """Add up the table of types."""
     common, groups = await _grouped(view, window, limit, _NAME)
     return {**common, "types": await time_slices.each(_Group.as_type, groups)}
 
 
-async def by_tenant(view: TableView, window: Window, limit: int) -> TenantStatisticsResponse:
+async def by_tenant(view: TableView, window: Window, limit: int) -> types.TenantStatistics:
     """Add up the table of tenants."""
     common, groups = await _grouped(view, window, limit, _NAME)
     return {**common, "tenants": await time_slices.each(_Group.as_tenant, groups)}
 
 
-async def by_queue(view: TableView, window: Window, limit: int) -> QueueStatisticsResponse:
+async def by_queue(view: TableView, window: Window, limit: int) -> types.QueueStatistics:
     """Add up the table of types by queue."""
     common, groups = await _grouped(view, window, limit, _QUEUE)
     return {**common, "queues": await time_slices.each(_Group.as_queue, groups)}
@@ -159,7 +92,7 @@ async def by_queue(view: TableView, window: Window, limit: int) -> QueueStatisti
 
 async def _grouped(
     view: TableView, window: Window, limit: int, part: int
-) -> tuple[_Breakdown, list[_Group]]:
+) -> tuple[types.Breakdown, list[_Group]]:
     """The totals, and the *limit* busiest groups of rows whose keys agree in this *part*."""
     steps = [Figures() for _ in range(window.steps)]
     counts: defaultdict[str, Figures] = defaultdict(Figures)
@@ -177,7 +110,7 @@ async def _grouped(
                 group.add(step, key, plain)
             else:
                 other.add(plain)
-    common: _Breakdown = {
+    common: types.Breakdown = {
         **window.shown(view.since_ms),
         "total": _shown(_sum(steps)),
         "steps": [_shown(row) for row in steps],
@@ -203,7 +136,7 @@ def _sum(rows: Iterable[Figures]) -> Figures:
     return total
 
 
-def _shown(row: Figures) -> _Figures:
+def _shown(row: Figures) -> types.Figures:
     return {
         "completed": row.completed,
         "failed": row.failed,
@@ -216,7 +149,7 @@ def _shown(row: Figures) -> _Figures:
     }
 
 
-def _percentiles(histogram: Histogram) -> _Percentiles | None:
+def _percentiles(histogram: Histogram) -> types.Percentiles | None:
     if not histogram:
         return None
     return {

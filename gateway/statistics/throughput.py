@@ -4,58 +4,12 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Iterable
-from typing import Annotated, TypedDict
 
 from quorate.cluster.state_machine.records.figures import Figures
 from quorate.cluster.state_machine.records.statistics import SAMPLE_MS, Period
 from quorate.cluster.state_machine.statistics.queries import TableView
-from quorate.gateway import time_slices
-from quorate.gateway.schema.responses import Count, Seconds
-from quorate.gateway.statistics.window import ShownWindow, Window
-
-_Counts = Annotated[list[Count | None], "Null before the cluster began to count."]
-_Means = Annotated[list[float | None], "The mean of the samples; null if it is unknown."]
-
-
-class _Totals(TypedDict):
-    submitted: Count
-    completed: Count
-    failed: Annotated[Count, "Tasks that have failed for good, without children."]
-    failed_attempts: Count
-
-
-class _Now(TypedDict):
-    waiting: Count
-    running: Count
-    oldest_seconds: Annotated[Seconds, "The longest wait in a queue that is not paused."]
-
-
-class _QueueSteps(TypedDict):
-    completed: _Counts
-    waiting: _Means
-
-
-class _Steps(_QueueSteps):
-    submitted: _Counts
-    failed: _Counts
-    failed_attempts: _Counts
-    running: _Means
-    oldest_seconds: Annotated[list[Seconds | None], "The longest wait in any sample."]
-
-
-class _Queue(TypedDict):
-    queue: str
-    totals: _Totals
-    now: _Now
-    steps: _QueueSteps
-
-
-class StatisticsResponse(ShownWindow):
-    steps: _Steps
-    now: _Now
-    totals: _Totals
-    previous: Annotated[_Totals | None, "`totals` one range earlier, if the cluster counted then."]
-    queues: Annotated[list[_Queue], "The busiest first."]
+from quorate.gateway import time_slices, types
+from quorate.gateway.statistics.window import Window
 
 
 class _Series:
@@ -66,7 +20,7 @@ class _Series:
         self.now = Figures()
 
 
-async def summarize(view: TableView, window: Window, limit: int) -> StatisticsResponse:
+async def summarize(view: TableView, window: Window, limit: int) -> types.Statistics:
     """Add up the table of queues."""
     periods = (*view.periods, Period(view.periods[-1].start_ms, 1, view.sample))
     if window.step_of(periods[-1].start_ms) < window.steps - 1:  # Nothing has happened since.
@@ -121,7 +75,7 @@ class _Chart:
         self._first_step = first_step  # In which the cluster began to count.
         self._samples = samples
 
-    def all_steps(self, series: _Series) -> _Steps:
+    def all_steps(self, series: _Series) -> types.ThroughputSeries:
         return {
             "submitted": self._counts(series, "submitted"),
             "completed": self._counts(series, "completed"),
@@ -134,7 +88,7 @@ class _Chart:
             ),
         }
 
-    def queue(self, name: str, series: _Series) -> _Queue:
+    def queue(self, name: str, series: _Series) -> types.QueueThroughput:
         return {
             "queue": name,
             "totals": _totals(series, range(self._window.steps)),
@@ -172,7 +126,7 @@ class _Chart:
         return values
 
 
-def _previous(series: _Series, window: Window) -> _Totals:
+def _previous(series: _Series, window: Window) -> types.Totals:
     """The earlier window ends within the first step of this one, so a part of that step counts."""
     whole, first = _totals(series, range(1 - window.steps, 0)), series.steps[0]
     share = window.now_ms % window.step_ms / window.step_ms
@@ -184,7 +138,7 @@ def _previous(series: _Series, window: Window) -> _Totals:
     }
 
 
-def _totals(series: _Series, steps: range) -> _Totals:
+def _totals(series: _Series, steps: range) -> types.Totals:
     rows = [row for step, row in series.steps.items() if step in steps]
     return {
         "submitted": sum(row.submitted for row in rows),
@@ -194,5 +148,5 @@ def _totals(series: _Series, steps: range) -> _Totals:
     }
 
 
-def _now(row: Figures) -> _Now:
+def _now(row: Figures) -> types.Load:
     return {"waiting": row.waiting, "running": row.running, "oldest_seconds": row.oldest_ms / 1000}

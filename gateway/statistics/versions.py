@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from math import sqrt
-from typing import Annotated, Literal, TypedDict
 
 from quorate.cluster.state_machine.records.figures import Figures, bucket_of, percentile_ms
-from quorate.gateway.schema.responses import Time
+from quorate.gateway import types
 from quorate.gateway.statistics.window import Window
 
 ATTEMPTS_MIN = 10  # With fewer attempts of either version, there is no verdict.
@@ -18,18 +17,6 @@ FAILURE_RATE_MIN = 0.01
 STANDARD_ERRORS = 3
 IN_USE_MS = 300_000  # A version is in use if it ran this shortly before the type's last attempt.
 
-Verdict = Literal["failing", "slower", "faster", "same", "too_few_runs"]
-
-
-class Change(TypedDict):
-    code_version: str | None
-    previous_version: str | None
-    since: Annotated[Time, "When `code_version` first ran in this range."]
-    run_median_ratio: float
-    run_p95_ratio: float
-    failure_rate_difference: float
-    verdict: Verdict
-
 
 def newest_first(versions: Mapping[str, Figures]) -> list[str]:
     """The versions that have run. After a rollback, the old version becomes the newest again."""
@@ -38,7 +25,7 @@ def newest_first(versions: Mapping[str, Figures]) -> list[str]:
     return sorted(ran, key=lambda name: (-min(ran[name].last_ms, recent_ms), -ran[name].first_ms))
 
 
-def change_of(versions: Mapping[str, Figures], window: Window) -> Change | None:
+def change_of(versions: Mapping[str, Figures], window: Window) -> types.VersionChange | None:
     """The newest version against the one before it, if two have run."""
     names = newest_first(versions)
     if len(names) < 2:
@@ -55,7 +42,7 @@ def change_of(versions: Mapping[str, Figures], window: Window) -> Change | None:
     }
 
 
-def verdict_of(new: Figures, old: Figures) -> Verdict:
+def verdict_of(new: Figures, old: Figures) -> types.Verdict:
     """The most important difference between the attempts of two versions."""
     if min(new.attempts, old.attempts) < ATTEMPTS_MIN:
         return "too_few_runs"

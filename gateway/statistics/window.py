@@ -2,26 +2,18 @@
 
 from __future__ import annotations
 
-from typing import Annotated, NamedTuple, TypedDict
+from typing import NamedTuple, get_args
 
-from quorate.gateway.schema.responses import Count, Time, one_of
+from quorate.gateway import types
 from quorate.gateway.wire import timestamps
 
-RANGES = ("10m", "1h", "6h", "24h", "7d")  # The names of `RANGES_MS`.
-
-
-class ShownWindow(TypedDict):
-    range: Annotated[str, one_of(RANGES)]
-    since: Annotated[Time, "When the first step began."]
-    until: Annotated[Time, "Now. The last step is still in progress."]
-    step_seconds: Count
-    counted_since: Annotated[Time, "When the cluster began to count, which may be within a step."]
+RANGES: tuple[types.Range, ...] = get_args(types.Range)  # The names of `RANGES_MS`.
 
 
 class Window(NamedTuple):
     """The step in progress, and the whole steps of a range before it. Times are wall times."""
 
-    name: str
+    name: types.Range
     range_ms: int
     step_ms: int
     now_ms: int
@@ -43,7 +35,7 @@ class Window(NamedTuple):
         """The date of a wall time."""
         return timestamps.written(time_ms + self.calendar_offset_ms)
 
-    def shown(self, counted_since_ms: int) -> ShownWindow:
+    def shown(self, counted_since_ms: int) -> types.Window:
         return {
             "range": self.name,
             "since": self.written(self.start_ms),

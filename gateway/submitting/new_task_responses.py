@@ -6,8 +6,9 @@ from quorate.cluster.state_machine.bodies import BodiesMissing
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.searches.queries import GetTask, TaskView, likeness
+from quorate.gateway import types
 from quorate.gateway.access.permits import current_caller
-from quorate.gateway.responses.tasks import TaskResponse, shown_like, shown_task
+from quorate.gateway.responses.tasks import shown_like, shown_task
 
 
 class NewTaskResponses:
@@ -15,9 +16,9 @@ class NewTaskResponses:
 
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine
-        self._models: dict[object, tuple[TaskView, TaskResponse]] = {}  # By likeness.
+        self._models: dict[object, tuple[TaskView, types.Task]] = {}  # By likeness.
 
-    def shown(self, new: NewTask) -> TaskResponse | None:
+    def shown(self, new: NewTask) -> types.Task | None:
         """The task that was added for *new*, if it is in memory and visible to the caller."""
         key = likeness(self._machine.state, new)
         if (model := self._models.get(key)) is not None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Awaitable
-from typing import TYPE_CHECKING, Annotated, Any, Literal, NamedTuple, NotRequired, TypedDict
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from multidict import CIMultiDict
 
@@ -17,11 +17,10 @@ from quorate.cluster.state_machine.tasks.commands import (
     Submitted,
     SubmittedTask,
 )
+from quorate.gateway import types
 from quorate.gateway.access.roles import SUBMIT
 from quorate.gateway.responses.tasks import (
     GONE,
-    StatusOrGone,
-    TaskResponse,
     shown_task,
 )
 from quorate.gateway.routing import openapi
@@ -31,9 +30,6 @@ from quorate.gateway.schema.outcomes import INDEX, write_headers
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.queries import STALE
 from quorate.gateway.schema.responses import (
-    Count,
-    Id,
-    Named,
     Reply,
 )
 from quorate.gateway.server.service import Service
@@ -81,34 +77,6 @@ _PREFER: Schema = {
     " within two seconds, even if there is no leader (RFC 7240).",
     "schema": {"type": "string"},
 }
-
-
-class _Receipt(TypedDict):
-    success: Literal[True]
-    task_id: Id
-    duplicate: NotRequired[Annotated[Literal[True], "The task had already been submitted."]]
-
-
-class _TaskWithReceipt(TaskResponse, _Receipt):
-    pass
-
-
-class StatusWithReceipt(_Receipt):
-    id: Id
-    status: Annotated[
-        StatusOrGone, "`gone`: the task was removed, but its idempotency key is still known."
-    ]
-
-
-SubmittedTaskResponse = Annotated[_TaskWithReceipt | StatusWithReceipt, Named("SubmittedTask")]
-
-
-class TaskIdsResponse(TypedDict):
-    task_ids: list[Id]
-    count: Count
-    duplicates: NotRequired[
-        Annotated[list[Count], "The positions in `task_ids` of tasks that were submitted before."]
-    ]
 
 
 def _task_of(body: Body) -> NewTask:
@@ -163,7 +131,7 @@ async def _recorded(spans: Spans, handler: Handler, call: Call) -> Reply[Any]:
     response_headers={**LOCATION, **_APPLIED_PREFERENCE},
     wrapper=_traced,
 )
-async def submit(call: Call, new: NewTask) -> Reply[SubmittedTaskResponse]:
+async def submit(call: Call, new: NewTask) -> Reply[types.SubmittedTask]:
     """Submit a task.
 
     The status is 201 for a new task. It is 200 if the same body was already submitted with this id
@@ -185,11 +153,11 @@ async def submit(call: Call, new: NewTask) -> Reply[SubmittedTaskResponse]:
     problems=_SUBMISSION_PROBLEMS,
     wrapper=_traced,
 )
-async def submit_batch(call: Call, tasks: tuple[NewTask, ...]) -> Reply[TaskIdsResponse]:
+async def submit_batch(call: Call, tasks: tuple[NewTask, ...]) -> Reply[types.TaskIds]:
     """Submit up to 1,000 tasks; either all are accepted or none."""
     committed = await _submitted(call.service, tasks)
     task_ids = [submitted.task_id for submitted in committed.reply.tasks]
-    answer: TaskIdsResponse = {"task_ids": task_ids, "count": len(task_ids)}
+    answer: types.TaskIds = {"task_ids": task_ids, "count": len(task_ids)}
     if places := [place for place, each in enumerate(committed.reply.tasks) if each.is_duplicate]:
         answer["duplicates"] = places
     return Reply(answer, 201, write_headers(committed))
@@ -197,7 +165,7 @@ async def submit_batch(call: Call, tasks: tuple[NewTask, ...]) -> Reply[TaskIdsR
 
 async def submitted_reply(
     call: Call, submitted: SubmittedTask, index: int, headers: dict[str, str]
-) -> Reply[SubmittedTaskResponse]:
+) -> Reply[types.SubmittedTask]:
     """Build the response to the submission of one task. *index* is the submission's log index."""
     task_id, status = submitted.task_id, 200 if submitted.is_duplicate else 201
     headers = {**headers, "Location": f"/tasks/{task_id}"}
@@ -209,16 +177,14 @@ async def submitted_reply(
     return Reply(with_receipt(submitted, shown_task(view) if view else None), status, headers)
 
 
-def with_receipt(
-    submitted: SubmittedTask, task: TaskResponse | None = None
-) -> SubmittedTaskResponse:
+def with_receipt(submitted: SubmittedTask, task: types.Task | None = None) -> types.SubmittedTask:
     """Complete *task* as the response to its submission. Without it, show only the status."""
     task_id, status, is_duplicate = submitted
     shown: Any = task or {"id": task_id, "status": status or GONE}
     shown["success"], shown["task_id"] = True, task_id
     if is_duplicate:
         shown["duplicate"] = True
-    response: SubmittedTaskResponse = shown
+    response: types.SubmittedTask = shown
     return response
 
 

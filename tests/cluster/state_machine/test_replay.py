@@ -16,8 +16,8 @@ from hypothesis import strategies as st
 from hypothesis.stateful import rule
 
 from quorate.cluster import compiled
+from quorate.cluster.constants import EVENT_KINDS
 from quorate.cluster.state_machine import timers
-from quorate.cluster.state_machine.events import EVENT_KINDS
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.snapshot.writer import dump

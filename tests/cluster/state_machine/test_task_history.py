@@ -7,9 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorate.cluster import codec
+from quorate.cluster.constants import EVENT_KINDS
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.event_history import EMPTY, ENTRIES_MAX
-from quorate.cluster.state_machine.events import EVENT_KINDS
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.records import sizes

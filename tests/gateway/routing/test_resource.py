@@ -4,17 +4,18 @@ from __future__ import annotations
 
 import pytest
 
+from quorate.gateway import types
 from quorate.gateway.access.roles import OPERATE, READ
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import OWN_QUEUES, PATH_NAME, Feature, Resource
 from quorate.gateway.schema.queries import READING, Reading
-from quorate.gateway.schema.responses import Reply, SuccessResponse
+from quorate.gateway.schema.responses import Reply
 from quorate.gateway.wire.retry_safety import RetrySafety
 
 DECISIONS = {"roles": OPERATE, "scope": OWN_QUEUES, "retry": RetrySafety.NEVER}
 
 
-async def get_note(call: Call, name: str, reading: Reading) -> Reply[SuccessResponse]:
+async def get_note(call: Call, name: str, reading: Reading) -> Reply[types.Success]:
     """Get a note, which has a summary
     of two lines.
 
@@ -23,7 +24,7 @@ async def get_note(call: Call, name: str, reading: Reading) -> Reply[SuccessResp
     raise NotImplementedError(call, name, reading)
 
 
-async def delete_note(call: Call, name: str) -> Reply[SuccessResponse]:
+async def delete_note(call: Call, name: str) -> Reply[types.Success]:
     raise NotImplementedError(call, name)
 
 
@@ -37,7 +38,7 @@ def test_name_summary_and_response_come_from_the_handler():
     route = notes.get("/{name}", roles=READ, scope=OWN_QUEUES, query=READING)(get_note)
 
     assert notes.routes == [route]
-    assert (route.name, route.path, route.response) == ("note", "/notes/{name}", SuccessResponse)
+    assert (route.name, route.path, route.response) == ("note", "/notes/{name}", types.Success)
     assert route.summary == "Get a note, which has a summary of two lines."
 
 

@@ -6,7 +6,9 @@ from typing import Annotated, Literal, NotRequired, TypedDict
 
 import pytest
 
-from quorate.gateway.schema.responses import Count, Named, name_of, schema_of
+from quorate.gateway import types
+from quorate.gateway.schema.responses import name_of, schema_of
+from quorate.gateway.types.values import Named
 
 TEXT, NULL = {"type": "string"}, {"type": "null"}
 
@@ -15,7 +17,7 @@ class Brief(TypedDict):
     id: str
 
 
-class NoteResponse(Brief):
+class Note(Brief):
     text: str
     author: NotRequired[str]
 
@@ -26,10 +28,13 @@ class NoteResponse(Brief):
         (object, {}),
         (str | None, {"anyOf": [TEXT, NULL]}),
         (Literal[True], {"const": True}),
-        (Literal["a", "b"] | None, {"enum": ["a", "b", None]}),
+        (Literal["a", "b"] | None, {"anyOf": [TEXT | {"enum": ["a", "b"]}, NULL]}),
         (list[str], {"type": "array", "items": TEXT}),
         (dict[str, str], {"type": "object", "additionalProperties": TEXT}),
-        (Annotated[Count, "Size."], {"type": "integer", "minimum": 0, "description": "Size."}),
+        (
+            Annotated[types.Count, "Size."],
+            {"type": "integer", "minimum": 0, "description": "Size."},
+        ),
     ],
 )
 def test_a_type_becomes_its_schema(type_, schema):
@@ -39,7 +44,7 @@ def test_a_type_becomes_its_schema(type_, schema):
 def test_an_object_requires_its_fields_unless_they_say_otherwise():
     properties = {"id": TEXT, "text": TEXT, "author": TEXT}
 
-    assert schema_of(NoteResponse) == {
+    assert schema_of(Note) == {
         "type": "object",
         "properties": properties,
         "required": ["id", "text"],
@@ -47,13 +52,13 @@ def test_an_object_requires_its_fields_unless_they_say_otherwise():
 
 
 def test_a_union_of_objects_requires_only_what_all_of_them_have():
-    moved = Annotated[NoteResponse | Brief, Named("MovedNote")]
+    moved = Annotated[Note | Brief, Named("MovedNote")]
 
     assert name_of(moved) == "MovedNote"
-    assert schema_of(moved) == {**schema_of(NoteResponse), "required": ["id"]}
+    assert schema_of(moved) == {**schema_of(Note), "required": ["id"]}
 
 
 def test_a_response_inside_another_is_referred_to_by_its_name():
-    items = schema_of(list[NoteResponse], named=[NoteResponse])["items"]
+    items = schema_of(list[Note], named=[Note])["items"]
 
     assert items == {"$ref": "#/components/schemas/Note"}

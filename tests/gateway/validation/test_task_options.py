@@ -5,9 +5,9 @@ from typing import Literal, get_args, get_origin, get_type_hints
 import pytest
 
 from quorate.cluster.state_machine.new_task import LEFT_OUT_BITS
+from quorate.gateway import types
 from quorate.gateway.client.submissions import Backoff, SubmitOptions, TaskOptions
 from quorate.gateway.responses.options import given_options, returned_options
-from quorate.gateway.responses.tasks import ReturnedOptions
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.submitting import submissions
@@ -124,4 +124,4 @@ def test_a_cached_submission_does_not_hide_an_error_in_an_unshared_option(valid,
 def test_the_response_of_a_task_declares_the_returned_options():
     returned = [name for name, option in OPTIONS.items() if option.is_returned]
 
-    assert sorted(ReturnedOptions.__annotations__) == sorted(returned)
+    assert sorted(types.ReturnedOptions.__annotations__) == sorted(returned)

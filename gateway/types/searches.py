@@ -1,0 +1,78 @@
+"""Lists of tasks, groups of failures, and operations on many tasks."""
+
+from typing import Annotated, Literal, NotRequired, TypedDict
+
+from quorate.gateway.types.tasks import Task
+from quorate.gateway.types.values import Count, Cursor, Id, Keywords, Named, Time
+
+OperationKind = Literal["purge", "retry_dead", "retry", "cancel", "delete"]
+
+
+class TaskPage(TypedDict):
+    tasks: list[Task]
+    count: Count
+    next: Cursor
+
+
+class FailureGroup(TypedDict):
+    type: str
+    error: Annotated[
+        str,
+        "First line of the group's error messages, 256 characters at most. If the lines differ, "
+        "`…` replaces quoted text and words with digits.",
+    ]
+    count: Count
+    first_at: Time
+    last_at: Time
+    last_task_id: Id
+    steps: Annotated[list[Count], "Number of failed tasks in each interval of `step_seconds`."]
+
+
+class Failures(TypedDict):
+    failures: list[FailureGroup]
+    count: Count
+    others: Annotated[Count, "Number of failed tasks in the groups cut off by `limit`."]
+    until: Annotated[Time, "End of the last interval in `steps`."]
+    step_seconds: Count
+
+
+class DeadLetterPage(TypedDict):
+    total: Count
+    tasks: list[Task]
+    count: Count
+    next: Cursor
+
+
+class Operation(TypedDict):
+    id: Id
+    kind: OperationKind
+    queue: str | None
+    type: str | None
+    done: Count
+    total: Count
+    finished: bool
+    cut_short: NotRequired[
+        Annotated[bool, "Set if a retry ended early because the cluster was full."]
+    ]
+    cancelled: NotRequired[Annotated[bool, "Set if it ended early because it was cancelled."]]
+    held: NotRequired[Annotated[bool, "Set while it waits for the end of the maintenance mode."]]
+    by: NotRequired[Annotated[str, "The name of the token that started it."]]
+
+
+class Operations(TypedDict):
+    operations: list[Operation]
+
+
+class Started(TypedDict):
+    operation: Id
+
+
+class Matching(TypedDict):
+    matching: Annotated[Count, "With `dry_run`: how many tasks would change."]
+
+
+TaskActionStarted = Annotated[
+    Started | Matching,
+    Named("TaskActionStarted"),
+    Keywords(oneOf=[{"required": ["operation"]}, {"required": ["matching"]}]),
+]

@@ -1,0 +1,57 @@
+"""The steps of a workflow."""
+
+from typing import Annotated, Any, Literal, NotRequired, TypedDict
+
+from quorate.gateway.types.tasks import DescribedException
+from quorate.gateway.types.values import Count, Id, LargeSize, TaskStatus, Time
+
+StepKind = Literal["function", "task", "sleep", "signal", "cancel"]
+StepStatus = Literal["open", "completed", "failed", "cancelled"]
+
+
+class Step(TypedDict):
+    name: str
+    kind: StepKind
+    status: StepStatus
+    added: Annotated[Count, "Sorts the steps in the order in which they were added."]
+    position: Annotated[Count | None, "The order in which the steps ended."]
+    result: Any
+    result_bytes: NotRequired[LargeSize]
+    error: str | None
+    exception: DescribedException | None
+    task_id: Annotated[Id | None, "The child or the dependency."]
+    until: Annotated[Time | None, "The end of a sleep, or of the backoff of a function."]
+    created_at: Time
+    finished_at: Time | None
+    code_version: str | None
+    inputs: NotRequired[Annotated[str, "The worker's digest of what the step was called with."]]
+    compensates: NotRequired[Annotated[str, "What the step reacts to, if it is a compensation."]]
+    failed_attempts: NotRequired[Annotated[Count, "How often a function was left to a retry."]]
+
+
+class StepPage(TypedDict):
+    steps: Annotated[list[Step], "In the order of their last change."]
+    status: TaskStatus
+    progress: Any
+    more: Annotated[bool, "Whether further steps follow at once."]
+    next: Annotated[str, "The cursor after these steps. It is valid on every node."]
+    after: Annotated[
+        str | None,
+        "The cursor that this page continues. If it is null, the page starts at the beginning: "
+        "forget the steps that you have, because a retry or a restart may have discarded them.",
+    ]
+    restarts: Annotated[Count, "How often the task has restarted."]
+    emitted: Annotated[Count, "How many of the values that it emits outside steps a replay skips."]
+    discarded: Annotated[
+        dict[str, Count],
+        "How often a retry has discarded each function step since the last restart. It is empty "
+        "unless `after` is null.",
+    ]
+    warnings: NotRequired[Annotated[list[str], "Those of the task, if `after` is null."]]
+    seen: NotRequired[Annotated[Count, "The last position that the handler has reacted to."]]
+    worker_lost: NotRequired[Annotated[bool, "Whether a worker was lost since the last step."]]
+
+
+class Signalled(TypedDict):
+    step: Annotated[str, "The step that stores the signal, such as `signal:approved#1`."]
+    duplicate: NotRequired[Annotated[Literal[True], "The signal had already been stored."]]

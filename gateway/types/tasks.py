@@ -1,0 +1,207 @@
+"""A task, and the answers to requests that submit or change one."""
+
+from typing import Annotated, Any, Literal, NotRequired, TypedDict
+
+from quorate.cluster.constants import PRIORITY_MAX
+from quorate.gateway.types.values import (
+    Count,
+    Id,
+    Keywords,
+    LargeSize,
+    LeaseToken,
+    Named,
+    Seconds,
+    TaskStatus,
+    Time,
+)
+
+# The reasons why a pending or snoozed task does not run.
+_REASONS = (
+    "paused",
+    "worker",
+    "key",
+    "earlier_run",
+    "queue",
+    "tenant",
+    "rate",
+    "notifications",
+    "free_worker",
+    "slot",
+    "snooze",
+)
+WaitingFor = (
+    Annotated[str, Keywords(enum=list(_REASONS))]
+    | Annotated[str, Keywords(pattern="^limit:"), "`limit:` and a limit name."]
+)
+Ending = Literal["completed", "failed", "cancelled", "expired"]
+StatusOrGone = Literal[TaskStatus, "gone"]
+
+
+class Backoff(TypedDict):
+    initial: Seconds
+    multiplier: Seconds
+    max: Seconds
+    jitter: Seconds
+
+
+class DescribedException(TypedDict):
+    type: str | None
+    traceback: str | None
+    attributes: Annotated[Any, Keywords(type="object")]
+
+
+class AttemptException(DescribedException):
+    attempt: Count
+    lease_token: LeaseToken
+    code_version: str | None
+
+
+class Notify(TypedDict):
+    type: str
+    queue: NotRequired[str]
+    on: list[Ending]
+
+
+class ReturnedOptions(TypedDict):
+    """The options that are shown with a task. A test compares them with the table of options."""
+
+    queue: str
+    priority: Annotated[Count, Keywords(maximum=PRIORITY_MAX)]
+    max_attempts: Count
+    backoff: Backoff
+    timeout: Seconds | None
+    ttl: Seconds | None
+    retention: Seconds
+    requires: list[str]
+    meta: dict[str, str]
+    key: str | None
+    key_on_failure: Literal["continue", "hold"] | None
+    tenant: str | None
+    limits: dict[str, Count]
+    unique: Literal["waiting", "unfinished"] | Seconds | None
+    origin: Annotated[Id | None, "The task whose handler submitted this task."]
+    depends_on: list[Id]
+    on_dependency: Literal["cancel", "run"] | None
+    notify: Notify | None
+
+
+class _TaskIdentity(TypedDict):
+    id: Id
+    type: str
+    data: Any
+
+
+class OptionalTaskFields(TypedDict):
+    argument: NotRequired[Annotated[str, "As it was submitted. A copy of the task needs it too."]]
+    data_bytes: NotRequired[LargeSize]
+    result_bytes: NotRequired[LargeSize]
+    body_unavailable: NotRequired[
+        Annotated[Literal[True], "Only in lists: values that could not be read are shown as null."]
+    ]
+
+
+class Task(_TaskIdentity, ReturnedOptions, OptionalTaskFields):
+    status: TaskStatus
+    attempts: Annotated[Count, "How many attempts have failed."]
+    deliveries: Count
+    traceparent: str | None
+    tracestate: str | None
+    submitted_by: str | None
+    created_at: Time
+    run_at: Time | None
+    started_at: Time | None
+    finished_at: Time | None
+    retry_at: Time | None
+    worker_id: Id | None
+    code_version: Annotated[
+        str | None, "Version of the code that ran the task last, if its worker stated it."
+    ]
+    lease_token: LeaseToken | None
+    progress: Annotated[Any, "What the task's worker reported last."]
+    last_progress: Annotated[Any, "The handler's progress, without its checkpoint."]
+    checkpoint: Annotated[Any, "The handler's checkpoint, which its next run gets."]
+    result: Any
+    error: str | None
+    exceptions: Annotated[
+        list[AttemptException],
+        "The exceptions of the last ten failed attempts, oldest first, if their workers reported "
+        "them. A manual retry clears this list.",
+    ]
+    cancel_requested: bool
+    waiting_for: WaitingFor | None
+    waiting_detail: str | None
+    schedule: Annotated[str | None, "The schedule that submitted the task."]
+    parent: Annotated[Id | None, "The task of which this task is a step."]
+    step_counts: Annotated[dict[str, Count] | None, "The number of its steps, by their status."]
+    blocked_on: Annotated[list[str], "The first ten of the steps that the task waits for."]
+    warnings: Annotated[list[str], "What may keep a replay from doing what the first run did."]
+
+
+class BriefTask(TypedDict):
+    id: Id
+    status: TaskStatus
+
+
+# A write returns the whole task, or only its id and status if reading it back fails.
+MovedTask = Annotated[Task | BriefTask, Named("MovedTask")]
+
+
+class _Receipt(TypedDict):
+    success: Literal[True]
+    task_id: Id
+    duplicate: NotRequired[Annotated[Literal[True], "The task had already been submitted."]]
+
+
+class TaskWithReceipt(Task, _Receipt):
+    pass
+
+
+class StatusWithReceipt(_Receipt):
+    id: Id
+    status: Annotated[
+        StatusOrGone, "`gone`: the task was removed, but its idempotency key is still known."
+    ]
+
+
+SubmittedTask = Annotated[TaskWithReceipt | StatusWithReceipt, Named("SubmittedTask")]
+
+
+class TaskIds(TypedDict):
+    task_ids: list[Id]
+    count: Count
+    duplicates: NotRequired[
+        Annotated[list[Count], "The positions in `task_ids` of tasks that were submitted before."]
+    ]
+
+
+class RetriedSignals(TypedDict):
+    reused_signals: NotRequired[Annotated[list[str], "With `from`: the later signals, if kept."]]
+    discarded_signals: NotRequired[Annotated[list[str], "The later signals, if discarded."]]
+
+
+class RetriedWholeTask(Task, RetriedSignals):
+    pass
+
+
+class RetriedBriefTask(BriefTask, RetriedSignals):
+    pass
+
+
+RetriedTask = Annotated[RetriedWholeTask | RetriedBriefTask, Named("RetriedTask")]
+
+
+class LaterSignals(TypedDict):
+    signals: Annotated[list[str], "The names of their steps, oldest first."]
+
+
+class Upload(TypedDict):
+    upload: Annotated[str, "Names the upload up to this chunk."]
+    size: Count
+
+
+class Chunk(TypedDict):
+    content: object
+    chunks: Count
+    size: Count
+    digest: str
+    content_type: str | None

@@ -1,0 +1,136 @@
+"""Workers, their leases, and the answers to their reports."""
+
+from collections.abc import Sequence
+from typing import Annotated, Any, Literal, NotRequired, TypedDict
+
+from quorate.gateway.types.steps import StepPage
+from quorate.gateway.types.values import (
+    Count,
+    Cursor,
+    Id,
+    LargeSize,
+    LeaseToken,
+    Seconds,
+    Success,
+    TaskStatus,
+    Time,
+)
+
+WorkerStatus = Literal["active", "draining", "lost"]
+
+
+class RunningTask(TypedDict):
+    id: Id
+    type: str
+    started_at: Time | None
+
+
+class Worker(TypedDict):
+    id: Id
+    name: str
+    status: WorkerStatus
+    queues: list[str]
+    types: list[str]
+    tags: list[str]
+    slots: Count
+    blocked_slots: Count
+    current_tasks: list[Id]
+    running: list[RunningTask]
+    leased_ahead: Annotated[Count, "Number of prefetched tasks waiting for a slot."]
+    tasks_processed: Count
+    attempts_failed: Annotated[Count, "Number of failed attempts. `tasks_processed` includes them."]
+    child_processes: Annotated[bool, "Whether all handlers run in child processes."]
+    steps: Annotated[bool, "Whether the worker gets tasks with steps."]
+    replay: Annotated[Count, "The newest version by which it replays them."]
+    large: Annotated[bool, "Whether the worker gets tasks with more than 1 MiB of data."]
+    code_version: str | None
+    started_at: Time
+    last_heartbeat: Time
+    node: str
+
+
+class WorkerPage(TypedDict):
+    workers: list[Worker]
+    count: Count
+    next: Cursor
+
+
+class Session(TypedDict):
+    worker_id: Id
+    lease_seconds: Seconds
+    heartbeat_seconds: Seconds
+    ignored_options: NotRequired[
+        Annotated[
+            list[str],
+            "The types whose `options` are not in effect, because the token is limited to queues, "
+            "or lacks the role `submit` for their `notify`.",
+        ]
+    ]
+
+
+class LeasedTask(TypedDict):
+    """What a worker needs to start a task, or to continue an earlier attempt."""
+
+    id: Id
+    lease_token: LeaseToken
+    attempt: Count
+    type: str
+    data: Any
+    data_bytes: NotRequired[LargeSize]
+    queue: str
+    priority: Count
+    timeout: Seconds | None
+    meta: dict[str, str]
+    traceparent: str | None
+    tracestate: str | None
+    cancel_requested: bool
+    progress: Any
+    argument: str | None
+    failed_starts: Count
+    scheduled_for: Time | None
+    waited: Seconds | None
+    deliveries: Annotated[Count, "How often the task was leased, including this lease."]
+    max_attempts: Count
+    tenant: str | None
+    key: str | None
+    steps: Annotated[StepPage | None, "The first page of the task's steps, if it has any."]
+    depends_on: list[Id] | None
+    parent: Id | None
+    replay: Annotated[Count, "The version by which a worker that has it must replay the steps."]
+
+
+class Leases(TypedDict):
+    tasks: list[LeasedTask]
+
+
+class Offer(Success):
+    complete_batch: bool
+
+
+class Orders(TypedDict):
+    cancel: list[Id]
+    lost: list[LeaseToken]
+    drain: bool
+
+
+class Draining(Success):
+    current_tasks: list[Id]
+
+
+class Settled(TypedDict):
+    success: Literal[True]
+    task_id: Id
+    status: TaskStatus
+    duplicate: NotRequired[
+        Annotated[Literal[True], "The outcome was reported before; this request changed nothing."]
+    ]
+    result: NotRequired[Annotated[Any, "On a repeated completion: the stored result."]]
+    result_bytes: NotRequired[LargeSize]
+
+
+class Completions(TypedDict):
+    refused: Sequence[object]
+
+
+class TypeChanges(TypedDict):
+    changed: Annotated[list[str], "The types that had other options."]
