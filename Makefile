@@ -32,7 +32,7 @@ test: $(VENV)/.for-development ## Run the tests on all processors; SLOW=1 adds t
 
 integrations: $(VENV)/.for-development ## Run the long tests with Docker, Kubernetes, Django, Prometheus and others
 	@scripts/install-programs '$(VENV)' integrations
-	@$(bin)/python -m pip install --quiet --disable-pip-version-check kubernetes-validate
+	@$(bin)/python -m pip install --quiet --disable-pip-version-check kubernetes-validate 'pyright[nodejs]'
 	@PATH="$$PATH:$(abspath $(VENV))/programs" QUORATE_TEST_DOCKER=1 QUORATE_TEST_BROWSER=1 \
 		scripts/timed 'make integrations' \
 		scripts/docker-engine $(bin)/python -m pytest --suite=integration $(TEST_FLAGS)

@@ -250,12 +250,12 @@ async def _check_token(client: Client, steps: list[_Step]) -> None:
 
 async def _existing(client: Client) -> dict[Key, Object]:
     """The limits, the queues that have settings, and the schedules, as the cluster shows them."""
-    queues = [queue | queue["settings"] for queue in await client.queues()]
+    queues: list[Object] = [{**queue, **queue["settings"]} for queue in await client.queues()]
     unset = Declaration("unset", {})
     return {
-        **{Key("limit", each["name"]): each for each in await client.limits()},
+        **{Key("limit", each["name"]): {**each} for each in await client.limits()},
         **{Key("queue", each["name"]): each for each in queues if not unset.matches(each)},
-        **{Key("schedule", each["name"]): each for each in await client.schedules()},
+        **{Key("schedule", each["name"]): {**each} for each in await client.schedules()},
     }
 
 

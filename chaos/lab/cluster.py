@@ -204,12 +204,12 @@ class TestCluster:
         source = EventSource(urls, from_oldest=True, patience_seconds=EVENTS_PATIENCE_SECONDS)
         async for told in source:
             position = positions.check(told["position"]).position
-            members = {name: told[name] for name in Event._fields if name in told}
+            members: dict[str, Any] = {name: told.get(name) for name in Event._fields}
             if told["kind"] == "step":
                 members["error"] = told["step"]  # Where the state machine keeps the name.
-            place = {"offset": position.offset, "time_ms": told["time"]}
+            members |= {"offset": position.offset, "time_ms": told["time"]}
             async with self._arrived:
-                self.events.append(Event(**(members | place)))
+                self.events.append(Event(**members))
                 self.event_times.append(self.now())
                 self._arrived.notify_all()
 

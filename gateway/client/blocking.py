@@ -15,9 +15,9 @@ from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Self, TypeVar, Unpack, overload
 
+from quorate.gateway import types
 from quorate.gateway.client.blocking_methods import blocking, iterating
 from quorate.gateway.client.client import Client, many_tasks, one_task
-from quorate.gateway.client.failover import Object
 from quorate.gateway.client.following import OnGap, OnRestart, OnRewind
 from quorate.gateway.client.handles import Handle
 from quorate.gateway.client.mistakes import warn
@@ -91,18 +91,20 @@ class BlockingHandle(Generic[R]):
             yield from page.values
 
     @overload
-    def signal(self, name: str, data: Sendable = None, *, id: str | None = None) -> Object: ...
+    def signal(
+        self, name: str, data: Sendable = None, *, id: str | None = None
+    ) -> types.Signalled: ...
     @overload
-    def signal(self, name: Signal[None], *, id: str | None = None) -> Object: ...
+    def signal(self, name: Signal[None], *, id: str | None = None) -> types.Signalled: ...
     @overload
-    def signal(self, name: Signal[T], data: T, *, id: str | None = None) -> Object: ...
+    def signal(self, name: Signal[T], data: T, *, id: str | None = None) -> types.Signalled: ...
     def signal(
         self,
         name: Signal[Any] | str,
         data: Any = None,
         *,
         id: str | None = None,  # noqa: A002 - The field's own name.
-    ) -> Object:
+    ) -> types.Signalled:
         """Send a signal to the task, as `Client.signal` does."""
         return self._portal.run(self._original.signal(name, data, id=id))
 
@@ -134,7 +136,7 @@ class BlockingClient(BlockingSchedules):
         client_key: str | Path | None = None,
     ) -> None:
         """Create a client for the cluster with nodes at *urls*, as `Client` does."""
-        self._original = Client(
+        self._original: Client = Client(
             urls,
             patience_seconds=patience_seconds,
             traceparent=traceparent,
@@ -143,7 +145,7 @@ class BlockingClient(BlockingSchedules):
             client_cert=client_cert,
             client_key=client_key,
         )
-        self._portal = _WarningPortal("quorate-client")
+        self._portal: _WarningPortal = _WarningPortal("quorate-client")
         self._finalizer = weakref.finalize(self, _close, self._original, self._portal)
         # With `atexit` on, the finalizer would close the client before the program's own exit hooks
         # run.
@@ -211,13 +213,15 @@ class BlockingClient(BlockingSchedules):
     @overload
     def signal(
         self, task_id: str, name: str, data: Sendable = None, *, id: str | None = None
-    ) -> Object: ...
+    ) -> types.Signalled: ...
     @overload
-    def signal(self, task_id: str, name: Signal[None], *, id: str | None = None) -> Object: ...
+    def signal(
+        self, task_id: str, name: Signal[None], *, id: str | None = None
+    ) -> types.Signalled: ...
     @overload
     def signal(
         self, task_id: str, name: Signal[T], data: T, *, id: str | None = None
-    ) -> Object: ...
+    ) -> types.Signalled: ...
     def signal(
         self,
         task_id: str,
@@ -225,7 +229,7 @@ class BlockingClient(BlockingSchedules):
         data: Any = None,
         *,
         id: str | None = None,  # noqa: A002 - The field's own name.
-    ) -> Object:
+    ) -> types.Signalled:
         """Send a signal to a task, as `Client.signal` does."""
         return self._portal.run(self._original.signal(task_id, name, data, id=id))
 

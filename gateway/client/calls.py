@@ -1,6 +1,6 @@
 """The client's methods, one for each operation of the HTTP API.
 
-They return plain dicts, with the fields that the API reference lists. `client.py` submits tasks.
+They return plain dicts, which `quorate.types` describes. `client.py` submits tasks.
 """
 
 from __future__ import annotations
@@ -12,9 +12,10 @@ from os import PathLike
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO, Literal, TypedDict, TypeVar, Unpack, overload
 
+from quorate.gateway import types
 from quorate.gateway.client.callers import Callers, DefaultCallers
 from quorate.gateway.client.events import EventSource
-from quorate.gateway.client.failover import ANSWER_SECONDS, Caller, Object
+from quorate.gateway.client.failover import ANSWER_SECONDS, Caller
 from quorate.gateway.client.large_values import download
 from quorate.gateway.client.signals import Signal, as_sent
 from quorate.gateway.wire.ids import new_id
@@ -53,7 +54,7 @@ class Calls:
         patience_seconds: float | None = None,
         after_index: int | None = None,
         answer_seconds: float = ANSWER_SECONDS,
-    ) -> Object:
+    ) -> Any:
         """Call any operation of the gateway by its name, as `Caller.call` does.
 
         Reads are linearizable. With *after_index*, a read is instead served from the node's local
@@ -70,12 +71,11 @@ class Calls:
             patience_seconds=patience_seconds,
             answer_seconds=answer_seconds,
         )
-        value: Object = answer.value
-        return value
+        return answer.value
 
     async def _all(
         self, name: str, member: str, filters: Mapping[str, object]
-    ) -> AsyncGenerator[Object, None]:
+    ) -> AsyncGenerator[Any, None]:
         """Yield every item of a list. Each page is requested when it is needed."""
         cursor: str | None = None
         while True:
@@ -91,19 +91,6 @@ def page_body(limit: int, cursor: str | None, filters: Mapping[str, object]) -> 
     """Return the request body for the page after *cursor*, or for the first page."""
     page = {"limit": limit, **filters}
     return page if cursor is None else page | {"cursor": cursor}
-
-
-Status = Literal[
-    "scheduled",
-    "blocked",
-    "pending",
-    "processing",
-    "retrying",
-    "completed",
-    "failed",
-    "cancelled",
-    "expired",
-]
 
 
 class FailureFilters(TypedDict, total=False):
@@ -130,7 +117,7 @@ class FailureFilters(TypedDict, total=False):
 class TaskFilters(FailureFilters, total=False):
     """Filters for a list of tasks, all optional."""
 
-    status: Status
+    status: types.TaskStatus
     signal: str  # The name of a signal on which the task is blocked.
     needs_limit: str  # A limit that the task lists, if it has not ended.
 
@@ -177,7 +164,7 @@ class Pages(Calls):
 
     # Tasks.
 
-    async def task(self, task_id: str, *, wait: Duration = 0) -> Object:
+    async def task(self, task_id: str, *, wait: Duration = 0) -> types.Task:
         """Return a task. With *wait*, wait up to that many seconds until it has ended."""
         return await self.call("task", {"id": task_id}, wait=wait)
 
@@ -191,28 +178,28 @@ class Pages(Calls):
 
     async def tasks_page(
         self, *, limit: int = 50, cursor: str | None = None, **filters: Unpack[TaskFilters]
-    ) -> Object:
+    ) -> types.TaskPage:
         """Return a page of tasks, newest first. Its `next` is the *cursor* for the next page."""
         return await self.call("tasks", page_body(limit, cursor, as_parameters(filters)))
 
-    async def tasks(self, **filters: Unpack[TaskFilters]) -> AsyncGenerator[Object, None]:
+    async def tasks(self, **filters: Unpack[TaskFilters]) -> AsyncGenerator[types.Task, None]:
         """Yield every task, newest first. Each page is requested when it is needed."""
         async for task in self._all("tasks", "tasks", as_parameters(filters)):
             yield task
 
-    async def failures(self, *, limit: int = 50, **filters: Unpack[FailureFilters]) -> list[Object]:
+    async def failures(
+        self, *, limit: int = 50, **filters: Unpack[FailureFilters]
+    ) -> list[types.FailureGroup]:
         """Return failed tasks in groups of the same type and error, with counts, newest first."""
         body = {"limit": limit, **as_parameters(filters)}
         answer = await self.call("failures", body, answer_seconds=SEARCH_SECONDS)
-        failures: list[Object] = answer["failures"]
-        return failures
+        return answer["failures"]
 
-    async def task_events(self, task_id: str) -> list[Object]:
+    async def task_events(self, task_id: str) -> list[types.TaskEvent]:
         """Return the task's history, one event for each change of state."""
-        events: list[Object] = (await self.call("task_events", {"id": task_id}))["events"]
-        return events
+        return (await self.call("task_events", {"id": task_id}))["events"]
 
-    async def cancel(self, task_id: str, *, force: bool = False) -> Object:
+    async def cancel(self, task_id: str, *, force: bool = False) -> types.MovedTask:
         """Cancel a waiting task, or ask the worker of a running one to stop. Returns the task.
 
         With *force*, the task and its descendants end at once, and no compensation runs.
@@ -221,7 +208,7 @@ class Pages(Calls):
 
     async def retry(
         self, task_id: str, *, from_step: str | None = None, signals: SignalChoice | None = None
-    ) -> Object:
+    ) -> types.RetriedTask:
         """Queue a failed, cancelled or expired task again. Returns the task.
 
         *from_step*, such as "reserve#1", discards that step and all later ones, except signals.
@@ -255,15 +242,15 @@ class Pages(Calls):
     @overload
     async def signal(
         self, task_id: str, name: str, data: Sendable = None, *, id: str | None = None
-    ) -> Object: ...
+    ) -> types.Signalled: ...
     @overload
     async def signal(
         self, task_id: str, name: Signal[None], *, id: str | None = None
-    ) -> Object: ...
+    ) -> types.Signalled: ...
     @overload
     async def signal(
         self, task_id: str, name: Signal[T], data: T, *, id: str | None = None
-    ) -> Object: ...
+    ) -> types.Signalled: ...
     async def signal(
         self,
         task_id: str,
@@ -271,7 +258,7 @@ class Pages(Calls):
         data: Any = None,
         *,
         id: str | None = None,  # noqa: A002 - The field's own name.
-    ) -> Object:
+    ) -> types.Signalled:
         """Send a signal to a task. The answer names its `step`, and may say `duplicate`.
 
         A signal with the *id* of one of the task's newest 1,000 signals is not stored again.
@@ -286,16 +273,17 @@ class Pages(Calls):
 
     async def steps_page(
         self, task_id: str, *, cursor: str | None = None, wait: Duration = 0
-    ) -> Object:
+    ) -> types.StepPage:
         """Return the steps that were added or ended after *cursor*, or *wait* for a change."""
         return await self.call("steps", {"id": task_id, "cursor": cursor}, wait=wait)
 
-    async def steps(self, task_id: str) -> list[Object]:
+    async def steps(self, task_id: str) -> list[types.Step]:
         """Return all steps of a task, in the order in which they were added."""
-        by_name: dict[str, Object] = {}
-        page: Object = {"more": True, "next": None}
-        while page["more"]:
-            page = await self.steps_page(task_id, cursor=page["next"])
+        by_name: dict[str, types.Step] = {}
+        cursor, has_more = None, True
+        while has_more:
+            page = await self.steps_page(task_id, cursor=cursor)
+            cursor, has_more = page["next"], page["more"]
             if page["after"] is None:  # A retry or a restart may have discarded steps meanwhile.
                 by_name.clear()
             by_name.update((step["name"], step) for step in page["steps"])
@@ -330,22 +318,21 @@ class Pages(Calls):
 
     # Workers and nodes.
 
-    async def workers(self) -> list[Object]:
+    async def workers(self) -> list[types.Worker]:
         """Return every worker, including those lost recently."""
         return [worker async for worker in self._all("workers", "workers", {})]
 
-    async def worker(self, worker_id: str) -> Object:
+    async def worker(self, worker_id: str) -> types.Worker:
         """Return one worker."""
         return await self.call("worker", {"id": worker_id})
 
-    async def drain(self, worker_id: str) -> Object:
+    async def drain(self, worker_id: str) -> types.Draining:
         """Ask a worker to finish its running tasks, accept no new ones and exit."""
         return await self.call("drain", {"id": worker_id})
 
-    async def health(self) -> Object:
+    async def health(self) -> types.Health:
         """Return one node's health. `status` is "unhealthy" when the node has no quorum."""
-        health: Object = (await self._caller.call("health", accepts_503=True)).value
-        return health
+        return (await self._caller.call("health", accepts_503=True)).value
 
     async def events(
         self,
@@ -353,7 +340,7 @@ class Pages(Calls):
         after: str | None = None,
         from_oldest: bool = False,
         **filters: Unpack[EventFilters],
-    ) -> AsyncGenerator[Object, None]:
+    ) -> AsyncGenerator[types.Event, None]:
         """Yield events as they happen.
 
         With *after*, begin after the event with this `position`; with *from_oldest*, begin with the
@@ -398,7 +385,7 @@ class Pages(Calls):
             credentials=self._caller.credentials,
         )
 
-    async def cluster(self) -> Object:
+    async def cluster(self) -> types.Cluster:
         """Return the cluster's members and log positions, as one node sees them."""
         return await self.call("cluster")
 
@@ -413,11 +400,11 @@ class DeadFilters(TypedDict, total=False):
 class Queues(Calls):
     """Operations on queues and dead letters."""
 
-    async def queues(self) -> list[Object]:
+    async def queues(self) -> list[types.Queue]:
         """Return every queue that has tasks or settings, or is paused, sorted by name."""
         return [queue async for queue in self._all("queues", "queues", {})]
 
-    async def queue(self, name: str) -> Object:
+    async def queue(self, name: str) -> types.Queue:
         """Return one queue. An unused queue name returns an empty queue, not an error."""
         return await self.call("queue", {"name": name})
 
@@ -437,16 +424,18 @@ class Queues(Calls):
 
     async def dead_letters_page(
         self, *, limit: int = 50, cursor: str | None = None, **filters: Unpack[DeadFilters]
-    ) -> Object:
+    ) -> types.DeadLetterPage:
         """Return a page of dead letters, oldest first. `total` counts those on all pages."""
         return await self.call("dead_letters", page_body(limit, cursor, filters))
 
-    async def dead_letters(self, **filters: Unpack[DeadFilters]) -> AsyncGenerator[Object, None]:
+    async def dead_letters(
+        self, **filters: Unpack[DeadFilters]
+    ) -> AsyncGenerator[types.Task, None]:
         """Yield every dead letter, oldest first."""
         async for task in self._all("dead_letters", "tasks", filters):
             yield task
 
-    async def retry_dead_letter(self, task_id: str) -> Object:
+    async def retry_dead_letter(self, task_id: str) -> types.MovedTask:
         """Queue one dead letter again. Returns the task."""
         return await self.call("retry_dead_letter", {"id": task_id})
 
@@ -458,14 +447,14 @@ class Queues(Calls):
         """Start an operation that retries all matching dead letters. Returns the operation's id."""
         return str((await self.call("retry_dead_letters", filters))["operation"])
 
-    async def operation(self, operation_id: str) -> Object:
+    async def operation(self, operation_id: str) -> types.Operation:
         """Return an operation's progress: `done`, `total` and `finished`."""
         return await self.call("operation", {"id": operation_id})
 
-    async def operations(self) -> list[Object]:
+    async def operations(self) -> list[types.Operation]:
         """Return the unfinished operations, the oldest first."""
         return list((await self.call("operations"))["operations"])
 
-    async def cancel_operation(self, operation_id: str) -> Object:
+    async def cancel_operation(self, operation_id: str) -> types.Operation:
         """Stop an operation, and return it. The tasks that it has changed stay changed."""
         return await self.call("cancel_operation", {"id": operation_id})

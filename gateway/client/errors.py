@@ -30,9 +30,12 @@ QuorateError
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any, cast
 
 from quorate.cluster.errors import QuorateError
+
+if TYPE_CHECKING:
+    from quorate.gateway.types import Task
 
 
 class RequestRefused(QuorateError):
@@ -158,8 +161,8 @@ class NoResult(QuorateError):
     """The task has ended without a result."""
 
     def __init__(self, task: Mapping[str, Any]) -> None:
-        self.task = task
-        self.error = task["error"]
+        self.task = cast("Task", task)
+        self.error = self.task["error"]
         because = "" if self.error is None else f": {self.error}"
         if self.error == "timeout" and task.get("timeout") is not None:
             because += f", because a run took longer than {task['timeout']:g} s"

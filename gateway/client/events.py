@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 import aiohttp
 
 from quorate.cluster.errors import NoQuorum
+from quorate.gateway import types
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.errors import refusal
 from quorate.gateway.client.rotation import Rotation
@@ -78,7 +79,7 @@ class EventSource:
         self._patience_seconds = patience_seconds
         self.position = after  # The position of the last event that was read.
 
-    async def __aiter__(self) -> AsyncGenerator[Object, None]:
+    async def __aiter__(self) -> AsyncGenerator[types.Event, None]:
         """Yield every event in order.
 
         Raises:
@@ -121,7 +122,9 @@ class EventSource:
                 if tries % len(self._nodes) == 0:
                     await asyncio.sleep(PAUSE_SECONDS)
 
-    async def _read(self, session: aiohttp.ClientSession, url: str) -> AsyncIterator[Object | None]:
+    async def _read(
+        self, session: aiohttp.ClientSession, url: str
+    ) -> AsyncIterator[types.Event | None]:
         """Yield one node's events until the stream ends, and None for each keep-alive message."""
         seen = {} if self.position is None else {LAST_SEEN: self.position}
         headers = seen | self._credentials.headers(url)
@@ -142,7 +145,7 @@ class EventSource:
                 for block in blocks.feed(content):
                     yield self._event(block)
 
-    def _event(self, block: Block) -> Object | None:
+    def _event(self, block: Block) -> types.Event | None:
         if block.event == LOST:
             raise refusal(410, json.loads(block.data))
         self.position = block.id or self.position

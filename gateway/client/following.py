@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import Any, NamedTuple
 
+from quorate.gateway import types
 from quorate.gateway.client.errors import NO_RESULTS, OutputGone, RequestRefused, Restarted
 from quorate.gateway.client.failover import Object
 
@@ -18,7 +19,7 @@ OLD_NODE_SECONDS = 0.5  # How often a node that cannot report changes is asked.
 _UNKNOWN_CALL = "not_found"  # Old nodes answer new calls with this code.
 
 # Calls an operation for one task, with these parameters, and lets it wait for these seconds.
-Poll = Callable[[str, Object, float], Awaitable[Object]]
+Poll = Callable[[str, Object, float], Awaitable[Any]]
 OnRestart = Callable[[], object]
 OnGap = Callable[[int], object]
 OnRewind = Callable[[int], object]
@@ -121,7 +122,7 @@ def _restarted(task_id: str) -> Restarted:
     )
 
 
-async def changes(poll: Poll) -> AsyncGenerator[Object, None]:
+async def changes(poll: Poll) -> AsyncGenerator[types.Task, None]:
     """Yield the task now and after each change of its status or progress, until it has ended."""
     cursor: object = None
     while True:
@@ -133,7 +134,7 @@ async def changes(poll: Poll) -> AsyncGenerator[Object, None]:
         cursor = newest
 
 
-async def _next_state(poll: Poll, cursor: object) -> tuple[Object, object]:
+async def _next_state(poll: Poll, cursor: object) -> tuple[types.Task, object]:
     """The task, after a change or a timeout, and a value that differs if it has changed."""
     if not isinstance(cursor, tuple):
         try:

@@ -11,6 +11,7 @@ from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast, overload
 
 from quorate.cluster.errors import NotCommitted, OutcomeUnknown
+from quorate.gateway import types
 from quorate.gateway.client.calls import SignalChoice
 from quorate.gateway.client.errors import NO_RESULTS
 from quorate.gateway.client.following import (
@@ -78,13 +79,13 @@ class Handle(Generic[R]):
     def __await__(self) -> Generator[Any, None, R]:
         return self.result().__await__()
 
-    async def task(self) -> Object:
+    async def task(self) -> types.Task:
         """Return the task with all its fields."""
         return await self._client.task(self.id)
 
-    async def status(self) -> str:
+    async def status(self) -> types.TaskStatus:
         """Return the task's current status."""
-        return str((await self.task())["status"])
+        return (await self.task())["status"]
 
     async def result(self, *, timeout: Duration | None = None) -> R:  # noqa: ASYNC109 - Part of the API.
         """Wait until the task has ended and return its result.
@@ -113,7 +114,7 @@ class Handle(Generic[R]):
             log.warning("the result of task %s was not converted: it %s", self.id, error)
             return result
 
-    async def ended(self, *, timeout: Duration | None = None) -> Object:  # noqa: ASYNC109 - As in `result`.
+    async def ended(self, *, timeout: Duration | None = None) -> types.Task:  # noqa: ASYNC109 - As in `result`.
         """Wait until the task has ended, successfully or not, and return it.
 
         Raises:
@@ -124,7 +125,7 @@ class Handle(Generic[R]):
         with waits.get()(self.id):
             return await self._ended(seconds)
 
-    async def _ended(self, timeout: float | None) -> Object:  # noqa: ASYNC109 - As in `result`.
+    async def _ended(self, timeout: float | None) -> types.Task:  # noqa: ASYNC109 - As in `result`.
         if timeout is None:
             is_warned = False
             while (task := await self._look(WAIT_SECONDS))["status"] not in FINAL:
@@ -142,7 +143,7 @@ class Handle(Generic[R]):
             raise TimeoutError(message) from error
         raise TimeoutError(f"task {self.id} {status} after {timeout:g} seconds{why}")
 
-    async def _looks(self, seconds: float) -> AsyncIterator[Object]:
+    async def _looks(self, seconds: float) -> AsyncIterator[types.Task]:
         """Read the task at least once, and repeatedly until *seconds* have passed."""
         loop = asyncio.get_running_loop()
         until = loop.time() + seconds
@@ -152,7 +153,7 @@ class Handle(Generic[R]):
             yield await self._look(wait, patience_seconds=left - wait + LATE_SECONDS)
             left = until - loop.time()
 
-    async def _look(self, wait: float, *, patience_seconds: float | None = None) -> Object:
+    async def _look(self, wait: float, *, patience_seconds: float | None = None) -> types.Task:
         """Wait up to *wait* seconds for the task to end, and return the task in any case.
 
         A completed task never changes again, so the first read may use any node's local state. A
@@ -210,7 +211,7 @@ class Handle(Generic[R]):
                 async for page in pages:
                     yield page
 
-    async def watch(self) -> AsyncGenerator[Object, None]:
+    async def watch(self) -> AsyncGenerator[types.Task, None]:
         """Yield the task now, and at each change of its status, progress or steps, until it ends.
 
         Changes that happen while you handle an earlier one are yielded as one: the newest state.
@@ -223,38 +224,40 @@ class Handle(Generic[R]):
                 async for task in tasks:
                     yield task
 
-    async def _poll(self, name: str, parameters: Object, wait: float) -> Object:
+    async def _poll(self, name: str, parameters: Object, wait: float) -> Any:
         return await self._client.call(name, {"id": self.id, **parameters}, wait=wait)
 
-    async def steps(self) -> list[Object]:
+    async def steps(self) -> list[types.Step]:
         """Return all steps of the task, in the order in which they were added."""
         return await self._client.steps(self.id)
 
     @overload
     async def signal(
         self, name: str, data: Sendable = None, *, id: str | None = None
-    ) -> Object: ...
+    ) -> types.Signalled: ...
     @overload
-    async def signal(self, name: Signal[None], *, id: str | None = None) -> Object: ...
+    async def signal(self, name: Signal[None], *, id: str | None = None) -> types.Signalled: ...
     @overload
-    async def signal(self, name: Signal[T], data: T, *, id: str | None = None) -> Object: ...
+    async def signal(
+        self, name: Signal[T], data: T, *, id: str | None = None
+    ) -> types.Signalled: ...
     async def signal(
         self,
         name: Signal[Any] | str,
         data: Any = None,
         *,
         id: str | None = None,  # noqa: A002 - The field's own name.
-    ) -> Object:
+    ) -> types.Signalled:
         """Send a signal to the task, as `Client.signal` does."""
         return await self._client.signal(self.id, name, data, id=id)
 
-    async def cancel(self, *, force: bool = False) -> Object:
+    async def cancel(self, *, force: bool = False) -> types.MovedTask:
         """Cancel the task, as `Client.cancel` does. Returns the task."""
         return await self._client.cancel(self.id, force=force)
 
     async def retry(
         self, *, from_step: str | None = None, signals: SignalChoice | None = None
-    ) -> Object:
+    ) -> types.RetriedTask:
         """Queue the task again, as `Client.retry` does. Returns the task."""
         self._known_index = None
         return await self._client.retry(self.id, from_step=from_step, signals=signals)
@@ -264,7 +267,7 @@ class Handle(Generic[R]):
         return await self._client.later_signals(self.id, from_step)
 
 
-def _why_waiting(task: Object) -> str:
+def _why_waiting(task: types.Task) -> str:
     """Return ": " and the reason why the task has not ended, or "" if the reason is unknown."""
     why = task.get("waiting_detail")  # Old nodes do not send this field.
     if task["status"] == "retrying" and not why:
@@ -272,7 +275,7 @@ def _why_waiting(task: Object) -> str:
     return f": {why}" if why else ""
 
 
-def _warn_if_stuck(task: Object) -> bool:
+def _warn_if_stuck(task: types.Task) -> bool:
     """If the task could wait forever, log why it waits and return True."""
     if task.get("waiting_for") not in _STUCK:
         return False

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any, Literal, TypedDict, Unpack
+from typing import Any, Literal, TypedDict, Unpack, overload
 
+from quorate.gateway import types
 from quorate.gateway.client.blocking_methods import blocking
 from quorate.gateway.client.calls import Calls
 from quorate.gateway.client.failover import Object
+from quorate.gateway.client.portal import Portal
 from quorate.gateway.client.submissions import Submission, requested
 from quorate.gateway.wire.ids import new_id
 from quorate.gateway.wire.timestamps import Duration, PointInTime, of_caller
@@ -19,8 +21,8 @@ class ScheduleOptions(TypedDict, total=False):
     cron: str | Sequence[str]
     every: Duration  # The time from one task to the next.
     timezone: str  # The time zone of `cron`; UTC if omitted.
-    overlap: Literal["skip", "allow", "queue", "replace"]
-    catch_up: Literal["latest", "all", "none"]
+    overlap: types.Overlap
+    catch_up: types.CatchUp
     jitter: Duration
     starts_at: PointInTime | None
     ends_at: PointInTime | None
@@ -32,6 +34,21 @@ _DATES = ("starts_at", "ends_at")
 class Schedules(Calls):
     """Operations on schedules."""
 
+    @overload
+    async def put_schedule(
+        self,
+        name: str,
+        task: Submission[Any],
+        *,
+        dry_run: Literal[False] = False,
+        **options: Unpack[ScheduleOptions],
+    ) -> types.ScheduleWithChange: ...
+
+    @overload
+    async def put_schedule(
+        self, name: str, task: Submission[Any], *, dry_run: bool, **options: Unpack[ScheduleOptions]
+    ) -> types.ScheduleChange: ...
+
     async def put_schedule(
         self,
         name: str,
@@ -39,7 +56,7 @@ class Schedules(Calls):
         *,
         dry_run: bool = False,
         **options: Unpack[ScheduleOptions],
-    ) -> Object:
+    ) -> types.ScheduleChange:
         """Create or replace a schedule: `put_schedule("daily", report.submission(), every=86400)`.
 
         Returns the schedule. Its `change` is "created", "updated" or "none". With *dry_run*,
@@ -50,23 +67,23 @@ class Schedules(Calls):
 
     set_schedule = put_schedule  # The name that matches `set_queue` and `set_limit`.
 
-    async def schedules(self) -> list[Object]:
+    async def schedules(self) -> list[types.Schedule]:
         """Return every schedule, sorted by name."""
         return [schedule async for schedule in self._all("schedules", "schedules", {})]
 
-    async def schedule(self, name: str) -> Object:
+    async def schedule(self, name: str) -> types.Schedule:
         """Return one schedule, with the next five times at which its task is due."""
         return await self.call("schedule", {"name": name})
 
-    async def pause_schedule(self, name: str, *, note: str | None = None) -> Object:
+    async def pause_schedule(self, name: str, *, note: str | None = None) -> types.Schedule:
         """Pause the schedule. It submits no tasks until it is resumed. Returns the schedule."""
         return await self.call("pause_schedule", {"name": name, "note": note})
 
-    async def resume_schedule(self, name: str) -> Object:
+    async def resume_schedule(self, name: str) -> types.Schedule:
         """Continue a paused schedule. Returns the schedule."""
         return await self.call("resume_schedule", {"name": name})
 
-    async def run_schedule(self, name: str) -> Object:
+    async def run_schedule(self, name: str) -> types.SubmittedTask:
         """Submit a task of the schedule now. Returns the task."""
         return await self.call("run_schedule", {"name": name, "id": new_id()})
 
@@ -78,7 +95,36 @@ class Schedules(Calls):
 class BlockingSchedules:
     """The same operations, for `BlockingClient`."""
 
-    put_schedule = set_schedule = blocking(Schedules.put_schedule)
+    _original: Schedules
+    _portal: Portal
+
+    @overload
+    def put_schedule(
+        self,
+        name: str,
+        task: Submission[Any],
+        *,
+        dry_run: Literal[False] = False,
+        **options: Unpack[ScheduleOptions],
+    ) -> types.ScheduleWithChange: ...
+
+    @overload
+    def put_schedule(
+        self, name: str, task: Submission[Any], *, dry_run: bool, **options: Unpack[ScheduleOptions]
+    ) -> types.ScheduleChange: ...
+
+    def put_schedule(
+        self,
+        name: str,
+        task: Submission[Any],
+        *,
+        dry_run: bool = False,
+        **options: Unpack[ScheduleOptions],
+    ) -> types.ScheduleChange:
+        """Create or replace a schedule, as `Client.put_schedule` does."""
+        return self._portal.run(self._original.put_schedule(name, task, dry_run=dry_run, **options))
+
+    set_schedule = put_schedule
     schedules = blocking(Schedules.schedules)
     schedule = blocking(Schedules.schedule)
     pause_schedule = blocking(Schedules.pause_schedule)

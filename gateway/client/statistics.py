@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from typing import Literal, TypedDict, Unpack
+from typing import Any, TypedDict, Unpack
 
+from quorate.gateway import types
 from quorate.gateway.client.calls import Calls
-from quorate.gateway.client.failover import Object
 
 
 class Selection(TypedDict, total=False):
     """Which statistics to return."""
 
-    range: Literal["10m", "1h", "6h", "24h", "7d"]  # The default is an hour.
+    range: types.Range  # The default is an hour.
     queue: str | None
     limit: int | None  # How many of the busiest queues, types or tenants to list.
 
@@ -19,28 +19,28 @@ class Selection(TypedDict, total=False):
 class Statistics(Calls):
     """Each method returns the whole response of its route under `/statistics`."""
 
-    async def statistics(self, **selection: Unpack[Selection]) -> Object:
+    async def statistics(self, **selection: Unpack[Selection]) -> types.Statistics:
         """Return how many tasks came, waited, ran and ended over time, and the busiest queues."""
         return await self._statistics("statistics", **selection)
 
     async def type_statistics(
         self, name: str | None = None, **selection: Unpack[Selection]
-    ) -> Object:
+    ) -> types.TypeStatistics:
         """Return the failures and durations of the busiest types or of one, by code version."""
         return await self._statistics("type_statistics", **{"type": name, **selection})
 
     async def tenant_statistics(
         self, name: str | None = None, **selection: Unpack[Selection]
-    ) -> Object:
+    ) -> types.TenantStatistics:
         """Return the failures and durations of the busiest tenants, or of one."""
         return await self._statistics("tenant_statistics", **{"tenant": name, **selection})
 
     async def queue_statistics(
         self, name: str | None = None, **selection: Unpack[Selection]
-    ) -> Object:
+    ) -> types.QueueStatistics:
         """Return the failures and durations of the busiest queues, or of one."""
         return await self._statistics("queue_statistics", **{"queue": name, **selection})
 
-    async def _statistics(self, route: str, /, **query: object) -> Object:
+    async def _statistics(self, route: str, /, **query: object) -> Any:
         given = {name: value for name, value in query.items() if value is not None}
         return await self.call(route, given)

@@ -8,12 +8,12 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any
 
+from quorate.gateway import types
 from quorate.gateway.client.blocking_methods import blocking, iterating
 from quorate.gateway.client.calls import PAGE_LIMIT, Calls
-from quorate.gateway.client.failover import Object
 from quorate.gateway.client.following import WAIT_SECONDS
 from quorate.gateway.wire.ids import new_id
-from quorate.gateway.wire.timestamps import Duration, in_seconds, seconds_to_wait
+from quorate.gateway.wire.timestamps import Duration, as_datetime, in_seconds, seconds_to_wait
 
 if TYPE_CHECKING:
     from quorate.gateway.client.portal import Portal
@@ -55,7 +55,7 @@ class Buckets(Calls):
         """Return a bucket of the store. Sends no request: a bucket exists while it has keys."""
         return Bucket(self, name)
 
-    async def buckets(self) -> list[Object]:
+    async def buckets(self) -> list[types.Bucket]:
         """Return the `name`, `count` and `bytes` of every bucket, sorted by name."""
         return [bucket async for bucket in self._all("buckets", "buckets", {})]
 
@@ -218,13 +218,12 @@ def _checked(key: object) -> str:
     return key
 
 
-def _entry_of(entry: Object) -> Entry:
-    expires_at = entry["expires_at"] and datetime.fromisoformat(entry["expires_at"])
+def _entry_of(entry: types.StoreEntry) -> Entry:
     return Entry(
         entry["key"],
         entry["value"],
         entry["version"],
-        expires_at,
+        as_datetime(entry["expires_at"]),
         entry["evictable"],
         entry["final"],
     )

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TypedDict, Unpack
 
+from quorate.gateway import types
 from quorate.gateway.client.calls import Calls
 from quorate.gateway.client.errors import WorkerUnknown
-from quorate.gateway.client.failover import Object
 from quorate.gateway.client.large_values import download
 from quorate.gateway.wire.ids import new_id
 from quorate.gateway.wire.timestamps import Duration, in_seconds
@@ -30,14 +30,16 @@ class WorkerSession(TypedDict, total=False):
 class Work(Calls):
     """Operations for programs that implement their own worker instead of using `quorate.Worker`."""
 
-    async def register(self, **session: Unpack[WorkerSession]) -> Object:
+    async def register(self, **session: Unpack[WorkerSession]) -> types.Session:
         """Register a worker, described by its name, queues, types, tags and slots."""
         return await self.call("register", {"id": new_id(), **session})
 
-    async def lease(self, worker_id: str, *, slots: int = 1, wait: Duration = 0) -> list[Object]:
+    async def lease(
+        self, worker_id: str, *, slots: int = 1, wait: Duration = 0
+    ) -> list[types.LeasedTask]:
         """Lease up to *slots* tasks. Waits up to *wait* seconds; the list may be empty."""
         body = {"id": worker_id, "max": slots, "request_id": new_id()}
-        leased: list[Object] = (await self.call("lease", body, wait=wait))["tasks"]
+        leased: list[types.LeasedTask] = (await self.call("lease", body, wait=wait))["tasks"]
         for each in leased:
             if "data_bytes" in each:
                 each["data"] = await download(self._caller, each["id"], "data")
@@ -45,7 +47,7 @@ class Work(Calls):
 
     async def heartbeat(
         self, worker_id: str, lease_tokens: Iterable[int], *, blocked_slots: int = 0
-    ) -> Object:
+    ) -> types.Orders:
         """Renew the session and the given leases. Returns lost leases and the tasks to cancel.
 
         *blocked_slots* is the number of slots whose handlers keep running after they were cancelled
@@ -56,7 +58,9 @@ class Work(Calls):
             body["blocked_slots"] = blocked_slots
         return await self.call("heartbeat", body)
 
-    async def complete(self, task_id: str, lease_token: int, result: object = None) -> Object:
+    async def complete(
+        self, task_id: str, lease_token: int, result: object = None
+    ) -> types.Settled:
         """Report the result of a task."""
         body = {"id": task_id, "lease_token": lease_token, "result": result}
         return await self.call("complete", body)
@@ -73,7 +77,7 @@ class Work(Calls):
         counts: bool = True,
         pause: str | None = None,
         cancelled: bool = False,
-    ) -> Object:
+    ) -> types.Settled:
         """Report that a task failed. With *retry* false, it is not tried again.
 
         *exception* is shown with the task; it may have a `type`, a `traceback` and `attributes`.
@@ -94,11 +98,11 @@ class Work(Calls):
             body["cancelled"] = True
         return await self.call("fail", body)
 
-    async def release(self, task_id: str, lease_token: int) -> Object:
+    async def release(self, task_id: str, lease_token: int) -> types.Settled:
         """Return an unfinished task to its queue. This does not count as an attempt."""
         return await self.call("release", {"id": task_id, "lease_token": lease_token})
 
-    async def progress(self, task_id: str, lease_token: int, progress: object) -> Object:
+    async def progress(self, task_id: str, lease_token: int, progress: object) -> types.Settled:
         """Report the progress of a running task."""
         body = {"id": task_id, "lease_token": lease_token, "progress": progress}
         return await self.call("progress", body)
@@ -111,7 +115,7 @@ class Work(Calls):
         *,
         cursor: str | None = None,
         continues: bool = False,
-    ) -> Object:
+    ) -> types.StepPage:
         """Add up to 1,000 steps to a running task. Returns the page of steps after *cursor*.
 
         *continues* says that the steps were decided together with those of an earlier call.
@@ -126,7 +130,7 @@ class Work(Calls):
         until: Sequence[Sequence[str]],
         *,
         cursor: str | None = None,
-    ) -> Object:
+    ) -> types.Settled:
         """End the run. The task is blocked until all steps of one list in *until* have ended.
 
         With *cursor*, this worker's next lease of the task has only the steps after it.
@@ -141,7 +145,7 @@ class Work(Calls):
         checkpoint: object = None,
         *,
         read: Mapping[str, int] | None = None,
-    ) -> Object:
+    ) -> types.Settled:
         """End the run, discard the steps, and start the task again with *checkpoint*.
 
         *read* says how many signals of each name the handler has read. The others stay.

@@ -8,9 +8,9 @@ from typing import Any
 
 import click
 
+from quorate.gateway import types
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import TaskUnknown
-from quorate.gateway.client.failover import Object
 from quorate.node.commands.output import as_json
 from quorate.node.terminal import echo, echo_progress, escaped
 
@@ -27,7 +27,7 @@ def with_client(url: str, patience: float, work: Callable[[Client], Awaitable[in
     return asyncio.run(run())
 
 
-async def task_if_known(client: Client, task_id: str) -> Object | None:
+async def task_if_known(client: Client, task_id: str) -> types.Task | None:
     """The task, or None if it does not exist or the token may not see it."""
     try:
         return await client.task(task_id)
@@ -124,8 +124,8 @@ def number_of_tasks(count: int) -> str:
     return "1 task" if count == 1 else f"{count:,} tasks"
 
 
-def _show_progress(operation: dict[str, object], done: str) -> None:
+def _show_progress(operation: types.Operation, done: str) -> None:
     line = f"{operation['done']:,} of {operation['total']:,} {done}"
     if operation.get("held"):
         line += "; waiting for the end of the maintenance mode"
-    echo_progress(line, is_last=bool(operation["finished"]))
+    echo_progress(line, is_last=operation["finished"])

@@ -10,12 +10,13 @@ import click
 
 from quorate.cluster.agreement.trouble import MANUAL
 from quorate.cluster.errors import NoQuorum, QuorateError
+from quorate.gateway import types
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import RequestRefused
 from quorate.gateway.client.failover import Object
 from quorate.node.commands.calls import ListGroup, hand_down, with_client
 from quorate.node.commands.options import client_options
-from quorate.node.commands.output import as_json, print_object, print_table
+from quorate.node.commands.output import Row, as_json, print_object, print_table
 from quorate.node.commands.roll import roll
 from quorate.node.local.cluster import wait_until
 from quorate.node.terminal import echo
@@ -39,7 +40,8 @@ def cluster(context: click.Context, *, url: str, patience: float, wants_json: bo
     async def work(client: Client) -> int:
         view = await client.cluster()
         _show(view, wants_json=wants_json)
-        nodes = (await client.call("nodes"))["nodes"] if "lost_backups" in view else ()
+        is_recent = view.get("lost_backups") is not None  # Older nodes lack what follows.
+        nodes = (await client.call("nodes"))["nodes"] if is_recent else ()
         views = [node["cluster"] for node in nodes if node["cluster"]]
         for lines in (*dict.fromkeys(map(_exception, views)), *map(_findings, views)):
             for line in lines:
@@ -103,7 +105,7 @@ def lead(*, node_id: str | None, url: str, patience: float, wants_json: bool) ->
         before = (await client.cluster())["leader"]
         await client.call("change_leader", {} if node_id is None else {"to": node_id})
 
-        async def led_anew() -> Object | None:
+        async def led_anew() -> types.Cluster | None:
             view = await client.cluster()
             leader = view["leader"]
             is_new = leader is not None and (leader == node_id or leader != before)
@@ -195,7 +197,7 @@ async def _copier(client: Client, node_id: str) -> Object | None:
     return next((view for view in views if (view.get("joining") or {}).get("id") == node_id), None)
 
 
-def _progress(view: Object) -> str:
+def _progress(view: Row) -> str:
     joining = view["joining"]
     if joining["match_index"]:
         entries = f"{joining['match_index']:,} of {view['commit_index']:,}"
@@ -241,7 +243,7 @@ async def _changed(client: Client, said: str, *, wants_json: bool) -> int:
     return 0
 
 
-def _show(view: Object, *, wants_json: bool) -> None:
+def _show(view: Row, *, wants_json: bool) -> None:
     if wants_json:
         echo(as_json(view))
         return

@@ -6,11 +6,10 @@ import asyncio
 from collections import Counter
 from collections.abc import Callable, Coroutine, Iterator
 from fnmatch import fnmatchcase
-from typing import Any
+from typing import Any, cast
 
 import click
 
-from quorate.gateway.client.calls import Status
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.errors import EntriesGone, EventsGone
@@ -19,7 +18,7 @@ from quorate.gateway.client.failover import Object
 from quorate.gateway.client.urls import parse_urls
 from quorate.node.commands.calls import with_client
 from quorate.node.commands.options import client_options
-from quorate.node.commands.output import as_json, print_table
+from quorate.node.commands.output import Row, as_json, print_table
 from quorate.node.runtime import run, unless_set
 from quorate.node.signals import stop_signal
 from quorate.node.terminal import echo
@@ -132,7 +131,7 @@ def keys(*, pattern: str, url: str, patience: float, wants_json: bool) -> int:
     return with_client(url, patience, work)
 
 
-def event_line(event: Object) -> str:
+def event_line(event: Row) -> str:
     """Return an event as text: cluster time in seconds, kind, and the fields that are set."""
     # Nodes that run an older version do not send the newer fields.
     about = " ".join(f"{name}={_word(event[name])}" for name in TOLD if event.get(name) is not None)
@@ -168,13 +167,13 @@ async def _show_entries(client: Client, index: int, *, wants_json: bool) -> tupl
 async def _records(client: Client) -> list[Object]:
     """Return one row for each kind of record that the cluster has."""
     queues = await client.queues()
-    by_status: Counter[Status] = Counter()
+    by_status: Counter[Any] = Counter()
     for queue in queues:
-        by_status.update(queue["depth"])
+        by_status.update(cast("dict[str, int]", queue["depth"]))
     rows = []
     for status, count in by_status.items():
-        page = await client.tasks_page(status=status, limit=SHOWN_KEYS) if count else {"tasks": []}
-        rows.append(_row(f"tasks:{status}", count, [task["id"] for task in page["tasks"]]))
+        tasks = (await client.tasks_page(status=status, limit=SHOWN_KEYS))["tasks"] if count else []
+        rows.append(_row(f"tasks:{status}", count, [task["id"] for task in tasks]))
     rows.append(_row("queues", len(queues), [queue["name"] for queue in queues]))
     workers = await client.workers()
     for worker_status in ("active", "draining", "lost"):

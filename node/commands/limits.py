@@ -7,11 +7,12 @@ from typing import Any
 import click
 
 from quorate.cluster.constants import COUNT_MAX
+from quorate.gateway import types
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.failover import Object
 from quorate.node.commands.calls import ListGroup, hand_down, with_client
 from quorate.node.commands.options import client_options, rate
-from quorate.node.commands.output import print_object, print_table
+from quorate.node.commands.output import Row, print_object, print_table
 from quorate.node.terminal import echo
 
 COLUMNS = ("name", "concurrency", "rate", "per", "in_use", "waiting", "owners")
@@ -123,7 +124,7 @@ def add_burst(settings: Object, rate_name: str, burst_name: str) -> None:
     settings[rate_name] = {**settings[rate_name], "burst": burst}
 
 
-def with_rates_in_words(settings: Object) -> Object:
+def with_rates_in_words(settings: Row) -> Object:
     """The settings of a queue or limit, with rates as readable text."""
     return {
         name: _in_words(value) if name in ("rate", "tenant_rate") and value else value
@@ -131,7 +132,7 @@ def with_rates_in_words(settings: Object) -> Object:
     }
 
 
-def _row(limit: Object) -> Object:
+def _row(limit: types.Limit) -> Object:
     pauses = limit.get("pauses")  # Nodes that run an older version do not send it.
     if not pauses:
         paused = None
@@ -142,10 +143,10 @@ def _row(limit: Object) -> Object:
     return with_rates_in_words(limit) | {"paused": paused}
 
 
-def _in_words(of_rate: Object) -> str:
+def _in_words(of_rate: types.Rate) -> str:
     written = f"{of_rate['count']} in {of_rate['seconds']} s"
     return written if of_rate["burst"] == 1 else f"{written}, {of_rate['burst']} at once"
 
 
-def _print(limit: Object, *, wants_json: bool) -> None:
+def _print(limit: types.Limit, *, wants_json: bool) -> None:
     print_object(limit if wants_json else with_rates_in_words(limit), wants_json=wants_json)

@@ -9,8 +9,8 @@ import click
 from quorate.cluster.state_machine import new_cluster
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.maintenance.part import GetMaintenance
+from quorate.gateway import types
 from quorate.gateway.client.client import Client
-from quorate.gateway.client.failover import Object
 from quorate.node.commands.calls import hand_down, with_client
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import as_json
@@ -93,7 +93,11 @@ def prepare_maintenance(machine: StateMachine, *, is_asked: bool, date_ms: int) 
 
 
 def _run(
-    ask: Callable[[Client], Awaitable[Object]], url: str, patience: float, *, wants_json: bool
+    ask: Callable[[Client], Awaitable[types.Maintenance]],
+    url: str,
+    patience: float,
+    *,
+    wants_json: bool,
 ) -> int:
     async def work(client: Client) -> int:
         answer = await ask(client)
@@ -109,7 +113,7 @@ def _run(
     return with_client(url, patience, work)
 
 
-def _in_words(stop: Object) -> str:
+def _in_words(stop: types.Stop) -> str:
     by = f", by {stop['by']}" if stop["by"] else ""
     reason = f": {stop['reason']}" if stop["reason"] else ""
     return f"since {stop['since']}{by}{reason}"

@@ -10,13 +10,15 @@ from typing import Any
 
 from quorate.node.terminal import echo, echo_heading, escaped, json_line
 
+Row = Mapping[str, Any]  # Any object of the API, for code that reads its fields by their names.
+
 
 def as_json(value: Any) -> str:
     """Return one line of JSON. Bytes are encoded as in the HTTP API."""
     return json_line(value, default=_tagged)
 
 
-def print_object(value: Mapping[str, Any], *, wants_json: bool = False) -> None:
+def print_object(value: Row, *, wants_json: bool = False) -> None:
     """Print one object as a line of JSON, or as text with a line for each field that is set."""
     if wants_json:
         echo(as_json(value))
@@ -30,7 +32,7 @@ def print_object(value: Mapping[str, Any], *, wants_json: bool = False) -> None:
 
 
 def print_table(
-    rows: Iterable[Mapping[str, Any]],
+    rows: Iterable[Row],
     columns: Sequence[str],
     *,
     least_first: Sequence[str] = (),
@@ -54,7 +56,7 @@ def print_table(
 
 
 def table_lines(
-    rows: Sequence[Mapping[str, Any]],
+    rows: Sequence[Row],
     columns: Sequence[str],
     *,
     least_first: Sequence[str],

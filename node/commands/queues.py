@@ -9,7 +9,6 @@ import click
 
 from quorate.cluster.constants import LENGTH_MAX, WEIGHT_MAX
 from quorate.gateway.client.client import Client
-from quorate.gateway.client.failover import Object
 from quorate.node.commands.calls import (
     ListGroup,
     confirm,
@@ -41,9 +40,8 @@ def queues(context: click.Context, *, url: str, patience: float, wants_json: boo
         return 0
 
     async def work(client: Client) -> int:
-        rows = await client.queues()
-        if not wants_json:
-            rows = [row | row["depth"] for row in rows]
+        queues = await client.queues()
+        rows = queues if wants_json else [{**queue, **queue["depth"]} for queue in queues]
         print_table(rows, COLUMNS, least_first=LEAST_FIRST, wants_json=wants_json)
         return 0
 
@@ -159,7 +157,7 @@ def _change_pause(
 ) -> int:
     async def work(client: Client) -> int:
         await change(client, name)
-        queue: Object = await client.queue(name)
+        queue = await client.queue(name)
         print_object(queue, wants_json=wants_json)
         return 0
 

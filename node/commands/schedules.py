@@ -7,11 +7,12 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 import click
 
 from quorate.cluster.errors import ConfigurationError
+from quorate.gateway import types
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.failover import Object
 from quorate.node.commands.calls import ListGroup, hand_down, with_client
 from quorate.node.commands.options import client_options
-from quorate.node.commands.output import print_object, print_table
+from quorate.node.commands.output import Row, print_object, print_table
 from quorate.node.worker.loading.declared import load_schedules
 from quorate.node.worker.schedules import Stated
 
@@ -147,19 +148,19 @@ async def _applied(
             yield name, "deleted"
 
 
-def _row(schedule: Object) -> Object:
-    last = schedule["last"] or {}
+def _row(schedule: types.Schedule) -> Object:
+    last = schedule["last"]
     moments = schedule["next"]
     return {
         **schedule,
         "next_at": moments[0] if moments else None,
-        "last_at": last.get("at"),
-        "last_status": last.get("status"),
+        "last_at": last and last["at"],
+        "last_status": last and last["status"],
     }
 
 
 def _print(
-    call: Callable[[Client], Awaitable[Object]], url: str, patience: float, *, wants_json: bool
+    call: Callable[[Client], Awaitable[Row]], url: str, patience: float, *, wants_json: bool
 ) -> int:
     async def work(client: Client) -> int:
         print_object(await call(client), wants_json=wants_json)

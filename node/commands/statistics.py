@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, TypeVar
 
 import click
@@ -11,11 +11,10 @@ from quorate.gateway.client.client import Client
 from quorate.gateway.statistics.window import RANGES
 from quorate.node.commands.calls import with_client
 from quorate.node.commands.options import client_options
-from quorate.node.commands.output import print_table
+from quorate.node.commands.output import Row, print_table
 from quorate.node.terminal import echo
 
 F = TypeVar("F", bound=Callable[..., Any])
-Row = Mapping[str, Any]
 
 FIGURES = ("completed", "failed", "failure_rate", "wait", "wait_p95", "run", "run_p95")
 LEAST_FIRST = ("wait_p95", "failed", "first_seen", "wait", "run_p95")
@@ -59,7 +58,8 @@ def types(
 
     async def work(client: Client) -> int:
         answer = await client.type_statistics(name, **selection)
-        rows, columns = answer["types"], ["type", *FIGURES]
+        rows: Sequence[Row] = answer["types"]
+        columns = ["type", *FIGURES]
         if name is not None and rows and not wants_json:
             newest, *older = rows[0]["versions"] or rows
             rows = [{**newest, "change": rows[0]["change"]}, *older]
@@ -88,12 +88,12 @@ def tenants(
     return with_client(url, patience, work)
 
 
-def _print(answer: Row, rows: list[Row], columns: Sequence[str], *, wants_json: bool) -> None:
+def _print(answer: Row, rows: Sequence[Row], columns: Sequence[str], *, wants_json: bool) -> None:
     if wants_json:
         print_table(rows, columns, wants_json=True)
     elif rows:
         others = [{columns[0]: "(others)", **answer["other"]}] if answer["other"] else []
-        print_table(map(_in_words, rows + others), columns, least_first=LEAST_FIRST)
+        print_table(map(_in_words, [*rows, *others]), columns, least_first=LEAST_FIRST)
     else:
         echo(f"no such tasks have run in the last {answer['range']}")
 

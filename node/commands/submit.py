@@ -12,6 +12,7 @@ from typing import IO, TYPE_CHECKING, Any
 
 import click
 
+from quorate.gateway import types
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import InvalidRequest, RequestRefused
 from quorate.gateway.client.failover import Object
@@ -216,7 +217,7 @@ def _mistakes(batch: Batch, error: InvalidRequest) -> Iterator[str]:
         yield f"{place}: {field.removeprefix('.')} {mistake['message']}"
 
 
-def _show_end(task: Object, *, wants_json: bool) -> int:
+def _show_end(task: types.Task, *, wants_json: bool) -> int:
     is_completed = task["status"] == "completed"
     if wants_json:
         echo(as_json(task))

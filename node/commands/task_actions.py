@@ -9,10 +9,10 @@ from typing import Any, Literal, NamedTuple
 
 import click
 
+from quorate.gateway import types
 from quorate.gateway.client.calls import SignalChoice
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import RequestRefused
-from quorate.gateway.client.failover import Object
 from quorate.node.commands.calls import (
     confirm,
     number_of_tasks,
@@ -23,7 +23,7 @@ from quorate.node.commands.calls import (
 )
 from quorate.node.commands.filters import filter_options
 from quorate.node.commands.options import client_options
-from quorate.node.commands.output import as_json
+from quorate.node.commands.output import Row, as_json
 from quorate.node.terminal import echo
 
 _ids = click.argument("task_ids", metavar="[ID]...", nargs=-1)
@@ -38,7 +38,7 @@ class _Action(NamedTuple):
 
     name: Literal["cancel", "retry", "delete"]
     done: str
-    one: Callable[[Client, str], Awaitable[Object | None]]
+    one: Callable[[Client, str], Awaitable[Row | None]]
     many: Callable[..., Awaitable[str]]
 
 
@@ -101,7 +101,7 @@ def retry(*, from_step: str | None, signals: SignalChoice | None, **given: Any) 
     if signals is not None and from_step is None:
         raise click.UsageError("--signals requires --from")
 
-    async def one(client: Client, task_id: str) -> Object:
+    async def one(client: Client, task_id: str) -> types.RetriedTask:
         choice = signals or (await _ask_about_signals(client, task_id, from_step))
         task = await client.retry(task_id, from_step=from_step, signals=choice or "keep")
         if reused := ", ".join(task.get("reused_signals", ())):
@@ -183,7 +183,7 @@ def _run(
 
 
 async def each(
-    task_ids: tuple[str, ...], do: Callable[[str], Awaitable[Object | None]], *, wants_json: bool
+    task_ids: tuple[str, ...], do: Callable[[str], Awaitable[Row | None]], *, wants_json: bool
 ) -> int:
     """Call *do* for each task and print its new status; return 1 if any call was refused."""
     status = 0

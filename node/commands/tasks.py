@@ -8,13 +8,13 @@ from typing import Any
 
 import click
 
+from quorate.gateway import types
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import RequestRefused
-from quorate.gateway.client.failover import Object
 from quorate.node.commands.calls import with_client
 from quorate.node.commands.filters import filter_options
 from quorate.node.commands.options import client_options
-from quorate.node.commands.output import as_json, print_object, print_table
+from quorate.node.commands.output import Row, as_json, print_object, print_table
 from quorate.node.commands.waiting import finished, wait_options
 from quorate.node.commands.workflows import print_steps, print_tree
 from quorate.node.terminal import echo
@@ -75,7 +75,7 @@ def show_task(
         else:
             logs = await _logs_of(client, task)
             if wants_json:
-                print_object(task | ({"logs": logs["lines"]} if logs else {}), wants_json=True)
+                print_object({**task, "logs": logs["lines"]} if logs else task, wants_json=True)
             else:
                 _print_task(task)
                 _print_logs(logs)
@@ -84,17 +84,17 @@ def show_task(
     return with_client(url, patience, work)
 
 
-async def _logs_of(client: Client, task: Object) -> Object | None:
+async def _logs_of(client: Client, task: types.Task) -> types.Logs | None:
     """The lines that are kept with the task, or None if there are none to show."""
     try:
-        logs = await client.call("task_logs", {"id": task["id"]})
+        logs: types.Logs = await client.call("task_logs", {"id": task["id"]})
     # The node runs an older version, the token lacks the role `read`, or the task is gone by now.
     except RequestRefused:
         return None
     return logs if logs["lines"] else None
 
 
-def _print_logs(logs: Object | None) -> None:
+def _print_logs(logs: types.Logs | None) -> None:
     if logs is None:
         return
     if logs["dropped"]:
@@ -106,7 +106,7 @@ def _print_logs(logs: Object | None) -> None:
             echo(f"{line['time']} {line['level'].upper()} {line['logger']} {line['message']}")
 
 
-def _print_task(task: Object) -> None:
+def _print_task(task: Row) -> None:
     """Print the task's fields, its warnings, and the exceptions of its failed attempts."""
     print_object({name: task[name] for name in task if name not in ("exceptions", "warnings")})
     for text in task.get("warnings", []):

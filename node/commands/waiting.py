@@ -10,8 +10,8 @@ from typing import Any, TypeVar
 
 import click
 
+from quorate.gateway import types
 from quorate.gateway.client.client import Client
-from quorate.gateway.client.failover import Object
 from quorate.node.commands.options import SECONDS_MAX, Number, option
 from quorate.node.terminal import echo
 
@@ -34,7 +34,7 @@ def wait_options(*, help: str) -> Callable[[F], F]:  # noqa: A002 - As in `click
     return lambda function: waits(timeout(function))
 
 
-async def finished(client: Client, task_id: str, *, timeout: float | None) -> Object:  # noqa: ASYNC109 - On timeout, it reports why the task has not ended.
+async def finished(client: Client, task_id: str, *, timeout: float | None) -> types.Task:  # noqa: ASYNC109 - On timeout, it reports why the task has not ended.
     """Wait for the task to end and return it.
 
     Raises:
@@ -60,7 +60,7 @@ async def finished(client: Client, task_id: str, *, timeout: float | None) -> Ob
     raise click.ClickException(f"task {task_id} has not ended after {timeout} seconds: {reason}")
 
 
-async def _reason(client: Client, task: Object) -> str:
+async def _reason(client: Client, task: types.Task) -> str:
     """Return why the task has not ended."""
     match task["status"], task["waiting_for"]:
         case "pending", "worker":
@@ -86,7 +86,7 @@ async def _reason(client: Client, task: Object) -> str:
             return f"the task is {status}"
 
 
-def _unserved(task: Object) -> str:
+def _unserved(task: types.Task) -> str:
     """Return a message saying that no connected worker serves the task's type, queue and tags."""
     wanted = f"type {task['type']!r} from queue {task['queue']!r}"
     tags = f" with {', '.join(task['requires'])}" if task["requires"] else ""

@@ -8,11 +8,12 @@ from collections.abc import AsyncIterator
 import click
 
 from quorate.cluster.state_machine.step_values import DEPENDENCY_PREFIX
+from quorate.gateway import types
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.failover import Object
 from quorate.node.commands.calls import LOOKUPS_MAX, task_if_known, with_client
 from quorate.node.commands.options import client_options, json_value
-from quorate.node.commands.output import as_json, print_table
+from quorate.node.commands.output import Row, as_json, print_table
 from quorate.node.terminal import echo
 
 STEP_COLUMNS = ("name", "kind", "status", "created_at", "finished_at", "task_id", "detail")
@@ -56,10 +57,10 @@ def send_signal(
     return with_client(url, patience, work)
 
 
-async def print_steps(client: Client, task: Object, *, wants_json: bool) -> None:
+async def print_steps(client: Client, task: types.Task, *, wants_json: bool) -> None:
     """Print the task's steps in the order of adding, and what it waits for."""
     steps = await _steps_of(client, task)
-    rows = steps if wants_json else [step | {"detail": _detail_of(step)} for step in steps]
+    rows = steps if wants_json else [{**step, "detail": _detail_of(step)} for step in steps]
     print_table(rows, STEP_COLUMNS, least_first=STEP_LEAST_FIRST, wants_json=wants_json)
     if task["status"] == "blocked" and not wants_json:  # A signal is no step until it arrives.
         echo(f"quorate: {task['waiting_detail']}", err=True)
@@ -67,30 +68,32 @@ async def print_steps(client: Client, task: Object, *, wants_json: bool) -> None
         echo(f"quorate: warning: {text}", err=True)
 
 
-async def print_tree(client: Client, task: Object, *, wants_json: bool) -> None:
+async def print_tree(client: Client, task: types.Task, *, wants_json: bool) -> None:
     """Print the task and its descendants, with the direct dependencies of each."""
-    rows = [task | {"depth": 0, "step": None}, *[row async for row in _below(client, task, 1)]]
+    rows: list[Object] = [{**task, "depth": 0, "step": None}]
+    rows += [row async for row in _below(client, task, 1)]
     if not wants_json:
         rows = [row | {"step": _branch_of(row), "detail": _detail_of(row)} for row in rows]
     print_table(rows, TREE_COLUMNS, least_first=("detail", "type"), wants_json=wants_json)
 
 
-async def _steps_of(client: Client, task: Object) -> list[Object]:
+async def _steps_of(client: Client, task: types.Task) -> list[types.Step]:
     # Nodes that run an older version have neither the field nor the call.
     return await client.steps(task["id"]) if task.get("step_counts") else []
 
 
-async def _below(client: Client, task: Object, depth: int) -> AsyncIterator[Object]:
+async def _below(client: Client, task: types.Task, depth: int) -> AsyncIterator[Object]:
     """Yield the tasks of the steps, depth first. If a task is gone, its step describes it."""
     steps = [step for step in await _steps_of(client, task) if step["task_id"]]
     for start in range(0, len(steps), LOOKUPS_MAX):
         some = steps[start : start + LOOKUPS_MAX]
-        found = await asyncio.gather(*(task_if_known(client, step["task_id"]) for step in some))
+        ids = filter(None, (step["task_id"] for step in some))
+        found = await asyncio.gather(*(task_if_known(client, each) for each in ids))
         for step, other in zip(some, found, strict=True):
             kept: Object = {
-                name: step[name]
-                for name in ("status", "result", "result_bytes", "error")
-                if name in step
+                name: value
+                for name, value in step.items()
+                if name in ("status", "result", "result_bytes", "error")
             }
             yield {"id": step["task_id"], **(other or kept), "depth": depth, "step": step["name"]}
             if other is not None and other["parent"] == task["id"]:
@@ -104,7 +107,7 @@ def _branch_of(row: Object) -> str:
     return indent + ("(dependency)" if name.startswith(DEPENDENCY_PREFIX) else name)
 
 
-def _detail_of(row: Object) -> str:
+def _detail_of(row: Row) -> str:
     """What a step or a task waits for, or the start of what it has ended with."""
     if row.get("until") and row["kind"] == "sleep":
         return f"until {row['until']}"

@@ -18,8 +18,8 @@ from typing import Protocol, Self, TypeVar
 
 from quorate.cluster.errors import ConfigurationError, QuorateError
 from quorate.cluster.settings import ELECTION_SECONDS
+from quorate.gateway import types
 from quorate.gateway.client.client import Client
-from quorate.gateway.client.failover import Object
 from quorate.node import disk
 from quorate.node.local.child_process import QUORATE, Child
 from quorate.node.local.ports import HOST, PassedOver, passed_over, reserve_places
@@ -269,7 +269,7 @@ class LocalCluster:
         what = f"{', '.join(started)} to be ready"
         return await wait_until(common_leader, what=what, timeout_seconds=timeout_seconds)
 
-    async def view(self, name: str) -> Object | None:
+    async def view(self, name: str) -> types.Cluster | None:
         """A node's view of the cluster, or None if it does not answer."""
         async with self.client(name) as client:
             try:

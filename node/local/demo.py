@@ -8,9 +8,9 @@ import shlex
 import time
 from collections.abc import Mapping, Sequence
 
+from quorate.gateway import types
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import TaskUnknown
-from quorate.gateway.client.failover import Object
 from quorate.node.local.cluster import LocalCluster, wait_until
 from quorate.node.local.narration import Narrator
 
@@ -63,8 +63,8 @@ class Demo:
         )
 
     @staticmethod
-    async def _finished(client: Client, task_id: str) -> Object:
-        async def completed() -> Object | None:
+    async def _finished(client: Client, task_id: str) -> types.Task:
+        async def completed() -> types.Task | None:
             task = await client.task(task_id, wait=1)
             return task if task["status"] == "completed" else None
 

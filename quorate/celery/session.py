@@ -214,7 +214,7 @@ class ConsumerSession(SessionDriver):
                 each["lease_token"] == task["lease_token"] for each in task["exceptions"] or ()
             )
             if task["status"] == "cancelled" and task["error"] != REVOKED.error and not has_failed:
-                return task
+                return dict(task)
         return None
 
 

@@ -6,8 +6,10 @@ import re
 import pytest
 
 import quorate
+from quorate import types
 from tests.manual.pages import prose, spans
 
+MODULES = {"Declarations": quorate, "Types of answers": types}  # Other headings name a class.
 SECTIONS = {
     section.partition("\n")[0]: spans(" ".join(re.findall(r"^\|(.*?)\|", section, re.MULTILINE)))
     for section in prose("docs/reference/python-api.md").split("\n## ")[1:]
@@ -30,7 +32,7 @@ def written(name, function):
 def test_the_signatures_are_those_of_the_code(heading):
     for entry in SECTIONS[heading]:
         name = name_in(entry)
-        owner = quorate if heading in {name, "Declarations"} else getattr(quorate, heading)
+        owner = quorate if heading == name else MODULES.get(heading) or getattr(quorate, heading)
         member = getattr(owner, name)
 
         assert entry == name or entry == written(name, member)

@@ -7,7 +7,7 @@ from decimal import Decimal
 from typing import Any, assert_type
 from uuid import UUID
 
-from quorate import Signal, Step
+from quorate import Signal, Step, types
 from quorate.gateway import BlockingClient, BlockingHandle, Client, Handle, Submission
 from quorate.gateway.client.flow_control import Rate
 from quorate.node import Context
@@ -77,34 +77,34 @@ async def submitting_many(client: Client) -> None:
 
 async def looking(client: Client) -> None:
     async for task in client.tasks(status="failed", queue="q"):
-        assert_type(task, dict[str, Any])
-    assert_type(await client.task("an id", wait=5), dict[str, Any])
+        assert_type(task, types.Task)
+    assert_type(await client.task("an id", wait=5), types.Task)
     assert_type(await client.purge_queue("q"), str)
 
 
 async def controlling_the_flow(client: Client, blocking: BlockingClient) -> None:
     assert_type(await client.submit(add.using(key="a", unique=60), [1]), Handle[int])
     queue = await client.set_queue("q", max_concurrency=5, tenant_weights={"acme": 2}, rate=None)
-    assert_type(queue, dict[str, Any])
+    assert_type(queue, types.Queue)
     minute: Rate = {"count": 10, "seconds": timedelta(minutes=1)}
-    assert_type(await client.set_limit("openai", rate=minute, per="tenant"), dict[str, Any])
-    assert_type(blocking.set_limit("openai", concurrency=5), dict[str, Any])
-    assert_type(blocking.set_queue("q", rate={"count": 1, "seconds": 2}), dict[str, Any])
-    assert_type(blocking.limits(), list[dict[str, Any]])
+    assert_type(await client.set_limit("openai", rate=minute, per="tenant"), types.Limit)
+    assert_type(blocking.set_limit("openai", concurrency=5), types.Limit)
+    assert_type(blocking.set_queue("q", rate={"count": 1, "seconds": 2}), types.Queue)
+    assert_type(blocking.limits(), list[types.Limit])
 
 
 def blocking(client: BlockingClient) -> None:
     handle = client.submit(resize, "http://a", width_px=200)
     assert_type(handle, BlockingHandle[bytes])
     assert_type(handle.result(timeout=60), bytes)
-    assert_type(handle.task(), dict[str, Any])
+    assert_type(handle.task(), types.Task)
     assert_type(client.submit("any", 1, priority="low"), BlockingHandle[Any])
     assert_type(client.submit_many([add.submission([1])]), list[BlockingHandle[int]])
     assert_type(client.handle("an id", add), BlockingHandle[int])
-    assert_type(client.task("an id", wait=5), dict[str, Any])
-    assert_type(client.cancel(task_id="an id"), dict[str, Any])
+    assert_type(client.task("an id", wait=5), types.Task)
+    assert_type(client.cancel(task_id="an id")["status"], types.TaskStatus)
     for task in client.tasks(status="failed"):
-        assert_type(task, dict[str, Any])
+        assert_type(task, types.Task)
 
 
 async def calling_handlers_themselves() -> None:
@@ -127,8 +127,8 @@ async def without_name_or_context(client: Client) -> None:
 def workflows(client: BlockingClient) -> None:
     first = client.submit("any", notify=welcome)
     then = nothing.using(depends_on=[first, "an id"], notify={"type": welcome, "on": ["failed"]})
-    assert_type(client.submit(then).steps(), list[dict[str, Any]])
-    assert_type(first.signal("paid", Decimal(5), id="a"), dict[str, Any])
+    assert_type(client.submit(then).steps(), list[types.Step])
+    assert_type(first.signal("paid", Decimal(5), id="a"), types.Signalled)
 
 
 async def price_of(order: Order) -> Decimal:

@@ -13,13 +13,13 @@ from quorate.gateway.schema.responses import Reply
 notes = Resource("/notes", key=PATH_NAME)
 
 
-class NoteResponse(TypedDict):
+class Note(TypedDict):
     name: str
     size: int
 
 
 @notes.get("/{name}", roles=READ, scope=OWN_QUEUES)
-async def get_note(_call: Call, name: str) -> Reply[NoteResponse]:
+async def get_note(_call: Call, name: str) -> Reply[Note]:
     if name == "without a declared field":
         return Reply({"name": name})  # E: typeddict-item
     if name == "with an undeclared field":
@@ -30,10 +30,10 @@ async def get_note(_call: Call, name: str) -> Reply[NoteResponse]:
 
 
 @notes.get("/{name}/size", roles=READ, scope=OWN_QUEUES, query=READING)  # E: arg-type
-async def with_a_wrong_argument(_call: Call, name: str, reading: int) -> Reply[NoteResponse]:
+async def with_a_wrong_argument(_call: Call, name: str, reading: int) -> Reply[Note]:
     return Reply({"name": name, "size": reading})
 
 
 @notes.route("DELETE", "/{name}", roles=OPERATE, scope=OWN_QUEUES)  # E: call-arg
-async def without_retry_safety(_call: Call, name: str) -> Reply[NoteResponse]:
+async def without_retry_safety(_call: Call, name: str) -> Reply[Note]:
     return Reply({"name": name, "size": 0})

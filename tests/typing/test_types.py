@@ -1,7 +1,8 @@
-"""What mypy says about users' code and about routes: right ones pass, wrong ones fail."""
+"""What type checkers say about users' code and about routes: right ones pass, wrong ones fail."""
 
 from __future__ import annotations
 
+import json
 import re
 import subprocess
 import sys
@@ -13,12 +14,24 @@ pytestmark = pytest.mark.slow
 
 HERE = Path(__file__).parent
 ROOT = HERE.parent.parent
+# The files with wrong lines, and how many each has at least.
+REJECTED = {"rejected.py": 21, "rejected_routes.py": 5, "answers.py": 8}
+
+
+def marked(file: str) -> set[tuple[int, str]]:
+    """The lines that must be rejected, with the codes of mypy's errors."""
+    lines = (HERE / file).read_text().splitlines()
+    return {
+        (number, match[1])
+        for number, line in enumerate(lines, start=1)
+        if (match := re.search(r"# E: ([a-z-]+)$", line))
+    }
 
 
 @pytest.fixture(scope="module")
 def errors() -> dict[str, set[tuple[int, str]]]:
     """The lines and codes of mypy's errors, by file."""
-    files = [HERE / "accepted.py", HERE / "rejected.py", HERE / "rejected_routes.py"]
+    files = [HERE / name for name in ("accepted.py", *REJECTED)]
     read = subprocess.run(
         [sys.executable, "-m", "mypy", "--no-pretty", *files],
         cwd=ROOT,
@@ -41,16 +54,25 @@ def test_right_calls_pass_with_the_types_of_their_results(
     assert errors["accepted.py"] == set()
 
 
-@pytest.mark.parametrize(("file", "count_min"), [("rejected.py", 21), ("rejected_routes.py", 5)])
+@pytest.mark.parametrize(("file", "count_min"), REJECTED.items())
 def test_wrong_calls_are_refused_each_in_its_place(
     errors: dict[str, set[tuple[int, str]]], file: str, count_min: int
 ) -> None:
-    lines = (HERE / file).read_text().splitlines()
-    expected = {
-        (number, match[1])
-        for number, line in enumerate(lines, start=1)
-        if (match := re.search(r"# E: ([a-z-]+)$", line))
-    }
+    expected = marked(file)
 
     assert len(expected) >= count_min
     assert errors[file] == expected
+
+
+@pytest.mark.integration
+def test_pyright_rejects_the_same_uses_of_answers() -> None:
+    pytest.importorskip("pyright", reason="`make integrations` installs pyright")
+    options = ["--outputjson", "--pythonpath", sys.executable, HERE / "answers.py"]
+
+    read = subprocess.run(
+        [sys.executable, "-m", "pyright", *options], cwd=ROOT, capture_output=True, check=False
+    )
+
+    found = json.loads(read.stdout)["generalDiagnostics"]
+    lines = {each["range"]["start"]["line"] + 1 for each in found}
+    assert lines == {line for line, _code in marked("answers.py")}, found
