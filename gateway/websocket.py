@@ -77,8 +77,8 @@ class ServedConnection:
         self._service = service
         self._request = request
         self._socket = socket
-        self._outbox = SendBuffer()
-        self._calls = CallsInFlight(service, self._outbox, socket.ws_protocol)
+        self._buffer = SendBuffer()
+        self._calls = CallsInFlight(service, self._buffer, socket.ws_protocol)
         self._ended = asyncio.Event()
 
     async def serve(self) -> None:
@@ -99,7 +99,7 @@ class ServedConnection:
                 replica.cluster_id, replica.node_id, *replica.term_and_leader, is_welcome
             )
             if not self._calls.is_leaving:
-                self._outbox.put(frames.packed_push("leader", frames.packed(known)))
+                self._buffer.put(frames.packed_push("leader", frames.packed(known)))
 
         tell()
         replica.leader_listeners.append(tell)
@@ -110,7 +110,7 @@ class ServedConnection:
 
     async def _serve(self, counted: Arriving, changed: asyncio.Future[Problem]) -> None:
         reading = asyncio.create_task(self._read(counted))
-        writing = asyncio.create_task(self._outbox.run(self._send))
+        writing = asyncio.create_task(self._buffer.run(self._send))
         refused = counted.refused
         ends: tuple[asyncio.Future[Any], ...] = (reading, writing, refused, changed)
         try:
@@ -119,7 +119,7 @@ class ServedConnection:
                 await self._refuse(refused.result())
         finally:
             self._ended.set()
-            self._service.sessions.end(self._outbox)
+            self._service.sessions.end(self._buffer)
             tasks = (reading, writing, *self._calls.tasks)
             for task in tasks:
                 task.cancel()
@@ -134,7 +134,7 @@ class ServedConnection:
     async def leave(self) -> None:
         """Tell the peer that the node is stopping, answer the calls in flight, then close."""
         self._calls.is_leaving = True
-        self._outbox.put(frames.packed_push("leaving"))
+        self._buffer.put(frames.packed_push("leaving"))
         answering = asyncio.create_task(self._answer_all())
         ended = asyncio.create_task(self._ended.wait())  # The peer may close first.
         try:
@@ -157,7 +157,7 @@ class ServedConnection:
     async def _answer_all(self) -> None:
         """Wait until every call in flight is answered and all replies are written to the socket."""
         await self._calls.answered()
-        await self._outbox.flushed()
+        await self._buffer.flushed()
 
     async def _refuse(self, problem: Problem) -> None:
         """Close the connection because its incoming data broke the limit that *problem* names."""
@@ -173,7 +173,7 @@ class ServedConnection:
                 await starts.wait()
                 await self._calls.take(message.data)
                 counted.taken(size)
-                await self._outbox.wait_writable()
+                await self._buffer.wait_writable()
                 await asyncio.sleep(0)  # Let other connections run between two messages.
             if message.type is WSMsgType.TEXT:
                 raise frames.not_binary()

@@ -48,12 +48,12 @@ _log = logging.getLogger(__name__)
 
 
 class CallsInFlight:
-    """The unanswered calls of one connection. Their replies are put into *outbox*."""
+    """The unanswered calls of one connection. Their replies are put into *buffer*."""
 
-    def __init__(self, service: Service, outbox: SendBuffer, protocol: str | None) -> None:
+    def __init__(self, service: Service, buffer: SendBuffer, protocol: str | None) -> None:
         self._protocol = protocol
         self._service = service
-        self._outbox = outbox
+        self._buffer = buffer
         self._caller = current_caller()
         self._loop = asyncio.get_running_loop()
         self._in_flight: dict[int, asyncio.Task[None]] = {}
@@ -125,7 +125,7 @@ class CallsInFlight:
             return False
         if len(self._in_flight) >= CALLS_MAX:
             self._service.measures.problem(_TOO_MANY.code)
-            self._outbox.put(frames.packed_reply(number, _TOO_MANY.status, _TOO_MANY_PACKED, 0))
+            self._buffer.put(frames.packed_reply(number, _TOO_MANY.status, _TOO_MANY_PACKED, 0))
             return False
         return True
 
@@ -164,7 +164,7 @@ class CallsInFlight:
             del self._in_flight[number]
             durations.add(seconds)
             if isinstance(outcome, bytes):
-                self._outbox.put(outcome)
+                self._buffer.put(outcome)
             else:
                 self._reply_problem(number, outcome)
 
@@ -178,7 +178,7 @@ class CallsInFlight:
 
     async def _answer(self, called: Called, handler: Handler | None, *, is_large: bool) -> None:
         """Run *handler*, or else that of the call's route, and send its reply or problem."""
-        service, outbox, number = self._service, self._outbox, called.number
+        service, buffer, number = self._service, self._buffer, called.number
         task = self._in_flight[number]
         started = service.now()
         route = CALLS.get(called.name)
@@ -186,19 +186,19 @@ class CallsInFlight:
             if route is None:
                 self._reply_problem(number, _unknown(called.name))
                 return
-            call = FrameCall(service, route, called, outbox, is_large, self._protocol)
+            call = FrameCall(service, route, called, buffer, is_large, self._protocol)
             if self._caller is not None:
                 self._caller.check_roles(route.roles)
             # This task has inherited the caller from the request that opened the connection.
             reply = await answer(handler or route.handler, call)
-            if not outbox.is_writable:
-                await outbox.wait_writable()
+            if not buffer.is_writable:
+                await buffer.wait_writable()
             value = await written(reply.value, _MSGPACK)
             if len(value) > FRAME_BYTES_MAX:
                 self._reply_problem(number, _too_large(value))
                 return
             index = int(reply.headers.get(INDEX, 0))
-            outbox.put(frames.packed_reply(number, reply.status, value, index))
+            buffer.put(frames.packed_reply(number, reply.status, value, index))
         except Exception as error:  # noqa: BLE001 - The caller needs a reply to every call.
             with attached(called.extras):  # Adds the trace ids to the log line.
                 problem = problems.of_failure(error, f"call {called.name[:64]!r}", _log)
@@ -216,7 +216,7 @@ class CallsInFlight:
     def _reply_problem(self, number: int, problem: Problem) -> None:
         self._service.measures.problem(problem.code)
         value = frames.packed(problem.body())
-        self._outbox.put(
+        self._buffer.put(
             frames.packed_reply(number, problem.status, value, int(problem.headers.get(INDEX, 0)))
         )
 

@@ -161,7 +161,7 @@ class Connection:
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = math.inf
         self._packer = msgpack.Packer(default=simplified)
-        self._outbox = SendBuffer()
+        self._buffer = SendBuffer()
         self.transfers = Transfers()
         if hasattr(transport := socket.transport, "max_size"):
             transport.max_size = READ_BYTES_MAX
@@ -243,7 +243,7 @@ class Connection:
             TypeError, ValueError, OverflowError: the body cannot be serialized, or is too large.
         """
         number, response = self.begin(name, body, extras, bytes_max)
-        deadline = self._loop.time() + timeout_seconds + self._outbox.size / BYTES_PER_SECOND_MIN
+        deadline = self._loop.time() + timeout_seconds + self._buffer.size / BYTES_PER_SECOND_MIN
         self._deadlines[number] = (deadline, name, timeout_seconds, self.transfers.seconds)
         if deadline < self._timer_at:
             self._set_timer(deadline)
@@ -256,7 +256,7 @@ class Connection:
     def give_up(self, number: int) -> None:
         """Tell the node to cancel a call, unless it has been answered."""
         if self._calls.pop(number, None) is not None and not self.closed.is_set():
-            self._outbox.put(frames.packed_cancel(number))
+            self._buffer.put(frames.packed_cancel(number))
 
     def ask(
         self,
@@ -294,7 +294,7 @@ class Connection:
                 f"the call {name!r} has {len(frame):,} bytes, the limit is {bytes_max:,}"
             )
         self._calls[number] = response
-        self._outbox.put(frame)
+        self._buffer.put(frame)
         return number, response
 
     @property
@@ -331,7 +331,7 @@ class Connection:
 
     async def _run(self) -> None:
         self._senders = (
-            asyncio.create_task(self._outbox.run(self._socket.send_bytes)),
+            asyncio.create_task(self._buffer.run(self._socket.send_bytes)),
             asyncio.create_task(self._show_life()),
         )
         # Not `finally`, which would also run when an abandoned connection is collected.

@@ -64,11 +64,11 @@ class Offering(NamedTuple):
 class Pusher:
     """Tracks which leases one worker knows about, and pushes changes to that worker."""
 
-    def __init__(self, replica: Replica, worker_id: str, outbox: SendBuffer) -> None:
+    def __init__(self, replica: Replica, worker_id: str, buffer: SendBuffer) -> None:
         self._replica = replica
         self._machine = replica.machine
         self._worker_id = worker_id
-        self._outbox = outbox
+        self._buffer = buffer
         self._woken = asyncio.Event()
         self._known: dict[int, None] = {}  # Tokens of the leases that the worker knows.
         self._newest_token = 0  # The newest token among the leases read so far.
@@ -123,9 +123,9 @@ class Pusher:
             while self._gone is None:
                 await self._woken.wait()
                 self._woken.clear()
-                await self._outbox.wait_writable()
+                await self._buffer.wait_writable()
                 await self._send_news()
-            self._outbox.put(frames.packed_push("gone", frames.packed(str(self._gone))))
+            self._buffer.put(frames.packed_push("gone", frames.packed(str(self._gone))))
 
     def _end(self, event: Event) -> None:
         """Handle a lease that ended without a result."""
@@ -185,15 +185,15 @@ class Pusher:
             if len(part) < len(leases):
                 await time_slices.next_step()
             content = await written([shown_lease(lease) for lease in part], Format.MSGPACK)
-            await self._outbox.wait_writable()
-            self._outbox.put(frames.packed_push("leased", content))
+            await self._buffer.wait_writable()
+            self._buffer.put(frames.packed_push("leased", content))
 
     def _send_orders(self) -> None:
         is_drain_new = self._is_draining and not self._is_drain_sent
         if not (self._cancel or self._lost or is_drain_new):
             return
         orders = {"cancel": self._cancel, "lost": self._lost, "drain": self._is_draining}
-        self._outbox.put(frames.packed_push("orders", frames.packed(orders)))
+        self._buffer.put(frames.packed_push("orders", frames.packed(orders)))
         self._cancel, self._lost = [], []
         self._is_drain_sent = self._is_draining
 
@@ -218,9 +218,9 @@ _log = logging.getLogger(__name__)
 class Session:
     """The state of one worker's request for tasks (its offer) on one connection."""
 
-    def __init__(self, worker_id: str, outbox: SendBuffer, epoch: int) -> None:
+    def __init__(self, worker_id: str, buffer: SendBuffer, epoch: int) -> None:
         self.worker_id = worker_id
-        self.outbox = outbox
+        self.buffer = buffer
         self.epoch = epoch
         self.pusher: Pusher | None = None  # Set once an offer is accepted.
         self.task: asyncio.Task[None] | None = None  # Runs `pusher`.
@@ -240,10 +240,10 @@ class Sessions:
         self,
         worker_id: str,
         offering: Offering,
-        outbox: SendBuffer,
+        buffer: SendBuffer,
         timeout_seconds: float = PROPOSE_TIMEOUT_SECONDS,
     ) -> int:
-        """Accept a worker's offer, and from now on push its tasks into *outbox*.
+        """Accept a worker's offer, and from now on push its tasks into *buffer*.
 
         Instructions to stop a task or to drain are pushed in the same way.
 
@@ -254,7 +254,7 @@ class Sessions:
             QuorateError: see `Replica.propose`; repeating the offer with the same epoch is safe.
         """
         former = self._by_worker.get(worker_id)
-        session = self._session(worker_id, offering.epoch, outbox)
+        session = self._session(worker_id, offering.epoch, buffer)
         tokens = offering.lease_tokens
         if tokens is None and session.pusher is None:
             tokens = ()  # The worker did not list its leases, so send it all of them.
@@ -279,26 +279,26 @@ class Sessions:
         self._push(session, tokens)
         return index
 
-    def end(self, outbox: SendBuffer) -> None:
+    def end(self, buffer: SendBuffer) -> None:
         """Withdraw the offers of a connection that has ended."""
-        for session in [each for each in self._by_worker.values() if each.outbox is outbox]:
+        for session in [each for each in self._by_worker.values() if each.buffer is buffer]:
             self._end(session)
 
     async def close(self) -> None:
         """Wait until every withdrawal has succeeded, or its time is up."""
         await self._cleanups.close(timeout_seconds=WITHDRAWAL_SECONDS)
 
-    def _session(self, worker_id: str, epoch: int, outbox: SendBuffer) -> Session:
+    def _session(self, worker_id: str, epoch: int, buffer: SendBuffer) -> Session:
         """Return the worker's session on this connection, and end any on another connection."""
         known = self._by_worker.get(worker_id)
         if known is not None and known.epoch > epoch:
             raise _superseded(worker_id)
-        if known is not None and known.outbox is outbox:
+        if known is not None and known.buffer is buffer:
             known.epoch = epoch
             return known
         if known is not None:
             self._forget(known)
-        session = self._by_worker[worker_id] = Session(worker_id, outbox, epoch)
+        session = self._by_worker[worker_id] = Session(worker_id, buffer, epoch)
         return session
 
     async def _commit(
@@ -331,7 +331,7 @@ class Sessions:
 
     def _push(self, session: Session, tokens: tuple[int, ...] | None) -> None:
         if session.pusher is None:
-            session.pusher = Pusher(self._replica, session.worker_id, session.outbox)
+            session.pusher = Pusher(self._replica, session.worker_id, session.buffer)
             session.task = asyncio.create_task(session.pusher.run(self._notifier))
             session.task.add_done_callback(_note_failure)
         session.pusher.restate(tokens)

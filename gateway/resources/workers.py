@@ -404,7 +404,7 @@ async def offer(call: Call, worker_id: str, offering: Offering) -> Reply[types.O
     assert isinstance(call, FrameCall), "the route is served only over /connect"
     service = call.service
     await service.check_worker(worker_id)
-    index = await service.sessions.offer(worker_id, offering, call.outbox, service.timeout_seconds)
+    index = await service.sessions.offer(worker_id, offering, call.buffer, service.timeout_seconds)
     service.registrations.enable(worker_id, offering.abilities)
     offered: types.Offer = {"success": True, "complete_batch": service.rules >= BATCHES_FROM}
     return Reply(offered, headers={"Quorate-Applied-Index": str(index)})

@@ -322,7 +322,7 @@ def _media_of(request: web.Request, *, takes_lines: bool) -> str:
 class FrameCall(Call):
     """A call that arrived as a frame."""
 
-    __slots__ = ("_body", "_is_large", "_protocol", "outbox", "query")
+    __slots__ = ("_body", "_is_large", "_protocol", "buffer", "query")
 
     query: Mapping[str, object]
 
@@ -331,13 +331,13 @@ class FrameCall(Call):
         service: Service,
         route: Route,
         called: Called,
-        outbox: SendBuffer,
+        buffer: SendBuffer,
         is_large: bool,
         protocol: str | None = NEWEST_PROTOCOL,
     ) -> None:
         """Separate the frame's parameters into path, query, body and headers.
 
-        *outbox* sends frames on the call's connection.
+        *buffer* sends frames on the call's connection.
 
         Raises:
             Problem: 422 naming each path or query parameter that is missing or has a wrong type.
@@ -359,7 +359,7 @@ class FrameCall(Call):
         self.path = path
         self.headers = headers_of(called.extras)
         self.query = _texts(query, errors) if query else query
-        self.outbox = outbox
+        self.buffer = buffer
         self._body = members
         self._protocol = protocol
         self._is_large = is_large

@@ -33,12 +33,12 @@ class Receiver:
     def __init__(self, replica: Replica, worker_id: str) -> None:
         self.replica = replica
         self.worker_id = worker_id
-        self._outbox = SendBuffer()
+        self._buffer = SendBuffer()
         self._messages: asyncio.Queue[Pushed] = asyncio.Queue()
-        self.pusher = Pusher(replica, worker_id, self._outbox)
+        self.pusher = Pusher(replica, worker_id, self._buffer)
         self.tasks = [
             asyncio.create_task(self.pusher.run(Notifier())),
-            asyncio.create_task(self._outbox.run(self._send)),
+            asyncio.create_task(self._buffer.run(self._send)),
         ]
 
     async def next(self) -> Any:

@@ -145,7 +145,7 @@ async def test_a_peer_that_takes_nothing_is_not_waited_for(
     async def is_stuck() -> bool:
         assert state.service is not None
         peer: Any = next(iter(state.service.peers))
-        return bool(peer._outbox.size > 1_000_000)
+        return bool(peer._buffer.size > 1_000_000)
 
     await wait_until(is_stuck, what="the node to have more than it can send", timeout_seconds=10)
 
