@@ -23,15 +23,18 @@ Where to read on, for example with help(quorate.task):
     resource, middleware              what handlers share, and code that runs around them
     configure                         the cluster that `submit` uses; by default QUORATE_URL
     Client, BlockingClient, Handle    submit, find, cancel and retry tasks
+    types                             what they return, for type checkers
     Worker                            run handlers inside your own program
 """
 
+import importlib as _importlib
 import typing as _typing
 
 from quorate import exports as _exports
 from quorate.cluster import compiled as _compiled
 
 if _typing.TYPE_CHECKING:
+    from quorate import types as types
     from quorate.cluster.errors import NoQuorum as NoQuorum
     from quorate.cluster.errors import NotCommitted as NotCommitted
     from quorate.cluster.errors import OutcomeUnknown as OutcomeUnknown
@@ -90,11 +93,13 @@ else:  # Type checkers would take any name for granted if they saw `__getattr__`
             from importlib.metadata import version  # noqa: PLC0415 - It is slow to import.
 
             return version("quorate")
+        if name == "types":
+            return _importlib.import_module("quorate.types")
         return _exports.load(__name__, _exports.HOMES, name)
 
     def __dir__() -> list[str]:
         special = (name for name in globals() if name.startswith("__"))
-        return [*special, "__version__", *_exports.HOMES]
+        return [*special, "__version__", "types", *_exports.HOMES]
 
 
 _compiled.prefer()

@@ -39,11 +39,13 @@ def test_type_checkers_see_the_names_of_the_table():
         for alias in each.names
     }
 
-    assert imported == exports.HOMES
+    assert imported == {**exports.HOMES, "types": "quorate"}
 
 
 def test_completion_offers_the_names_of_the_table_and_each_exists():
-    assert {getattr(quorate, name).__name__ for name in public(quorate)} == exports.HOMES.keys()
+    offered = {getattr(quorate, name).__name__ for name in public(quorate)}
+
+    assert offered == {*exports.HOMES, "quorate.types"}
 
 
 @pytest.mark.parametrize("package", [quorate, gateway, node])
@@ -91,7 +93,10 @@ def test_the_help_of_a_context_describes_each_field_and_hides_the_workers():
 
 def test_what_a_module_of_handlers_imports_loads_neither_a_node_nor_the_worker():
     names = ", ".join(sorted(exports.HOMES.keys() - {"Worker", "WorkerSettings"}))
-    program = f"import sys; from quorate import {names}; schedule('@daily'); print(*sys.modules)"
+    program = (
+        f"import sys, quorate; from quorate import {names};"
+        " schedule('@daily'); quorate.types.Task; print(*sys.modules)"
+    )
 
     loaded = subprocess.check_output([sys.executable, "-c", program], text=True, timeout=60)
 
