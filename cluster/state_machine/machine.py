@@ -30,13 +30,15 @@ from quorate.cluster.state_machine.all_parts import PARTS
 from quorate.cluster.state_machine.bodies import Bodies
 from quorate.cluster.state_machine.commands import Command, NotLookedUp
 from quorate.cluster.state_machine.events import Event
+from quorate.cluster.state_machine.flow_control import usage
 from quorate.cluster.state_machine.handlers import COMMANDS, QUERIES
+from quorate.cluster.state_machine.maintenance.mode import EndMaintenance
 from quorate.cluster.state_machine.memory.freeing import free_gradually
 from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.sizes import UNBOUNDED_BYTES
 from quorate.cluster.state_machine.records.tasks import EntryStamp
-from quorate.cluster.state_machine.rule_versions import TERMS_FROM
+from quorate.cluster.state_machine.rule_versions import ONE_ORDER_FROM, TERMS_FROM
 from quorate.cluster.state_machine.scheduling import scheduler
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.statistics import sampling
@@ -187,8 +189,20 @@ class StateMachine:
         state.ready.version = state.machine_version
         state.events = []
         state.units_left = timers.UNITS_MAX
-        replies = []
-        fresh, opening = state.groups.fresh, state.flow.opening
+        replies = self._apply_commands(commands)
+        self.running, state.last_task = None, ""
+        timers.run_timers(state)
+        if state.groups.reporting:
+            scheduler.lease_ahead(state)
+        state.ring.extend(state.events)
+        return Applied(tuple(replies), tuple(state.events))
+
+    def _apply_commands(self, commands: Sequence[Command[Any]]) -> list[Any]:
+        """Apply each command, and lease the tasks that can start after it."""
+        state, replies = self.state, []
+        if state.flow.timers.first is not None and state.machine_version >= ONE_ORDER_FROM:
+            usage.open_due(state)
+        fresh, opening, yielded = state.groups.fresh, state.flow.opening, state.groups.yielded
         for command in commands:
             self.running, state.last_task = command, ""
             try:
@@ -196,14 +210,11 @@ class StateMachine:
             except NotLookedUp as needs:
                 state.actor = None
                 replies.append(needs.with_traceback(None))
-            if fresh or opening:
+            has_work = fresh or opening or (yielded and state.machine_version >= ONE_ORDER_FROM)
+            # The timers go first, so that the children of a cancelled workflow do not start.
+            if has_work and not isinstance(command, EndMaintenance):
                 scheduler.match(state)
-        self.running, state.last_task = None, ""
-        timers.run_timers(state)
-        if state.groups.reporting:
-            scheduler.lease_ahead(state)
-        state.ring.extend(state.events)
-        return Applied(tuple(replies), tuple(state.events))
+        return replies
 
     def answer(self, query: Query[A], loaded: Mapping[Stored, bytes] = NOTHING_LOADED) -> A:
         """Answer *query* from the current state, without changing it.

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from quorate.cluster.state_machine.flow_control import usage
-from quorate.cluster.state_machine.rule_versions import HALVING_FROM
+from quorate.cluster.state_machine.rule_versions import HALVING_FROM, ONE_ORDER_FROM
 from quorate.cluster.state_machine.scheduling import former_isolation, isolation, scheduler
-from quorate.cluster.state_machine.state import State, by_timer
+from quorate.cluster.state_machine.state import State
 
 UNITS_MAX = 1_000
 
@@ -21,7 +21,7 @@ _Rule = Callable[[State], bool]  # See `Timer.run_due`.
 def run_timers(state: State) -> int:
     """Run as many due actions as the log entry's work budget allows. Return how many ran."""
     if state.flow.timers.first is not None:
-        _open_limiters(state)
+        usage.open_due(state)
     before = state.units_left
     if state.maintenance.mode is None:
         _run_all(state)
@@ -32,6 +32,8 @@ def run_timers(state: State) -> int:
     if state.flow.postponed:
         usage.reopen_postponed(state)
         scheduler.match(state)
+    if not state.units_left:
+        _continue_isolation(state)
     return before - state.units_left
 
 
@@ -91,17 +93,11 @@ def _apply(state: State, rules: tuple[_Rule, ...], units_max: int) -> None:
             state.units_left -= 1
 
 
-def _open_limiters(state: State) -> None:
-    """Unblock the tasks whose rate limit now allows them to start.
-
-    All due limiters are opened, regardless of the work budget `UNITS_MAX`. Loading a
-    snapshot also opens all of them. If this function left some closed, a running node would diverge
-    from a node that has just restarted.
-    """
-    while (limiter := state.flow.timers.first) is not None and by_timer(limiter)[
-        0
-    ] <= state.flow.now_ms:
-        usage.reopen(state, limiter)
+def _continue_isolation(state: State) -> None:
+    """Unfinished work in `fresh` makes the leader propose another entry."""
+    is_due = state.machine_version >= ONE_ORDER_FROM and state.maintenance.mode is None
+    if is_due and (state.ready.suspects or state.groups.reserved):
+        state.groups.look_again(state.groups.by_profile.values())
 
 
 def _lease(state: State) -> None:

@@ -9,10 +9,11 @@ from __future__ import annotations
 
 from quorate.cluster.state_machine.commands import Noted, RaiseVersion
 from quorate.cluster.state_machine.descriptions import all_fields
-from quorate.cluster.state_machine.flow_control import changes
+from quorate.cluster.state_machine.flow_control import changes, usage
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import (
     HALVING_FROM,
+    ONE_ORDER_FROM,
     REOPENING_FROM,
     STATISTICS_FROM,
 )
@@ -32,9 +33,12 @@ def raise_version(state: State, command: RaiseVersion) -> Noted:
     if state.machine_version < HALVING_FROM <= command.version:
         suspects.adopt(state)
     before, state.machine_version = state.machine_version, command.version
+    state.ready.version = command.version
     if before < REOPENING_FROM <= command.version:
-        state.ready.version = command.version
         changes.recount_tenants(state)
+    if before < ONE_ORDER_FROM <= command.version:
+        usage.open_due(state)
+        state.groups.look_again(state.groups.by_profile.values())
     if before < STATISTICS_FROM <= command.version:
         sampling.advance(state)
     return Noted(is_news=True)

@@ -67,6 +67,12 @@ def check_celery_url(text):
     assert all(f'"{option}"' in source for option in re.findall(r"(\w+)=", text))
 
 
+def check_flowchart(text):
+    """Each box has a label, so no arrow leads to a misspelt name."""
+    labelled = set(re.findall(r"(\w+)\[", text))
+    assert set(re.findall(r"(\w+) -->", text)) | set(re.findall(r"--> (\w+)", text)) <= labelled
+
+
 def checked_on_a_node(_text):
     """`test_running.py` compares these samples with real responses."""
 
@@ -83,6 +89,7 @@ CHECKS = {
     ("yaml", ("nodes:", "workers:")): check_helm_values,
     ("ini", ""): lambda text: check_first_words(text, "deploy/quorate-worker.service"),
     ("dockerfile", ""): lambda text: check_first_words(text, "Dockerfile"),
+    ("mermaid", "flowchart"): check_flowchart,
     ("", "quorate/"): check_folders,
     ("", "QuorateError"): check_errors,
     ("", "→"): check_frames,

@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 from contextlib import ExitStack
+from functools import partial
+from typing import Any
 
 from quorate.chaos.simulation.bugs.patching import constant, planted, replace
 from quorate.cluster.replication import idle_heartbeats
 from quorate.cluster.replication.idle_heartbeats import IdleHeartbeats
 from quorate.cluster.state_machine.flow_control import lines
+from quorate.cluster.state_machine.model import by_sort_key
+from quorate.cluster.state_machine.records.ready import precedence
 from quorate.cluster.state_machine.records.ready.sub_queues import Bundle
-from quorate.cluster.state_machine.scheduling import agenda
+from quorate.cluster.state_machine.scheduling.agenda import Agenda
 
 PROFILE = "crowded"
 
@@ -48,5 +52,11 @@ def _bundles_unlimited(stack: ExitStack) -> None:
 
 @planted("turns-per-worker", removes="tenants take turns at a shared limit", profile=PROFILE)
 def _turns_per_worker(stack: ExitStack) -> None:
-    replace(stack, agenda, "TENANT_TURNS_FROM", lambda version: version + 1)
+    """Let the oldest task go first, unless its competitor waits for the same workers."""
+
+    def make(original: Any) -> Any:
+        return lambda self, item, order, _subject: original(self, item, order, item)
+
+    replace(stack, Agenda, "_put", make)
+    replace(stack, precedence, "first_of", lambda _: partial(min, key=by_sort_key))
     replace(stack, lines, "LINE_MIN", lambda _: 1_000)

@@ -25,7 +25,7 @@ from quorate.cluster.state_machine.records.ready.sub_queues import SubQueue
 from quorate.cluster.state_machine.records.ready.worker_groups import by_load
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.workers import Worker
-from quorate.cluster.state_machine.scheduling import scheduler
+from quorate.cluster.state_machine.scheduling import assignments
 from quorate.cluster.state_machine.scheduling.commands import Drain, Draining, ResumeNode
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import duplicates, outcomes, submissions
@@ -46,7 +46,7 @@ def _silent_nodes_served(stack: ExitStack) -> None:
         ]
         return min((worker for worker in workers if worker is not None), key=by_load, default=None)
 
-    replace(stack, scheduler, "least_loaded", lambda _original: least_loaded)
+    replace(stack, assignments, "least_loaded", lambda _original: least_loaded)
 
 
 @planted(

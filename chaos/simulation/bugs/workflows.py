@@ -18,7 +18,7 @@ from quorate.chaos.simulation.bugs.patching import (
 from quorate.cluster.state_machine.model import BLOCKED, PROCESSING
 from quorate.cluster.state_machine.new_task import LEFT_OUT_BITS
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
-from quorate.cluster.state_machine.records.ready import precedence, worker_groups
+from quorate.cluster.state_machine.records.ready import precedence
 from quorate.cluster.state_machine.records.sources import Source, Sources
 from quorate.cluster.state_machine.records.steps import StepOutcome, Steps, children_of
 from quorate.cluster.state_machine.scheduling.commands import Register
@@ -306,7 +306,7 @@ def _full_disks_end_parents(stack: ExitStack) -> None:
     replace(stack, step_space, "survives_full_cluster", constant(False))
 
 
-@_around(worker_groups, "started_first", "new-work-first", "started work goes before new tasks")
+@_around(precedence, "started_first", "new-work-first", "started work goes before new tasks")
 def _new_work_first(_original: Any, chosen: Any, *_rest: Any) -> Any:
     return chosen
 

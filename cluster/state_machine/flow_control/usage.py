@@ -11,10 +11,16 @@ from operator import attrgetter
 from typing import Final
 
 from quorate.cluster.state_machine.flow_control import lines
+from quorate.cluster.state_machine.records.limit_registry import by_timer
 from quorate.cluster.state_machine.records.limiters import Limiter, Waiter
 from quorate.cluster.state_machine.records.ready.sub_queues import QueuePartition, TaskList
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
-from quorate.cluster.state_machine.rule_versions import LINES_FROM, REOPENING_FROM, SAVINGS_FROM
+from quorate.cluster.state_machine.rule_versions import (
+    LINES_FROM,
+    ONE_ORDER_FROM,
+    REOPENING_FROM,
+    SAVINGS_FROM,
+)
 from quorate.cluster.state_machine.state import State
 
 _by_name: Final = attrgetter("name")
@@ -86,13 +92,23 @@ def reopen(state: State, limiter: Limiter) -> None:
     state.flow.settle(limiter)
 
 
+def open_due(state: State) -> None:
+    """Unblock the tasks whose rate limit now allows them to start.
+
+    All due limiters are opened, regardless of the entry's work budget. Loading a snapshot also
+    opens all of them, and a running node must not differ from one that has just restarted.
+    """
+    flow = state.flow
+    while (limiter := flow.timers.first) is not None and by_timer(limiter)[0] <= flow.now_ms:
+        reopen(state, limiter)
+
+
 def begin_opening(state: State) -> list[lines.LimitLine]:
     """The lines that a scheduler pass must open. Call `end_opening` after the pass."""
     found: list[lines.LimitLine] = []
     for limiter in state.flow.opening:
-        # Started work may take the turn of any task in a line, so all must be open. Otherwise
-        # only open those that have left their line since `reopen`.
-        is_for_all = state.ready.started > 0 and any(map(_has_started_work, limiter.unsorted))
+        # Unless it opens for all, only open those that have left their line since `reopen`.
+        is_for_all = _opens_for_all(state, limiter)
         _update(state, limiter, limiter.waiters if is_for_all else limiter.unsorted)
         if state.namespace(limiter.key[1]).queues.turns.weighted:
             _update(state, limiter, limiter.line)  # Weights go before sort keys.
@@ -134,6 +150,13 @@ def _close(state: State, limiter: Limiter) -> None:
     ]
     limiter.update(too_large, state.flow.now_ms)
     state.flow.settle(limiter)
+
+
+def _opens_for_all(state: State, limiter: Limiter) -> bool:
+    if state.machine_version >= ONE_ORDER_FROM:
+        # The search for savers must see all lanes that their tenant's limits admit.
+        return limiter.siblings is not None and bool(state.flow.sub_queues)
+    return state.ready.started > 0 and any(map(_has_started_work, limiter.unsorted))
 
 
 def _has_started_work(waiter: Waiter) -> bool:

@@ -71,8 +71,7 @@ def end(state: State, _command: EndMaintenance) -> Noted:
     state.of(Operations).set_held(is_held=False)
     _extend_sessions(state)
     _restart_timeouts(state)
-    # The timers come first, so that the children of a cancelled workflow do not start.
-    state.groups.look_later(state.groups.by_profile.values())
+    state.groups.look_again(state.groups.by_profile.values())
     state.happened_to_cluster("maintenance_ended")
     return Noted(is_news=True)
 

@@ -47,6 +47,11 @@ def holds_back(state: State, task: Task) -> bool:
     return running > 0 or unfinished_newest(state) is not None
 
 
+def is_short(state: State) -> bool:
+    """Whether `holds_back` may be true for any task."""
+    return not _has_room(state, state.of(Notifying).running + 1)
+
+
 def leaves_out_meta(state: State, task: Task, meta_bytes: int) -> bool:
     """Whether the notification of a task that has just ended must go without its `meta`.
 

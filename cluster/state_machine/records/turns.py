@@ -2,7 +2,7 @@
 
 Each tenant has a counter, which grows whenever one of the tenant's tasks starts. The higher the
 tenant's weight, the less the counter grows. The tenant with the lowest counter is next. If several
-tenants have the lowest counter, the tenant that has waited longest is next.
+tenants have the lowest counter, the one whose counter was set first is next.
 
 When a tenant with no waiting tasks submits one, its counter is set as if one of its tasks had just
 started. So a tenant cannot get ahead of the others by submitting its tasks one at a time.
@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 
 from quorate.cluster.state_machine.records.limiters import Waiter
 from quorate.cluster.state_machine.records.ready.turn_order import TurnOrder
+from quorate.cluster.state_machine.rule_versions import ONE_ORDER_FROM
 
 if TYPE_CHECKING:
     from quorate.cluster.state_machine.records.ready.sub_queues import QueuePartition, TaskList
@@ -73,14 +74,15 @@ class Tenants:
         # The virtual time: the highest counter that any tenant has had when one of its tasks
         # started.
         self.clock = 0
-        self.starts = 0  # How many tasks have started.
+        self.starts = 0  # How many tasks have started, and how many tenants have joined.
         self.by_name: dict[str | None, Tenant] = {}
         self._order: TurnOrder | None = None
 
-    def join(self, name: str | None, task_list: TaskList) -> Tenant:
+    def join(self, name: str | None, task_list: TaskList, version: int) -> Tenant:
         """Record that the task list *task_list* belongs to the tenant *name*. Return the tenant."""
         tenant = self.by_name.get(name)
         if tenant is None:
+            self.starts += version >= ONE_ORDER_FROM
             tenant = self.by_name[name] = Tenant(self.clock + self._step(name), self.starts)
         tenant.lists[task_list] = None
         return tenant

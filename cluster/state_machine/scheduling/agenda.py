@@ -1,19 +1,22 @@
-"""The order in which a scheduler pass serves sub-queues. This module leases nothing.
+"""Finds the next task to lease, as `docs/internals/scheduler.md` defines it. It leases nothing.
 
-The task with the lowest sort key goes first. But of a queue with tenants, only the task whose turn
-it is takes part. So tenants that compete for a limit take turns even if their workers differ.
+A task that can start is in one of the *sources* that have changed since the last pass
+(`WorkerGroups.fresh`), or in a line of a limit that has free units. The agenda keeps these in
+heaps, within each of which `TaskList.order` alone decides. A lease only ever moves a source back in
+its heap, so a key is corrected when it comes to the top. `precedence.py` chooses between the heaps.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 from heapq import heappop, heappush
-from typing import Final
 
-from quorate.cluster.state_machine.flow_control import savings
+from quorate.cluster.state_machine.flow_control import savers, savings, usage
 from quorate.cluster.state_machine.flow_control.lines import LimitLine, TenantLine
+from quorate.cluster.state_machine.flow_control.savings import Saving
 from quorate.cluster.state_machine.records.limiters import Waiter
 from quorate.cluster.state_machine.records.queues import Queue
+from quorate.cluster.state_machine.records.ready import precedence
 from quorate.cluster.state_machine.records.ready.sub_queues import (
     QueuePartition,
     SubQueue,
@@ -21,226 +24,148 @@ from quorate.cluster.state_machine.records.ready.sub_queues import (
 )
 from quorate.cluster.state_machine.records.ready.worker_groups import WorkerGroup
 from quorate.cluster.state_machine.records.ready.worker_pools import Pool
-from quorate.cluster.state_machine.rule_versions import TENANT_TURNS_FROM
+from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.scheduling.hidden_lists import HiddenLists, with_room
 from quorate.cluster.state_machine.state import State
 
-_AT_ONCE: Final = -(1 << 61)  # Lower than all sort keys.
-
-Source = SubQueue | WorkerGroup | Pool  # Its method `best` names the sub-queue to serve next.
-_Heap = list[tuple[int, int]]  # Keys, each with the position of an item. A key may be outdated.
-
-
-class _Turns:
-    """The sources and lines whose next task is in one queue with tenants, by `TaskList.order`."""
-
-    __slots__ = ("at", "heap", "sort_key")
-
-    def __init__(self, at: int) -> None:
-        self.at = at
-        self.heap: _Heap = []
-        self.sort_key: int | None = None  # Of its one valid entry in the agenda's heap.
+Source = SubQueue | Pool
+# What a heap is for: one partition of started work, one queue that is shared fairly, or with None,
+# all other queues.
+_Subject = QueuePartition | Queue | None
+_Heap = list[tuple[int, int]]  # Orders, each with the position of an item.
 
 
 class Agenda:
-    """The *sources* of one pass. When the front of one of *lines* is next, it is added to them."""
+    """The sources and lines of one pass. It is valid while tasks only start; then call `close`."""
 
-    __slots__ = ("_has_savings", "_heap", "_items", "_sources", "_state", "_taken", "_turns")
+    __slots__ = ("_heaps", "_hidden", "_items", "_orders", "_positions", "_state")
 
-    def __init__(
-        self, state: State, sources: list[Source], lines: list[LimitLine], *, has_savings: bool
-    ) -> None:
-        """*has_savings* says whether any task has yielded in the last pass."""
-        self._has_savings = has_savings
+    def __init__(self, state: State) -> None:
         self._state = state
-        self._sources = sources
-        self._items: list[Source | LimitLine | _Turns] = []
-        self._heap: _Heap = []
-        self._turns: dict[Queue, _Turns] = {}
-        self._taken = 0
-        self._add(lines)
-        self._add(sources)
+        self._hidden = HiddenLists()
+        self._items: list[Source | LimitLine] = []
+        self._positions: dict[Source | LimitLine, int] = {}
+        self._orders: list[int | None] = []  # For each item, that of its one valid entry in a heap.
+        self._heaps: dict[_Subject, _Heap] = {}
+        for line in usage.begin_opening(state):
+            self._list_line(line)
 
-    def take(self) -> SubQueue | None:
-        """Remove the source that is next, and return its sub-queue; None if no source is left."""
-        while self._heap:
-            sort_key, at = heappop(self._heap)
-            item = self._items[at]
-            if not isinstance(item, _Turns):
-                sub_queue = self._visit(sort_key, at)
+    def next_sub_queue(self) -> SubQueue | None:
+        """The sub-queue whose next task is the one to lease; None if no task can start."""
+        fresh = self._state.groups.fresh
+        self._hidden.show_again(fresh)
+        for source in fresh:
+            if isinstance(source, SubQueue):
+                self._list(source)
+            elif source.available.first is not None:
+                self._list_group(source)
+        fresh.clear()
+        found: list[SubQueue] = []
+        for subject, heap in list(self._heaps.items()):
+            front = self._front(heap)
+            if front is None:
+                del self._heaps[subject]
             else:
-                sub_queue = self._take_turn(item) if sort_key == item.sort_key else None
-            if sub_queue is not None:
+                found.append(front)
+        return precedence.first_of(found) if found else None
+
+    def close(self) -> None:
+        """Show all lists, and leave the unfinished sources in `fresh` for the next agenda."""
+        groups = self._state.groups
+        self._hidden.show_again(groups.fresh if self._heaps else groups.yielded)
+        for item, order in zip(self._items, self._orders, strict=True):
+            if order is not None and isinstance(item, SubQueue):
+                groups.fresh[item] = None
+            elif order is not None and isinstance(item, Pool):
+                groups.look_at_all(item.partition, self._state.ready)
+        usage.end_opening(self._state)
+        if not self._heaps:
+            groups.fresh.clear()  # What the lines have not reached cannot start.
+
+    def _front(self, heap: _Heap) -> SubQueue | None:
+        """The first sub-queue in *heap* whose next task can start."""
+        while heap:
+            order, at = heap[0]
+            item = self._items[at]
+            if order != self._orders[at]:
+                heappop(heap)
+                continue
+            if isinstance(item, LimitLine):
+                if order == item.first_order():
+                    self._list_opened(item.open_front())
+                self._list_line(item)
+                continue
+            sub_queue = _next_in(item)
+            if sub_queue is not None and sub_queue.order == order and not self._yields(sub_queue):
                 return sub_queue
+            self._list(item)
         return None
 
-    def put_back(self) -> None:
-        """Keep the source that was taken last, because it may have more tasks."""
-        self._list(self._taken)
-
-    def _take_turn(self, turns: _Turns) -> SubQueue | None:
-        """The sub-queue whose turn it is, unless a task of another queue may be older."""
-        turns.sort_key = _AT_ONCE  # This keeps it out of the heap meanwhile.
-        sub_queue: SubQueue | None = None
-        while sub_queue is None and turns.heap:
-            order, at = heappop(turns.heap)
-            sub_queue = self._visit(order, at)
-        turns.sort_key = None
-        if sub_queue is None or sub_queue.sort_key is None:
-            return None
-        if self._heap and self._heap[0][0] < sub_queue.sort_key and self._could_start(sub_queue):
-            heappush(turns.heap, (sub_queue.order, self._taken))
-            self._list_turns(turns, sub_queue.sort_key)
-            return None
-        self._list_turns(turns, _AT_ONCE)
-        return sub_queue
-
-    def _could_start(self, sub_queue: SubQueue) -> bool:
-        """Only then may the other tenants wait for its task, which would else keep its turn."""
+    def _yields(self, sub_queue: SubQueue) -> bool:
+        """If the sub-queue's next task must wait all the same, hide it."""
         task = sub_queue.next_task()
         assert task is not None, "a sub-queue that is ready to be served must have a task"
-        return savings.has_worker(sub_queue, with_slot=True) and not (
-            self._has_savings and savings.saving_against(self._state, task)
-        )
+        chosen = with_room(self._state, task)
+        if chosen is None:
+            self._hidden.hide_for_notifications(task)
+            return True
+        if chosen is not task or not task.spec.has_limiters:
+            return False
+        saving = savers.saving_against(self._state, task, self._hidden.findings)
+        if saving is not None:
+            self._hidden.hide_for(saving, task, with_bundle=_holds_behind(saving, task))
+        return saving is not None
 
-    def _visit(self, key: int, at: int) -> SubQueue | None:
-        """Take a source, or open a line's front. If *key* is outdated, only list the item anew."""
-        item = self._item(at)
-        if isinstance(item, LimitLine):
-            if key == item.first_order():
-                opened = sources_of(self._state, _offered(item.open_front()))
-                self._sources.extend(opened)
-                self._add(opened)
-            self._list(at)
-        elif (sub_queue := item.best()) is not None:
-            if key == self._key_of(sub_queue):
-                self._taken = at
-                return sub_queue
-            self._push(self._key_of(sub_queue), at, sub_queue.queue, sub_queue.sort_key or 0)
-        return None
+    def _list_group(self, group: WorkerGroup) -> None:
+        for partition in group.partitions:
+            if partition.in_order.first is not None:
+                self._list(partition.pools[group.pool_key])
 
-    def _add(self, items: Iterable[Source | LimitLine]) -> None:
-        for item in items:
+    def _list_opened(self, opened: Iterable[Waiter]) -> None:
+        for waiter in opened:
+            if isinstance(waiter, QueuePartition):
+                for pool in waiter.pools.values():
+                    self._list(pool)
+            else:
+                assert isinstance(waiter, TaskList), "only partitions and lists have limiters"
+                self._list(waiter.offered_in())
+
+    def _list(self, source: Source) -> None:
+        sub_queue = _next_in(source)
+        if sub_queue is None:
+            self._put(source, None, None)
+        elif sub_queue.partition.started_priority is not None:
+            self._put(source, sub_queue.order, sub_queue.partition)
+        else:
+            queue = sub_queue.queue
+            self._put(source, sub_queue.order, queue if queue.is_shared_fairly else None)
+
+    def _list_line(self, line: LimitLine) -> None:
+        self._put(line, line.first_order(), line.queue if isinstance(line, TenantLine) else None)
+
+    def _put(self, item: Source | LimitLine, order: int | None, subject: _Subject) -> None:
+        at = self._positions.get(item)
+        if at is None:
+            at = self._positions[item] = len(self._items)
             self._items.append(item)
-            self._list(len(self._items) - 1)
-
-    def _item(self, at: int) -> Source | LimitLine:
-        item = self._items[at]
-        assert not isinstance(item, _Turns), "turns do not contain other turns"
-        return item
-
-    def _list(self, at: int) -> None:
-        item = self._item(at)
-        if isinstance(item, LimitLine):
-            queue = item.queue if isinstance(item, TenantLine) else None
-            self._push(item.first_order(), at, queue, _AT_ONCE)
-        elif (sub_queue := item.best()) is not None:
-            self._push(self._key_of(sub_queue), at, sub_queue.queue, sub_queue.sort_key or 0)
-
-    def _key_of(self, sub_queue: SubQueue) -> int | None:
-        return (
-            sub_queue.order
-            if self._state.machine_version >= TENANT_TURNS_FROM
-            else sub_queue.sort_key
-        )
-
-    def _push(self, key: int | None, at: int, queue: Queue | None, sort_key: int) -> None:
-        """List an item. If it waits for its turn, its queue is looked at by *sort_key*."""
-        if key is None:
-            return
-        if (
-            queue is None
-            or queue.tenants is None
-            or self._state.machine_version < TENANT_TURNS_FROM
-        ):
-            heappush(self._heap, (key, at))
-            return
-        turns = self._turns.get(queue)
-        if turns is None:
-            turns = self._turns[queue] = _Turns(len(self._items))
-            self._items.append(turns)
-        heappush(turns.heap, (key, at))
-        self._list_turns(turns, sort_key)
-
-    def _list_turns(self, turns: _Turns, sort_key: int) -> None:
-        if turns.sort_key is None or sort_key < turns.sort_key:
-            turns.sort_key = sort_key
-            heappush(self._heap, (sort_key, turns.at))
+            self._orders.append(None)
+        if order is not None and order != self._orders[at]:
+            heappush(self._heaps.setdefault(subject, []), (order, at))
+        self._orders[at] = order
 
 
-def sources_of(state: State, fresh: Iterable[SubQueue | WorkerGroup]) -> list[Source]:
-    """The sub-queues, worker groups and pools to serve.
-
-    With fair scheduling, or while started work is waiting, another task may have to go before those
-    of a sub-queue. Only its workers can tell, so they replace it. Tasks are then not leased in the
-    order of their sort keys, so every node must have the groups and pools in the same order.
-    """
-    sources: list[Source] = []
-    choosers: dict[WorkerGroup | Pool, None] = {}
-    for source in fresh:
-        if isinstance(source, WorkerGroup):
-            if source.members:
-                choosers[source] = None
-        elif source.best() is None:
-            continue
-        elif state.ready.started or source.queue.is_shared_fairly:
-            for pool in source.partition.pools.values():
-                choosers[pool.only or pool] = None
-        else:
-            sources.append(source)
-    in_order = list(choosers)
-    if len(in_order) > 1:
-        in_order.sort(key=_by_identity)
-    sources.extend(in_order)
-    return sources
-
-
-def _by_identity(source: WorkerGroup | Pool) -> tuple[object, ...]:
+def _next_in(source: Source) -> SubQueue | None:
+    """The source's first sub-queue that its limits admit and that has a worker with a free slot."""
     if isinstance(source, Pool):
-        return 1, source.partition.key, source.key
-    return 0, source.profile
+        has_slot = not source.node.is_suspended and source.least_loaded() is not None
+        return source.partition.best(source.types) if has_slot else None
+    return source.best() if savings.has_worker(source, with_slot=True) else None
 
 
-def without_pools(sources: list[Source]) -> list[SubQueue | WorkerGroup]:
-    """What an unfinished pass leaves for the next one. Snapshots cannot name pools."""
-    left: list[SubQueue | WorkerGroup] = []
-    for source in sources:
-        if isinstance(source, Pool):
-            left.extend(source.partition.sorted_sub_queues())
-        else:
-            left.append(source)
-    return left
-
-
-def former_sources(fresh: dict[SubQueue | WorkerGroup, None]) -> list[Source]:
-    """`sources_of` before version 4 of the state machine.
-
-    A queue may have switched to fair scheduling after one of its sub-queues was added to *fresh*.
-    That sub-queue is then replaced by its worker groups, because only a worker group compares the
-    sub-queues of all tenants.
-    """
-    sources: list[Source] = []
-    for source in fresh:
-        if (
-            isinstance(source, SubQueue)
-            and source.queue.is_shared_fairly
-            and source.sort_key is not None
-        ):
-            sources.extend(source.partition.groups)
-        else:
-            sources.append(source)
-    return sources
-
-
-def _offered(opened: list[Waiter]) -> list[SubQueue | WorkerGroup]:
-    """Where the scheduler finds the tasks of these waiters."""
-    found: list[SubQueue | WorkerGroup] = []
-    for waiter in opened:
-        if isinstance(waiter, QueuePartition):
-            has_few = len(waiter.in_order) <= len(waiter.groups)
-            found.extend(waiter.sorted_sub_queues() if has_few else waiter.groups)
-        else:
-            assert isinstance(waiter, TaskList), (
-                "only partitions, lanes and sub-queues have limiters"
-            )
-            found.append(waiter.offered_in())
-    return found
+def _holds_behind(saving: Saving, task: Task) -> bool:
+    """Whether the saver is also ahead of all tasks that are behind *task* in its list's bundle."""
+    saver, queue = saving.saver, task.spec.queue_record
+    if saver is None or saver.spec.queue_record is queue:
+        return True
+    is_one_tenant = queue.tenants is None or saving.limiter.siblings is not None
+    return is_one_tenant and not queue.turns.weighted

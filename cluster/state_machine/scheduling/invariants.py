@@ -30,7 +30,7 @@ from quorate.cluster.state_machine.records.tasks import key_of
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.rule_versions import HALVING_FROM
 from quorate.cluster.state_machine.scheduling import former_isolation, isolation
-from quorate.cluster.state_machine.scheduling.scheduler import least_loaded
+from quorate.cluster.state_machine.scheduling.assignments import least_loaded
 from quorate.cluster.state_machine.state import State
 
 
@@ -289,6 +289,8 @@ def _matched(state: State) -> Iterator[str]:
     """
     if state.groups.fresh or state.maintenance.mode is not None:
         return
+    if any(isinstance(each, WorkerGroup) for each in state.groups.yielded):
+        return  # The state was loaded, and no pass has found out yet which tasks yield.
     for partition in state.ready.partitions.values():
         for sub_queue in _offered(partition):
             worker = least_loaded(sub_queue)

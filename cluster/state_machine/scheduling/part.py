@@ -23,7 +23,7 @@ from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.limiters import Waiter
 from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.queues import Queues
-from quorate.cluster.state_machine.records.ready.bundles import bundle_all
+from quorate.cluster.state_machine.records.ready.bundles import bundle_all, bundle_new
 from quorate.cluster.state_machine.records.ready.partitions import Ready
 from quorate.cluster.state_machine.records.ready.sub_queues import Bundle, LimitedSubQueue, SubQueue
 from quorate.cluster.state_machine.records.ready.worker_groups import (
@@ -32,6 +32,7 @@ from quorate.cluster.state_machine.records.ready.worker_groups import (
     WorkerNode,
 )
 from quorate.cluster.state_machine.records.workers import Worker
+from quorate.cluster.state_machine.rule_versions import ONE_ORDER_FROM
 from quorate.cluster.state_machine.scheduling import (
     invariants,
     queue_invariants,
@@ -175,6 +176,8 @@ class _Fresh(dict[SubQueue | WorkerGroup, None]):
 
 
 def _dump_bundles(state: State) -> Contents:
+    if state.machine_version >= ONE_ORDER_FROM:
+        return batches(())
     rows = [
         (key, type_, tuple(sorted(bundles.common)))
         for key, partition in state.ready.partitions.items()
@@ -190,7 +193,8 @@ def _load_bundles(loading: Loading, *rows: Row) -> None:
 
 
 def _dump_yielded(state: State) -> Contents:
-    return batches(map(_source, state.groups.yielded))
+    is_stored = state.machine_version < ONE_ORDER_FROM
+    return batches(map(_source, state.groups.yielded if is_stored else ()))
 
 
 def _load_yielded(loading: Loading, *sources: Row | None) -> None:
@@ -208,7 +212,15 @@ def _load_fresh(loading: Loading, *sources: Row | None) -> None:
 
 
 def _scheduler_loaded(loading: Loading) -> None:
-    loading.state.groups.fresh = dict(loading.notes(_Fresh))
+    state = loading.state
+    state.groups.fresh = dict(loading.notes(_Fresh))
+    if state.machine_version < ONE_ORDER_FROM:
+        return
+    # No decision depends on the indexes, so a snapshot says nothing about them.
+    state.groups.look_later(state.groups.by_profile.values())
+    for partition in state.ready.partitions.values():
+        for by_limits in partition.limited.values():
+            bundle_new(state.flow, next(iter(by_limits.values())))
 
 
 def _source(source: SubQueue | WorkerGroup) -> tuple[Any, ...] | None:

@@ -1,9 +1,8 @@
-"""Assigns pending tasks to workers with free slots.
+"""Leases pending tasks to workers with free slots, by the rule in `docs/internals/scheduler.md`.
 
-The scheduler runs after every command. Each pass leases all the tasks that workers with free slots
-can run. The next pass (`match`) therefore needs to check only the tasks and slots that have become
-available since then (`WorkerGroups.fresh`). It never examines tasks that no connected worker can
-run.
+The scheduler runs after every command, and each pass leases until no task can start. The next pass
+therefore needs to check only the tasks and slots that have become available since then
+(`WorkerGroups.fresh`). Checking more changes no decision.
 
 Short tasks are also *prefetched* (`lease_ahead`). They wait in a busy worker, so that a slot does
 not stay empty while the cluster commits the result of its last task.
@@ -14,24 +13,20 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.cluster.state_machine import payloads
-from quorate.cluster.state_machine.flow_control import savings, usage
+from quorate.cluster.state_machine.flow_control import usage
 from quorate.cluster.state_machine.memory import notification_room
 from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.state_machine.records import keys
-from quorate.cluster.state_machine.records.ready.sub_queues import Lane, SubQueue, TaskList
-from quorate.cluster.state_machine.records.ready.worker_groups import WorkerGroup, by_load
+from quorate.cluster.state_machine.records.ready.sub_queues import SubQueue
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.workers import Worker
-from quorate.cluster.state_machine.rule_versions import HALVING_FROM, KEYS_AHEAD_FROM, POOLS_FROM
-from quorate.cluster.state_machine.scheduling import isolation
-from quorate.cluster.state_machine.scheduling.agenda import (
-    Agenda,
-    former_sources,
-    sources_of,
-    without_pools,
-)
+from quorate.cluster.state_machine.rule_versions import KEYS_AHEAD_FROM, ONE_ORDER_FROM
+from quorate.cluster.state_machine.scheduling import assignments, former_passes
+from quorate.cluster.state_machine.scheduling.agenda import Agenda
+from quorate.cluster.state_machine.scheduling.assignments import suspect_before
+from quorate.cluster.state_machine.scheduling.hidden_lists import with_room
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import leases, transitions
+from quorate.cluster.state_machine.tasks import leases
 
 # The maximum number of leases per scheduler pass. It is reached only if one command frees slots on
 # many workers.
@@ -40,176 +35,74 @@ LEASES_MAX = 1_000
 AHEAD_BYTES_MAX: Final = 16 << 10
 AHEAD_EXPIRY_MS: Final = 1_000  # A task that expires within this time is not prefetched.
 
-# The task lists that are hidden in the current pass, each with the saving to which it yields.
-# A list without one waits for room for notifications.
-_Hidden = list[tuple[TaskList, savings.Saving | None]]
-
 
 def match(state: State) -> None:
     """Lease tasks in order, until no worker with a free slot can take a waiting task.
 
-    Tasks go in the order of `agenda.py`, each to the least loaded worker that serves it.
-    If that task has expired, it is marked as expired instead of being leased. This costs one
-    unit of the log entry's work budget (`units_left`). The pass stops early when that budget runs
-    out or after `LEASES_MAX` leases. The remaining work then stays in `fresh` for the next pass.
+    A task that has expired is ended instead. The pass stops early if the log entry's work budget
+    does not allow that, or after `LEASES_MAX` leases. The next pass then checks all workers.
     """
     if state.maintenance.mode is not None:
         _skip_pass(state)
         return
-    fresh = state.groups.fresh
-    has_savings = bool(state.groups.yielded)
-    if has_savings:
-        fresh.update(state.groups.yielded)
-        state.groups.yielded.clear()
-    token_max = state.newest_token + LEASES_MAX
-    while fresh or state.flow.opening:
-        token, units_left = state.newest_token, state.units_left
-        hidden: _Hidden = []
-        opening = usage.begin_opening(state) if state.flow.opening else None
-        has_pools = state.machine_version >= POOLS_FROM
-        sources = sources_of(state, fresh) if has_pools else former_sources(fresh)
-        # This iteration can add new items to `fresh`. For example, when a task expires, the next
-        # task with the same ordering key becomes available.
-        fresh.clear()
-        if len(sources) == 1 and not opening:
-            (source,) = sources
-            while (best := source.best()) is not None and _serve(state, best, token_max, hidden):
-                pass
-        else:
-            agenda = Agenda(state, sources, opening or [], has_savings=has_savings)
-            while (best := agenda.take()) is not None:
-                if _serve(state, best, token_max, hidden):
-                    agenda.put_back()
-        if state.flow.opening:
-            usage.end_opening(state)
-        if hidden:
-            # A task that started or expired may have ended a saving.
-            is_changed = token != state.newest_token or units_left != state.units_left
-            _show_again(hidden, fresh if is_changed else state.groups.yielded)
-        if not state.units_left or state.newest_token >= token_max:
-            added = list(fresh)
-            fresh.clear()
-            fresh.update(dict.fromkeys(without_pools(sources) + added))
+    groups, token_max = state.groups, state.newest_token + LEASES_MAX
+    if state.machine_version < ONE_ORDER_FROM:
+        former_passes.match(state, token_max)
+        return
+    if groups.yielded:
+        groups.fresh.update(groups.yielded)
+        groups.yielded.clear()
+    while groups.fresh or state.flow.opening:
+        if not _serve_next(state, token_max):
+            _skip_pass(state)
+            groups.look_again(groups.by_profile.values())
             return
 
 
 def _skip_pass(state: State) -> None:
-    """Lease nothing, and keep no work for the next pass. The end of the mode checks all workers."""
+    """Lease nothing, and keep no work for the next pass, which must check all workers."""
     usage.end_opening(state)
     state.groups.fresh.clear()
     state.groups.yielded.clear()
 
 
-def _show_again(hidden: _Hidden, to_check: dict[SubQueue | WorkerGroup, None]) -> None:
-    """Show the task lists that have yielded, and add their sub-queues to *to_check*."""
-    for task_list, _ in hidden:
-        task_list.is_yielding = False
-        task_list.refresh()
-        to_check[task_list.offered_in()] = None
+def _serve_next(state: State, token_max: int) -> bool:
+    """Do a part of the pass. Return False if it must stop.
 
-
-def _serve(state: State, sub_queue: SubQueue, token_max: int, hidden: _Hidden) -> bool:
-    """Lease the sub-queue's first task, or end it if it has expired; False if it must wait.
-
-    If the task's units are saved for another task, or its notification has no room, its list is
-    hidden and added to *hidden*.
+    After most commands, only one sub-queue or worker group has changed. It knows the next task,
+    unless tasks may have to wait although their limits have room.
     """
-    worker = least_loaded(sub_queue)
-    if worker is None or state.newest_token == token_max:
-        return False
-    task = sub_queue.next_task()
-    assert task is not None, "a sub-queue that is ready to be served must have a task"
-    if task.spec.notify is not None and notification_room.holds_back(state, task):
-        task = _notification_behind(state, task, hidden)
-        if task is None:
-            return True
-    run = task.run
-    if run is not None and run.unstarted_by:
-        worker = _least_loaded_other(sub_queue, run.unstarted_by) or worker
-    if task.expires_at_ms is None or not transitions.is_expired(state, task):
-        if not (task.spec.has_limiters and _yields(state, task, sub_queue, hidden)):
-            suspect = _suspect_before(state, task, worker)
-            if suspect is None:
-                leases.grant(state, task, worker)
-            else:
-                isolation.grant(state, suspect, worker)
+    fresh, flow = state.groups.fresh, state.flow
+    if len(fresh) != 1 or flow.opening:
+        return _serve_agenda(state, token_max)
+    (source,) = fresh
+    sub_queue = source.best()
+    worker = None if sub_queue is None else assignments.least_loaded(sub_queue)
+    if sub_queue is None or worker is None:
+        fresh.clear()
         return True
-    if not state.units_left:
-        return False
-    state.units_left -= 1
-    transitions.expire(state, task)
-    return True
+    if flow.sub_queues or flow.postponed or notification_room.is_short(state):
+        return _serve_agenda(state, token_max)
+    return _serve(state, sub_queue, worker, token_max)
 
 
-def _yields(state: State, task: Task, sub_queue: SubQueue, hidden: _Hidden) -> bool:
-    """If units that *task* needs are saved, hide it and the tasks behind it that need them too."""
-    saving = savings.saving_against(state, task, hidden[-1][1] if hidden else None)
-    if saving is None:
-        return False
-    task_list = task.spec.task_list
-    assert task_list is not None, "a pending task must have a sub-queue or lane"
-    if saving.limiter.siblings is None and isinstance(task_list, Lane):
-        # The other members of a bundle do not need this member's own limits.
-        task_list = (
-            task_list.sub_queue if task_list.sub_queue in saving.limiter.waiters else sub_queue
-        )
-    elif (
-        isinstance(task_list, Lane)
-        and task_list.bundled_in
-        and task_list.bundled_in in saving.limiter.waiters
-    ):
-        task_list.bundled_in.yields_from = task.sort_key
-        task_list = task_list.bundled_in
-    _hide(task_list, saving, hidden)
-    return True
+def _serve_agenda(state: State, token_max: int) -> bool:
+    """Lease until no task can start, or one has expired. Return False if the pass must stop."""
+    agenda, units_left, may_go_on = Agenda(state), state.units_left, True
+    # An expiry can make other tasks pending, of which the agenda does not know.
+    while may_go_on and units_left == state.units_left and (sub_queue := agenda.next_sub_queue()):
+        worker = assignments.least_loaded(sub_queue)
+        assert worker is not None, "a task that can start must have a worker"
+        may_go_on = _serve(state, sub_queue, worker, token_max)
+    agenda.close()
+    return may_go_on
 
 
-def _notification_behind(state: State, task: Task, hidden: _Hidden) -> Task | None:
-    """The notification for which *task* waits, if it is in the same list. Else hide that list."""
-    task_list = task.spec.task_list
-    assert task_list is not None, "a pending task must have a sub-queue or lane"
-    newest = notification_room.unfinished_newest(state)
-    if newest is not None and task_list.tasks.get(newest.sort_key) is newest:
-        return newest
-    _hide(task_list, None, hidden)
-    return None
-
-
-def _hide(task_list: TaskList, saving: savings.Saving | None, hidden: _Hidden) -> None:
-    task_list.is_yielding = True
-    task_list.refresh()
-    hidden.append((task_list, saving))
-
-
-def _suspect_before(state: State, task: Task, worker: Worker) -> Task | None:
-    """The suspect (a task that may have crashed a worker) that goes before *task*, if any."""
-    if not state.ready.suspects or state.machine_version < HALVING_FROM:
-        return None
-    return isolation.ahead_of(state, task, worker)
-
-
-def least_loaded(sub_queue: SubQueue) -> Worker | None:
-    """The least loaded worker that can take the next task."""
-    best: Worker | None = None
-    for pool in sub_queue.partition.pools.values():
-        worker = pool.least_loaded() if pool.takes(sub_queue.type) else None
-        if worker is not None and (best is None or by_load(worker) < by_load(best)):
-            best = worker
-    return best
-
-
-def _least_loaded_other(sub_queue: SubQueue, but: tuple[int, ...]) -> Worker | None:
-    """Like `least_loaded`, without the workers whose number is in *but*."""
-    found = [_first_other(group, but) for group in isolation.groups_of(sub_queue)]
-    return min([worker for worker in found if worker is not None], key=by_load, default=None)
-
-
-def _first_other(group: WorkerGroup, but: tuple[int, ...]) -> Worker | None:
-    """The least loaded worker of a group. Workers whose number is in *but* are skipped."""
-    for worker in group.available:
-        if worker.number not in but:
-            return worker
-    return None
+def _serve(state: State, sub_queue: SubQueue, worker: Worker, token_max: int) -> bool:
+    first = sub_queue.next_task()
+    task = None if first is None else with_room(state, first)
+    assert task is not None, "a sub-queue that is ready to be served must have a task"
+    return state.newest_token < token_max and assignments.assign(state, task, sub_queue, worker)
 
 
 def lease_ahead(state: State) -> None:
@@ -249,7 +142,7 @@ def _serve_ahead(state: State, worker: Worker, wanted: dict[str, int]) -> bool:
     task = sub_queue.next_task()
     assert task is not None, "a sub-queue that is ready to be served must have a task"
     # Suspects are not prefetched, so they would never find a free slot behind prefetched tasks.
-    if not _may_wait_in_worker(state, task) or _suspect_before(state, task, worker) is not None:
+    if not _may_wait_in_worker(state, task) or suspect_before(state, task, worker):
         return False
     leases.grant(state, task, worker)
     return True

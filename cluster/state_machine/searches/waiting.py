@@ -6,7 +6,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from quorate.cluster.state_machine import event_history
-from quorate.cluster.state_machine.flow_control import savings
+from quorate.cluster.state_machine.flow_control import savers
 from quorate.cluster.state_machine.memory import notification_room
 from quorate.cluster.state_machine.model import BLOCKED, PENDING, RETRYING, TaskStatus
 from quorate.cluster.state_machine.records import keys
@@ -222,7 +222,7 @@ def _why_closed(limiter: Limiter, units: int, now_ms: int) -> str:
 def _for_saving(state: State, task: Task) -> Waiting | None:
     """Return the limit whose free units are saved. Name no task: the reader may not see it."""
     is_suspect = task.run is not None and task.run.is_suspect
-    saving = None if is_suspect else savings.saving_against(state, task)
+    saving = None if is_suspect else savers.saving_against(state, task)
     if saving is None:
         return None
     what, _, name, tenant = saving.limiter.key

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.records.error_patterns import pattern_of
+from tests.cluster.state_machine import reference_scheduler as rule
 from tests.cluster.state_machine.reference_records import ENDED, WAITING, load_of
 from tests.cluster.state_machine.reference_suspects import Suspects, held_of
 
@@ -250,15 +251,27 @@ class Rules(Suspects):
                 self.lease(self.suspect_before(task, worker) or task, worker)
 
     def next_pair(self):
-        pending = [task for task in self.tasks.values() if task.status == "pending"]
-        for task in sorted(pending, key=lambda task: task.sort_key):
-            if task.spec.queue in self.paused or task.is_suspect:
-                continue
-            free = [worker for worker in self.workers.values() if self.may_take(worker, task)]
-            if free:
-                others = [worker for worker in free if worker not in task.unstarted_by]
-                return task, min(others or free, key=load_of)
-        return None
+        """No task of this model has limits, a key or a tenant: see `scheduling/test_rule.py`."""
+        workers = [
+            rule.Worker(each.id, each.queues, each.types, each.tags, True, load_of(each))
+            for each in self.workers.values()
+            if each.free_slots() > 0 and not each.is_reserved and each.node not in self.suspended
+        ]
+        tasks = [
+            rule.Task(
+                id=task.new.id,
+                queue=task.spec.queue,
+                type=task.spec.type,
+                priority=task.spec.priority,
+                place=task.sort_key,
+                requires=task.spec.requires,
+                avoids=[each.id for each in self.workers.values() if each in task.unstarted_by],
+            )
+            for task in (self.tasks.values() if workers else ())
+            if task.status == "pending" and not task.is_suspect
+        ]
+        found = rule.next_lease(rule.Cluster(tasks, workers, paused_queues=self.paused))
+        return found and (self.tasks[found[0].id], self.workers[found[1].id])
 
     def lease_ahead(self):
         while self.reporting:

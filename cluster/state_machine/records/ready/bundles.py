@@ -5,7 +5,8 @@ Tasks with `{"shared": 1, "host-N": 1}` have a sub-queue for each host. If each 
 `Bundle`, which waits for the limits that they have in *common*. A member waits only for its others.
 
 A limit becomes common when `BUNDLED_MIN` sub-queues of a type name it, and stays so until none of
-them does. That depends on the past, so snapshots store which limits are common.
+them does. That depends on the past. Before `ONE_ORDER_FROM` it affects decisions, so
+snapshots of those rules store which limits are common.
 """
 
 from __future__ import annotations

@@ -152,7 +152,7 @@ class Ready:
         """Register a new task list for fair scheduling, and attach it to its tenant's limits."""
         self.started += spec.is_child or spec.has_steps
         if task_list.queue.tenants is not None:
-            task_list.turn = task_list.queue.tenants.join(task_list.tenant, task_list)
+            task_list.turn = task_list.queue.tenants.join(task_list.tenant, task_list, self.version)
         if spec.has_limiters:
             self.attach(task_list)
 
@@ -161,7 +161,7 @@ class Ready:
         tenants = queue.tenants = Tenants(queue.tenant_weights)
         for partition in self.by_queue[key]:
             for task_list in partition.task_lists():
-                task_list.turn = tenants.join(task_list.tenant, task_list)
+                task_list.turn = tenants.join(task_list.tenant, task_list, self.version)
                 task_list.refresh()
 
     def _close(self, spec: SharedSpec, task_list: TaskList) -> None:

@@ -8,6 +8,16 @@ from quorate.cluster.state_machine.records.ready.sub_queues import SubQueue
 from quorate.cluster.state_machine.records.tasks import Task
 
 
+def first_of(found: list[SubQueue]) -> SubQueue:
+    """Choose among sub-queues that can start a task. They must include each queue's first ones."""
+    if len(found) == 1:
+        return found[0]
+    # Namespaces share nothing, so the order between them does not matter.
+    turns = min(found, key=by_sort_key).queue.turns
+    rivals = [each for each in found if each.queue.turns is turns]
+    return started_first(next_of(rivals), rivals)
+
+
 def next_of(found: list[SubQueue]) -> SubQueue:
     """Choose the sub-queue to serve next when tenants or queues are scheduled fairly.
 

@@ -13,9 +13,9 @@ from collections.abc import Iterable
 from operator import attrgetter
 from typing import Final
 
+from quorate.cluster.state_machine.records.ready import precedence
 from quorate.cluster.state_machine.records.ready.bundles import bundle_new
 from quorate.cluster.state_machine.records.ready.partitions import QueueKey, Ready
-from quorate.cluster.state_machine.records.ready.precedence import next_of, started_first
 from quorate.cluster.state_machine.records.ready.sub_queues import (
     LimitedSubQueue,
     QueuePartition,
@@ -113,8 +113,8 @@ class WorkerGroup(Ranked):
             has_started = has_started or partition.started_priority is not None
         if oldest is None or len(found) == 1:
             return oldest
-        chosen = next_of(found) if is_fair else oldest
-        return started_first(chosen, found) if has_started else chosen
+        chosen = precedence.next_of(found) if is_fair else oldest
+        return precedence.started_first(chosen, found) if has_started else chosen
 
 
 class WorkerGroups:
@@ -217,7 +217,7 @@ class WorkerGroups:
             self.fresh[group] = None
 
     def look_later(self, groups: Iterable[WorkerGroup]) -> None:
-        """Like `look_again`, but cause no pass before the one that ends the log entry."""
+        """Like `look_again`, but cause no log entry."""
         for group in sorted(groups, key=_by_profile):
             self.yielded[group] = None
 

@@ -78,7 +78,8 @@ def test_a_lane_that_its_tenant_s_bundle_lacks_is_found(driver):
     assert any("in the wrong place" in each for each in invariants.check(driver.machine.state))
 
 
-def test_a_snapshot_keeps_a_bundle_that_has_become_small(driver):
+def test_a_snapshot_of_version_4_keeps_a_bundle_that_has_become_small():
+    driver = FlowDriver(version=4)
     crawl(driver)
     driver.entry(*map(Cancel, HOSTS[2:]))
 

@@ -5,164 +5,16 @@ snapshot omits, such as empty partitions and the order of dicts, must not matter
 """
 
 import os
-import random
 
 import pytest
 
-from quorate.cluster.state_machine.commands import Tick
 from quorate.cluster.state_machine.flow_control import lines
-from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, SetLimit, SetQueue
-from quorate.cluster.state_machine.new_task import NewTask, Policy
 from quorate.cluster.state_machine.records.ready import bundles
-from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
 from quorate.cluster.state_machine.scheduling import scheduler
-from quorate.cluster.state_machine.scheduling.commands import (
-    Heartbeat,
-    Leave,
-    Offer,
-    PauseQueue,
-    Register,
-    ResumeQueue,
-)
-from quorate.cluster.state_machine.tasks.commands import Cancel, Complete, Fail, Submit
-from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep
 from tests.cluster.state_machine.copying import copy_of
-from tests.cluster.state_machine.flow_control.conftest import FlowDriver
+from tests.cluster.state_machine.flow_control.busy_entries import Work
 
 SEED = int(os.environ.get("QUORATE_TEST_SEED", "0"))
-ENTRIES = 40
-TAGS = "abcde"
-API = (("api", 1),)
-DEMANDS = (API, API, API, (), (("api", 2),), (("db", 1),), *[(*API, (n, 1)) for n in ("db", "fs")])
-HOSTS = [(*API, (name, 1)) for name in ("db", "fs", "gpu", "host1", "host2")]
-
-
-class Work:
-    """Random commands. Each seed leaves out some features, so that the others meet more often."""
-
-    def __init__(self, seed):
-        self.rng = rng = random.Random(seed)
-        self.driver = FlowDriver()
-        self.count = 0
-        self.queues = self.some(("default", "other"))
-        self.tenants = self.some((None, None, "a", "b", "c"))
-        self.demands = self.some(DEMANDS)
-        self.demands += rng.choice(([], HOSTS))
-        self.rates = self.some((None, None, None, Rate(2, 1_000), Rate(5, 1_000, 3)))
-        self.weights = self.some((1, 1, 1, 1, 3))
-        self.requires = rng.choice(([()], self.some(((), *[(tag,) for tag in TAGS]))))
-        rare = [self.cancel, self.fail, self.spawn, self.limit, self.queue, self.pause, self.join]
-        rare += [self.leave, self.offer]
-        self.steps = [*[self.submit, self.complete, self.complete] * 4, *rng.sample(rare, 5)]
-
-    def some(self, values):
-        return self.rng.sample(values, self.rng.randint(1, len(values)))
-
-    def entries(self):
-        """Yield the commands of each entry, which the caller must apply."""
-        rng, driver = self.rng, self.driver
-        if rng.random() < 0.4:  # A task that no later worker serves stays a suspect.
-            yield [Submit((NewTask.of("suspect", "t", b"", "json", queue="lost"),))]
-            for name in "uv":
-                yield [Register(name, name, ("lost",), (), (), 1, "n1"), Offer(name, 1, 1, True)]
-                self.wait(20_000)
-                yield [Tick()]
-        first = [*[self.limit] * 5, self.queue, *[self.submit] * 8, *[self.join] * 4]
-        yield [command for step in first for command in step()]
-        for _ in range(ENTRIES):
-            self.wait(rng.choices((0, 100, 500, 16_000), (8, 8, 8, 1))[0])
-            workers = [
-                each for each in driver.machine.state.sessions.values() if rng.random() < 0.8
-            ]
-            commands = [Heartbeat(each.id, tuple(each.leases), each.node) for each in workers]
-            for step in rng.choices(self.steps, k=rng.randint(1, 7)):
-                commands += step()
-            yield commands
-
-    def wait(self, ms):
-        self.driver.cluster_ms += ms
-        self.driver.wall_ms += ms
-
-    def new_task(self):
-        choice = self.rng.choice
-        self.count += 1
-        return NewTask.of(
-            f"t{self.count}",
-            choice("ttu"),
-            b"",
-            "json",
-            queue=choice(self.queues),
-            tenant=choice(self.tenants),
-            limits=choice(self.demands),
-            requires=choice(self.requires),
-            priority=choice((4, 4, 4, 9)),
-            key=choice((*[None] * 7, "k")),
-            policy=choice((*[Policy()] * 8, Policy(ttl_ms=1_000), Policy(timeout_ms=500))),
-        )
-
-    def leases(self):
-        """One running task with its token, if there is any."""
-        running = self.driver.running()
-        return [(each, self.driver.token(each)) for each in self.rng.sample(running, bool(running))]
-
-    def submit(self):
-        return [Submit(tuple(self.new_task() for _ in range(self.rng.choice((1, 1, 3)))))]
-
-    def complete(self):
-        return [Complete(*lease, b"") for lease in self.leases()]
-
-    def fail(self):
-        pause = self.rng.choice((None, "api"))
-        return [Fail(*lease, "later", retry_after_ms=300, pause=pause) for lease in self.leases()]
-
-    def spawn(self):
-        child = self.new_task()
-        step = NewStep(child.id, task=0)
-        return [AddSteps(*lease, (step,), (child,), "json") for lease in self.leases()]
-
-    def cancel(self):
-        return [Cancel(f"t{self.rng.randint(1, self.count)}")]
-
-    def join(self):
-        self.count += 1
-        rng, name = self.rng, f"w{self.count}"
-        queues, tags = tuple(self.some(self.queues)), tuple(self.some(TAGS))
-        types, slots, node = rng.choice(((), (), ("t",))), rng.randint(1, 3), rng.choice("mn")
-        register = Register(name, name, queues, types, tags, slots, node, runs_steps=True)
-        return [register, Offer(name, 1, slots, is_standing=True)]
-
-    def workers(self):
-        """One worker, if there is any."""
-        workers = list(self.driver.machine.state.sessions.values())
-        return self.rng.sample(workers, bool(workers))
-
-    def leave(self):
-        return [*[Leave(each.id) for each in self.workers()], *self.join()]
-
-    def offer(self):
-        self.count += 1
-        slots, ahead = self.rng.randint(0, 3), self.rng.choice(((), (("t", 2),)))
-        return [Offer(each.id, self.count, slots, True, ahead=ahead) for each in self.workers()]
-
-    def limit(self):
-        rng = self.rng
-        name = rng.choice(("api", "api", "db", "fs", "gpu"))
-        settings = LimitSettings(rng.randint(1, 5), rng.choice(self.rates), rng.random() < 0.2)
-        return [SetLimit(name, settings) if rng.random() < 0.9 else DeleteLimit(name)]
-
-    def queue(self):
-        choice = self.rng.choice
-        settings = QueueSettings(
-            max_concurrency=choice((None, None, 2, 4)),
-            rate=choice((None, choice(self.rates))),
-            weight=choice(self.weights),
-            tenant_concurrency=choice((None, None, 1, 2)),
-            tenant_rate=choice((None, choice(self.rates))),
-        )
-        return [SetQueue(choice(self.queues), settings)]
-
-    def pause(self):
-        return [self.rng.choice((PauseQueue, *[ResumeQueue] * 3))(self.rng.choice(self.queues))]
 
 
 def compare_with_copies(seed, monkeypatch):

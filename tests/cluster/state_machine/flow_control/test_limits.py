@@ -408,7 +408,12 @@ def test_a_tenant_s_limit_counts_a_task_that_arrives_as_its_last_ones_end(driver
     assert driver.running() == ["new"]
 
 
-def test_a_copy_agrees_although_it_has_not_seen_a_large_task(driver):
+@pytest.mark.parametrize(
+    ("version", "expected"),
+    [(4, ["limited", "plain", "waiting"]), (5, ["plain", "waiting", "limited"])],
+)
+def test_a_copy_agrees_although_it_has_not_seen_a_large_task(version, expected):
+    driver = FlowDriver(version)
     leave_a_suspect(driver)
     driver.limit("api", concurrency=2)
     driver.worker(slots=9, types=("t", "other"))
@@ -425,7 +430,7 @@ def test_a_copy_agrees_although_it_has_not_seen_a_large_task(driver):
         driver.entry(*commands)
         started.append(driver.running())
 
-    assert started == [["limited", "plain", "waiting"]] * 2
+    assert started == [expected] * 2
 
 
 def test_an_upgrade_restores_a_tenant_s_limiter_that_version_3_has_lost():

@@ -19,6 +19,7 @@ from quorate.cluster.state_machine.flow_control.commands import (
 )
 from quorate.cluster.state_machine.model import PENDING
 from quorate.cluster.state_machine.new_task import NewTask, Policy, Unique, UniqueAmong
+from quorate.cluster.state_machine.records.ready.sub_queues import SubQueue
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
 from quorate.cluster.state_machine.scheduling.commands import (
     Heartbeat,
@@ -251,7 +252,8 @@ class History:
     def savings_do_not_deadlock(self):
         """Units are saved only while a task runs, also past its timeout, or a rate recovers."""
         state = self.driver.machine.state
-        if state.groups.yielded and not state.ready.suspects:
+        has_yielded = any(isinstance(each, SubQueue) for each in state.groups.yielded)
+        if has_yielded and not state.ready.suspects:
             is_running = self.driver.running() or state.flow.overruns.by_token
             # A silent worker counts as busy until it answers or is lost.
             is_silent = any(worker.is_silent for worker in state.sessions.values())

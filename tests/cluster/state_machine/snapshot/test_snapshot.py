@@ -121,14 +121,14 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
         "unknown_uses",  # It serves only for warnings.
     }  # fmt: skip
     assert set(Tenants.__slots__) == {"_order", "by_name", "clock", "starts", "weights"}
-    assert set(Tenant.__slots__) == {"in_order", "rank", "ranked", "served", "since"}
+    assert set(Tenant.__slots__) == {"lists", "rank", "ranked", "served", "since"}
     assert set(QueueTurns.__slots__) == {"clock", "weighted"}
     assert set(KeyLine.__slots__) == {"owner", "waiting"}
     assert set(UniqueTasks.__slots__) == {"_ends", "recent", "unfinished"}
-    assert set(Queues.__slots__) == {"_listing", "by_name", "paused", "shares", "with_settings"}
+    assert set(Queues.__slots__) == {"_listing", "by_name", "paused", "turns", "with_settings"}
     assert set(Queue.__slots__) == {
         "by_status", "limiter", "is_paused", "keys", "name", "pending", "served", "settings",
-        "size", "tenant_limiters", "tenant_weights", "tenants", "shares",
+        "size", "tenant_limiters", "tenant_weights", "tenants", "turns",
         "overruns", "overrun_keys", "overrun_tasks", "owners", "workflows_waiting", "held_keys",
     }  # fmt: skip
     assert set(Workflows.__slots__) == {

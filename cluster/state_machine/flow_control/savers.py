@@ -1,0 +1,286 @@
+"""Finds the task for which units are saved, without looking at all that wait for the limit.
+
+It changes nothing, and its answers do not depend on which lists a pass has hidden or opened.
+`savings.py` decides about each candidate. At a per-tenant limit, the candidates are the first tasks
+of all lanes. At a shared limit, each sub-queue has one: its first task that nothing of its own
+tenant holds back.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from quorate.cluster.state_machine.flow_control import lines, savings
+from quorate.cluster.state_machine.flow_control.savings import Claim, Saving, first_of, is_ahead
+from quorate.cluster.state_machine.memory import notification_room
+from quorate.cluster.state_machine.records.limiters import Limiter, Waiter
+from quorate.cluster.state_machine.records.ready.sub_queues import (
+    Bundle,
+    BundleEntry,
+    LimitedSubQueue,
+    QueuePartition,
+    TaskList,
+)
+from quorate.cluster.state_machine.records.ready.tenant_bundles import TenantBundle
+from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.rule_versions import ONE_ORDER_FROM, SAVINGS_FROM
+from quorate.cluster.state_machine.sorted_records import Ordered
+from quorate.cluster.state_machine.state import State
+
+SEARCHES_MAX = 1  # After this many searches at a shared limit, all its savers are listed at once.
+
+
+class Findings:
+    """What searches have found since the last lease. It saves time, and changes no answer."""
+
+    __slots__ = ("latest", "savings", "searches")
+
+    def __init__(self) -> None:
+        self.latest: Saving | None = None  # It is tried first: many tasks yield to one saver.
+        self.searches: dict[Limiter, int] = {}
+        # Those against a task behind all others, by its units of the limiter and of all limits.
+        self.savings: dict[tuple[Limiter, int, int], list[Saving]] = {}
+
+
+def saving_against(state: State, task: Task, findings: Findings | None = None) -> Saving | None:
+    """The saving that keeps *task* from starting; None if it may start.
+
+    *task* must wait in a sub-queue, and all its limiters must admit it.
+    """
+    findings = findings or Findings()
+    if state.machine_version < ONE_ORDER_FROM:
+        saving = _former_saving(state, task, findings.latest)
+    else:
+        saving = _own_saving(state, task, findings.latest) or _shared_saving(state, task, findings)
+    findings.latest = saving or findings.latest
+    return saving
+
+
+def _own_saving(state: State, task: Task, likely: Saving | None) -> Saving | None:
+    for limiter, units in state.flow.limiters_of(task.spec):
+        if limiter.siblings is not None:
+            claim = Claim(task, limiter, units)
+            if saving := _known(state, likely, claim) or _first(_savings_at(state, claim)):
+                return saving
+    return None
+
+
+def _shared_saving(state: State, task: Task, findings: Findings) -> Saving | None:
+    for limiter, units in state.flow.limiters_of(task.spec):
+        if limiter.siblings is None:
+            claim = Claim(task, limiter, units)
+            if saving := _known(state, findings.latest, claim) or _search(state, claim, findings):
+                return saving
+    return None
+
+
+def _search(state: State, claim: Claim, findings: Findings) -> Saving | None:
+    """A search takes as long as there are queues with tenants, and each of them may need one."""
+    limiter = claim.limiter
+    count = findings.searches[limiter] = findings.searches.get(limiter, 0) + 1
+    if count <= SEARCHES_MAX:
+        return _first(_savings_at(state, claim))
+    key = limiter, claim.units, savings.demand_of(claim.task)
+    if key not in findings.savings:
+        findings.savings[key] = _savings_at(state, claim._replace(is_last=True))
+    return _first([each for each in findings.savings[key] if _is_before(each, claim.task)])
+
+
+def _is_before(saving: Saving, task: Task) -> bool:
+    saver = saving.saver
+    return (
+        saver is None or (saver.run is not None and saver.run.is_suspect) or is_ahead(saver, task)
+    )
+
+
+def _known(state: State, likely: Saving | None, claim: Claim) -> Saving | None:
+    """A saving that needs no search."""
+    if claim.limiter in state.flow.postponed:
+        return Saving(claim.limiter, claim.units, None)
+    return _repeated(state, likely, claim)
+
+
+def _repeated(state: State, likely: Saving | None, claim: Claim) -> Saving | None:
+    """A saving that was found for another task, if it holds against *claim* too."""
+    if likely is None or likely.saver is None or likely.limiter is not claim.limiter:
+        return None
+    task_list = likely.saver.spec.task_list
+    if task_list is None or task_list.tasks.first is not likely.saver:
+        return None
+    return savings.saving_by(state, likely.saver, claim)
+
+
+def _savings_at(state: State, claim: Claim) -> list[Saving]:
+    """At least one of the savings against *claim* if there is any; all, if it `is_last`."""
+    found = [savings.saving_by_suspect(state, each, claim) for each in state.ready.suspects]
+    limiter = claim.limiter
+    if limiter.rate is not None or not limiter.has_room(claim.units + limiter.largest):
+        for waiter, units in _waiters_ahead(state, claim):
+            found.extend(_savings_in(state, waiter, units, claim))
+    return [each for each in found if each is not None]
+
+
+def _first(found: list[Saving]) -> Saving | None:
+    """The same saving on every node, although the order of *found* differs."""
+    return min(found, key=_by_saver) if found else None
+
+
+def _by_saver(saving: Saving) -> int:
+    return 0 if saving.saver is None else saving.saver.sort_key
+
+
+def _waiters_ahead(state: State, claim: Claim) -> list[tuple[Waiter, int]]:
+    """At least those waiters of the limiter that are ahead of *claim*, with the units they need."""
+    task, limiter = claim.task, claim.limiter
+    waiters: list[Waiter] = []
+    is_sorted = not (claim.is_last or task.spec.queue_record.turns.weighted)
+    for waiter in limiter.line:
+        # The line of a queue's limiter has no tasks with limits.
+        if isinstance(waiter, QueuePartition):
+            break
+        if is_sorted and (waiter.line_key or 0) > task.sort_key:
+            break
+        waiters.append(waiter)
+    waiters.extend(limiter.unsorted)
+    for queue, line in limiter.tenant_lines.items():
+        if queue is task.spec.queue_record and len(line) >= lines.LINE_MIN and not claim.is_last:
+            tenant_line = lines.TenantLine(limiter, state.flow.now_ms, queue)
+            waiters.extend(tenant_line.ahead_of(savings.order_of(task)))
+        else:
+            waiters.extend(line)
+    found: list[tuple[Waiter, int]] = []
+    for waiter in waiters:
+        units, _ = limiter.waiters[waiter]
+        if isinstance(waiter, QueuePartition):
+            for type_ in waiter.limited:
+                found.extend([(sub_queue, units) for sub_queue in waiter.limited_of(type_)])
+        else:
+            found.append((waiter, units))
+    return found
+
+
+def _savings_in(state: State, waiter: Waiter, units: int, claim: Claim) -> list[Saving | None]:
+    if isinstance(waiter, Bundle):
+        if waiter.partition.is_paused or not savings.has_worker(waiter, with_slot=units == 1):
+            return []
+        return _savings_in_bundle(state, waiter, claim)
+    if isinstance(waiter, TenantBundle):
+        lanes = _own_lanes_ahead(waiter, claim.task)
+        return [savings.saving_by(state, first_of(lane), claim) for lane in lanes]
+    assert isinstance(waiter, TaskList), "only partitions, lanes and sub-queues have limiters"
+    saver = _candidate(state, waiter) if isinstance(waiter, LimitedSubQueue) else first_of(waiter)
+    return [] if saver is None else [savings.saving_by(state, saver, claim)]
+
+
+def _savings_in_bundle(state: State, bundle: Bundle, claim: Claim) -> list[Saving | None]:
+    bundle.partition.sorted_sub_queues()
+    if state.machine_version < ONE_ORDER_FROM:
+        lanes = _former_lanes_ahead(bundle, claim)
+        return [savings.saving_by(state, first_of(lane), claim) for lane in lanes]
+    blocked = _candidates_ahead(state, bundle, bundle.blocked, claim)
+    found = [savings.saving_by(state, saver, claim) for saver in blocked]
+    for saver in _candidates_ahead(state, bundle, bundle.in_order, claim):
+        # The open members wait for the same limits, so they differ only in their age and turn.
+        if not savings.units_at_risk(state, saver, claim):
+            break
+        found.append(savings.saving_by(state, saver, claim))
+        if (found[-1] is not None and not claim.is_last) or not bundle.queue.is_shared_fairly:
+            break
+    return found
+
+
+def _candidates_ahead(
+    state: State, bundle: Bundle, entries: Ordered[BundleEntry], claim: Claim
+) -> Iterator[Task]:
+    """At least those candidates of these members that are ahead of *claim*."""
+    last = _end_in(bundle, claim)
+    for entry in entries:
+        is_behind = True
+        for member in _members_ahead(entry, last):
+            is_behind = False
+            saver = _candidate(state, member)
+            if saver is not None:
+                yield saver
+        if is_behind:
+            return
+
+
+def _end_in(bundle: Bundle, claim: Claim) -> Task | None:
+    """The task at which a walk through the bundle may end; None if it must see all members."""
+    # The order within a queue that is shared fairly says nothing about the order between queues.
+    is_sorted = bundle.queue is claim.task.spec.queue_record or not bundle.queue.is_shared_fairly
+    return claim.task if is_sorted and not claim.is_last else None
+
+
+def _members_ahead(entry: BundleEntry, task: Task | None) -> Iterator[LimitedSubQueue]:
+    """The sub-queues of the entry's lanes that are ahead of *task*; of all lanes if it is None."""
+    for lane in entry.in_order:
+        if task is not None and not is_ahead(first_of(lane), task):
+            return
+        yield lane.sub_queue
+        if lane.sub_queue is entry:
+            return
+
+
+def _candidate(state: State, sub_queue: LimitedSubQueue) -> Task | None:
+    """The sub-queue's first task that only shared limits or the lack of a worker hold back."""
+    lane = sub_queue.first_lane()
+    if lane is None:
+        return None
+    if state.machine_version < ONE_ORDER_FROM or not _is_held_alone(state, first_of(lane)):
+        return first_of(lane)
+    firsts = [first_of(each) for each in (*sub_queue.in_order, *sub_queue.grouped)]
+    for task in sorted(firsts, key=savings.order_of):
+        if not _is_held_alone(state, task):
+            return task
+    return None
+
+
+def _is_held_alone(state: State, task: Task) -> bool:
+    """Whether a task waits for a reason that does not apply to the same task of other tenants."""
+    for limiter, units in state.flow.limiters_of(task.spec):
+        if limiter.siblings is not None and not limiter.admits(units, state.flow.now_ms):
+            return True
+    if notification_room.holds_back(state, task):
+        return True
+    return _own_saving(state, task, None) is not None
+
+
+def _own_lanes_ahead(lanes: TenantBundle, task: Task) -> list[TaskList]:
+    """At least those of a tenant's lanes that are ahead of *task*."""
+    is_sorted = lanes.queue is task.spec.queue_record or not lanes.queue.turns.weighted
+    found: list[TaskList] = [*lanes.loose]
+    for group in lanes.groups():
+        for lane in group.in_order:
+            if is_sorted and not is_ahead(first_of(lane), task):
+                break
+            found.append(lane)
+    return found
+
+
+def _former_saving(state: State, task: Task, likely: Saving | None) -> Saving | None:
+    """`saving_against` before `ONE_ORDER_FROM`."""
+    if state.machine_version < SAVINGS_FROM:
+        return None
+    claims = [Claim(task, limiter, units) for limiter, units in state.flow.limiters_of(task.spec)]
+    for claim in claims:
+        if _repeated(state, likely, claim) is not None:
+            return likely
+    for claim in claims:
+        saving = _first(_savings_at(state, claim))
+        if saving is not None:
+            return saving
+    return None
+
+
+def _former_lanes_ahead(bundle: Bundle, claim: Claim) -> list[TaskList]:
+    """Before `ONE_ORDER_FROM`, the first open member stands for all of them."""
+    last = _end_in(bundle, claim)
+    members: dict[LimitedSubQueue, None] = {}
+    for entry in bundle.blocked:
+        ahead = dict.fromkeys(_members_ahead(entry, last))
+        if not ahead:
+            break
+        members.update(ahead)
+    lanes = [bundle.first_lane(), *[member.first_lane() for member in members]]
+    return [lane for lane in lanes if lane is not None]

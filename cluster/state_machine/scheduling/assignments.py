@@ -1,0 +1,70 @@
+"""Chooses the worker for a task that is next, and leases it. It does not choose the task."""
+
+from __future__ import annotations
+
+from quorate.cluster.state_machine.records.ready.sub_queues import SubQueue
+from quorate.cluster.state_machine.records.ready.worker_groups import WorkerGroup, by_load
+from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.records.workers import Worker
+from quorate.cluster.state_machine.rule_versions import HALVING_FROM
+from quorate.cluster.state_machine.scheduling import isolation
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.tasks import leases, transitions
+
+
+def assign(state: State, task: Task, sub_queue: SubQueue, worker: Worker) -> bool:
+    """Lease *task*, or end it if it has expired. *worker* is the sub-queue's `least_loaded`.
+
+    An expiry costs one unit of the log entry's work budget. Returns False if none is left.
+    """
+    if is_expired(state, task):
+        if not state.units_left:
+            return False
+        state.units_left -= 1
+        transitions.expire(state, task)
+        return True
+    run = task.run
+    if run is not None and run.unstarted_by:
+        worker = _least_loaded_other(sub_queue, run.unstarted_by) or worker
+    suspect = suspect_before(state, task, worker)
+    if suspect is None:
+        leases.grant(state, task, worker)
+    else:
+        isolation.grant(state, suspect, worker)
+    return True
+
+
+def is_expired(state: State, task: Task) -> bool:
+    """Whether a pending task must not start any more."""
+    return task.expires_at_ms is not None and transitions.is_expired(state, task)
+
+
+def suspect_before(state: State, task: Task, worker: Worker) -> Task | None:
+    """The suspect (a task that may have crashed a worker) that goes before *task*, if any."""
+    if not state.ready.suspects or state.machine_version < HALVING_FROM:
+        return None
+    return isolation.ahead_of(state, task, worker)
+
+
+def least_loaded(sub_queue: SubQueue) -> Worker | None:
+    """The least loaded worker that can take the next task."""
+    best: Worker | None = None
+    for pool in sub_queue.partition.pools.values():
+        worker = pool.least_loaded() if pool.takes(sub_queue.type) else None
+        if worker is not None and (best is None or by_load(worker) < by_load(best)):
+            best = worker
+    return best
+
+
+def _least_loaded_other(sub_queue: SubQueue, but: tuple[int, ...]) -> Worker | None:
+    """Like `least_loaded`, without the workers whose number is in *but*."""
+    found = [_first_other(group, but) for group in isolation.groups_of(sub_queue)]
+    return min([worker for worker in found if worker is not None], key=by_load, default=None)
+
+
+def _first_other(group: WorkerGroup, but: tuple[int, ...]) -> Worker | None:
+    """The least loaded worker of a group. Workers whose number is in *but* are skipped."""
+    for worker in group.available:
+        if worker.number not in but:
+            return worker
+    return None

@@ -1,0 +1,152 @@
+"""The scheduler does what `reference_scheduler.next_lease` says, whatever its indexes look like.
+
+`QUORATE_TEST_WORKLOADS=5000` with `--suite=search` runs more workloads.
+"""
+
+import os
+import random
+from collections import Counter
+from itertools import islice
+
+import pytest
+
+from quorate.cluster.state_machine.commands import RaiseVersion
+from quorate.cluster.state_machine.flow_control import lines, savers
+from quorate.cluster.state_machine.invariants import check
+from quorate.cluster.state_machine.records.ready import bundles
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
+from quorate.cluster.state_machine.scheduling import scheduler
+from quorate.cluster.state_machine.snapshot.writer import dump
+from tests.cluster.state_machine import workload
+from tests.cluster.state_machine.copying import copy_of, load
+from tests.cluster.state_machine.flow_control.busy_entries import CrowdedWork, Work
+from tests.cluster.state_machine.flow_control.conftest import FlowDriver
+from tests.cluster.state_machine.scheduling.judging import Judge
+
+SEED = int(os.environ.get("QUORATE_TEST_SEED", "0"))
+WORKLOADS = int(os.environ.get("QUORATE_TEST_WORKLOADS", "200"))
+PARTS = {"lease", "prefetch", "key", "rate", "turn", "weight", "started work", "saved units"}
+
+pytestmark = pytest.mark.skipif(
+    bool(os.environ.get("QUORATE_TEST_COMPILED")), reason="the judge cannot watch compiled calls"
+)
+
+
+class Watched(list):
+    """The commands of an entry. After each, the scheduler must have leased all that it can."""
+
+    def __init__(self, commands, judge, state):
+        super().__init__(commands)
+        self.judge, self.state = judge, state
+
+    def __iter__(self):
+        for command in super().__iter__():
+            yield command
+            self.judge.check_finished(self.state)
+
+
+def apply(machine, index, commands, times):
+    cluster_ms, wall_ms = times
+    return machine.apply_entry(
+        commands, index=index, term=1, cluster_time_ms=cluster_ms, wall_time_ms=wall_ms
+    )
+
+
+def judged_log(work, seen):
+    """Run a workload before the judge. Return each entry with its result."""
+    driver, log = work.driver, []
+    machine = driver.machine
+    with pytest.MonkeyPatch.context() as patch:
+        judge = Judge(patch)
+        for index, commands in enumerate(work.entries(), driver.index + 1):
+            times = driver.cluster_ms, driver.wall_ms
+            applied = apply(machine, index, Watched(commands, judge, machine.state), times)
+            judge.check_finished(machine.state)
+            log.append((index, commands, times, applied))
+    seen.update(judge.seen)
+    return log
+
+
+def compare(seed, seen):
+    """The other thresholds must give the same leases and snapshots, also after a restart."""
+    work = (CrowdedWork if seed % 2 else Work)(seed)
+    start = list(dump(work.driver.machine))
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(scheduler, "LEASES_MAX", 1_000 if seed % 5 else 2)
+        log = judged_log(work, seen)
+        end = list(dump(work.driver.machine))
+        assert check(work.driver.machine) == []
+        for threshold in (1, 1_000):
+            patch.setattr(lines, "LINE_MIN", threshold)
+            patch.setattr(bundles, "BUNDLED_MIN", threshold)
+            patch.setattr(savers, "SEARCHES_MAX", threshold - 1)
+            machine = load(start)
+            for index, commands, times, applied in log:
+                assert apply(machine, index, commands, times) == applied, (threshold, index)
+                if index == 10 + seed % 30:
+                    machine = load(list(dump(machine)))
+            assert list(dump(machine)) == end, threshold
+
+
+@pytest.mark.parametrize(
+    "seeds",
+    [
+        pytest.param(range(54, 58), id="some"),
+        pytest.param(range(54), id="more", marks=pytest.mark.slow),
+        pytest.param(range(SEED, SEED + WORKLOADS), id="new", marks=pytest.mark.search),
+    ],
+)
+def test_the_indexes_agree_with_the_rule(seeds):
+    seen = Counter()
+
+    for seed in seeds:
+        try:
+            compare(seed, seen)
+        except AssertionError as error:
+            error.add_note(f"seed {seed}")
+            raise
+
+    assert set(+seen) >= ({"lease"} if len(seeds) < 10 else PARTS)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("log", [workload.entries, workload.workflow_entries])
+def test_the_rule_holds_among_the_commands_of_all_features(log, monkeypatch):
+    judge = Judge(monkeypatch)
+
+    for seed in range(4):
+        list(log(random.Random(seed), 320))
+
+    assert judge.seen["lease"] > 50
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_the_rule_holds_from_the_upgrade_on(seed, monkeypatch):
+    work, judge = CrowdedWork(seed, version=4), Judge(monkeypatch)
+    entries = work.entries()
+    for commands in islice(entries, 15):
+        work.driver.entry(*commands)
+
+    work.driver.do(RaiseVersion(NEWEST_VERSION))
+
+    judge.check_finished(work.driver.machine.state)
+    assert copy_of(work.driver.machine).version == NEWEST_VERSION
+
+
+def test_the_example_of_the_manual():
+    driver = FlowDriver()
+    driver.limit("api", concurrency=4)
+    driver.worker("busy", slots=2, queues=("other",))
+    driver.submit("x", "y", queue="other", limits=(("api", 1),))
+    driver.submit("a1", "a2", queue="mail", tenant="acme", key="k")
+    driver.submit("a3", queue="mail", tenant="acme")
+    driver.submit("big", queue="reports", limits=(("api", 3),))
+    driver.submit("small", queue="reports", limits=(("api", 1),))
+    driver.submit("r1", queue="reports")
+    driver.submit("b1", queue="mail", tenant="bolt")
+
+    driver.worker(slots=6, queues=("mail", "reports"))
+    assert driver.held() == ["a1", "r1", "b1", "a3"]
+
+    driver.complete("x")
+    assert driver.held()[4:] == ["big"]
