@@ -47,7 +47,8 @@ UPWARD = {
 WORKER_LAYERS = {
     "what handlers import": (
         "steps.errors", "steps.compensation", "steps.step", "resources", "retry", "context",
-        "signatures", "tasks", "schedules", "middleware", "webhooks", "builtin_tasks",
+        "signatures", "former_names", "tasks", "schedules", "middleware", "webhooks",
+        "builtin_tasks",
     ),
     "finding handlers": ("loading",),
     "outcomes": ("exceptions", "outcomes"),

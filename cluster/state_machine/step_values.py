@@ -30,6 +30,7 @@ DEPENDENCY_PREFIX: Final = "dependency:"
 
 TIMER_PREFIX: Final = "timer:"  # Of a sleep that stands for a timeout in the handler's own code.
 BEGUN_PREFIX: Final = "begun:"  # Of what a retry leaves of a compensation that must run again.
+PATCH_PREFIX: Final = "patch:"  # Of the saved answer of `context.patched`.
 RETRIES_FROM: Final = "from:"  # The key in `StepPage.discarded` for the retries from a step.
 
 

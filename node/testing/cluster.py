@@ -76,7 +76,7 @@ class MemoryCluster:
             stack.enter_context(cluster_of_test(self.url))
             stack.callback(stop_relays)
             stack.callback(self._workers_portal.close, _nothing())
-            stack.callback(self._stop_workers)
+            stack.callback(self.stop_workers)
             self._stack = stack.pop_all()
         return self
 
@@ -122,7 +122,7 @@ class MemoryCluster:
         )
         modules = [each for each in served if isinstance(each, ModuleType)]
         named = [each for each in served if not isinstance(each, ModuleType)]
-        handlers = list(by_type([*named, *handlers_in(modules).values()]).values())
+        handlers = list(dict.fromkeys(by_type([*named, *handlers_in(modules).values()]).values()))
         if not processes:
             handlers = [on_thread(each) for each in handlers]
         found = surroundings_in([each.__name__ for each in modules], handlers)
@@ -136,6 +136,19 @@ class MemoryCluster:
         self._workers.append(self._workers_portal.run(work))
         self._names.append(settings.name)
         self._unscheduled += handlers
+
+    def stop_workers(self) -> None:
+        """Stop all workers. To test a deployment, `serve` the new code afterwards."""
+        workers, self._workers = self._workers, []
+        self._names.clear()
+
+        async def stop() -> None:
+            for worker, _running in workers:
+                worker.stop()
+            await asyncio.gather(*(running for _worker, running in workers))
+
+        if workers:
+            self._workers_portal.run(stop())
 
     def submitted(self, handler: Handler[..., R]) -> list[SubmittedTask[R]]:
         """Return all tasks of *handler* so far, oldest first. It need not be served."""
@@ -198,15 +211,6 @@ class MemoryCluster:
             before, changes = changes, self._node_portal.run(waiting)
             if changes == before:
                 return changes
-
-    def _stop_workers(self) -> None:
-        async def stop() -> None:
-            for worker, _running in self._workers:
-                worker.stop()
-            await asyncio.gather(*(running for _worker, running in self._workers))
-
-        if self._workers:
-            self._workers_portal.run(stop())
 
     # These run on the background threads.
 

@@ -415,6 +415,14 @@ class Context:
         """Run *steps* at the same time, return the one that ends first, and cancel the others."""
         return self._open_workflow().first(steps)
 
+    def patched(self, name: str, /) -> Step[bool]:
+        """Whether the workflow takes the new path of the change *name*.
+
+        The answer is False if earlier code has passed this place, and True otherwise. It is saved,
+        so all calls with this name give the same answer until the workflow restarts.
+        """
+        return self._open_workflow().patched(name)
+
     def compensating(self, compensates: bool = True, /) -> AbstractContextManager[None]:
         """Say that the steps of a `with` block undo earlier ones, or with False that they do not.
 

@@ -234,8 +234,9 @@ class HandlerRun:
     def _linked(self) -> RunLink:
         assert self._steps is not None, "only a worker runs handlers with steps"
         lease, handler = self._lease, self._handler
-        if handler.in_process or handler.match_steps:
+        if handler.in_process or handler.match_steps or handler.renamed_steps:
             lease = {**lease, "in_process": handler.in_process, "match_steps": handler.match_steps}
+            lease["renamed_steps"] = handler.renamed_steps
         with _LINK_LOCK:
             self._link = self._link or RunLink(self._steps, lease, self._output, self._stop)
         return self._link

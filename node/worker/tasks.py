@@ -6,7 +6,7 @@ A handler is a function, and calling it only runs that function. Only `submit` a
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from copy import copy
 from functools import cached_property, update_wrapper
 from types import NoneType, UnionType
@@ -45,6 +45,7 @@ from quorate.gateway.conversion.sorted_sets import with_sorted_sets
 from quorate.gateway.conversion.values import plain, simplified
 from quorate.gateway.wire.encoding import INTEGER_MAX, INTEGER_MIN, Format, Undecodable, decode
 from quorate.node.worker.context import Context, NotStarted
+from quorate.node.worker.former_names import checked_steps, checked_types
 from quorate.node.worker.signatures import data_parameters, default_name, takes_context
 
 if TYPE_CHECKING:
@@ -113,12 +114,16 @@ class Handler(Generic[P, R]):
         in_process: bool = False,
         has_context: bool = True,
         match_steps: MatchSteps | None = None,
+        former_names: Sequence[str] = (),
+        renamed_steps: Mapping[str, str] | None = None,
     ) -> None:
         if match_steps not in (None, *get_args(MatchSteps)):
             raise ValueError(
                 f"match_steps of {name!r} must be 'inputs' or 'number', not {match_steps!r}"
             )
         self.match_steps = match_steps
+        self.former_names = checked_types(name, former_names)
+        self.renamed_steps = checked_steps(name, renamed_steps)  # From former names to today's.
         self.name = name
         self.function = function
         self.options = options  # Defaults for submissions of this type.
@@ -438,6 +443,8 @@ def task(  # type: ignore[overload-overlap]  # The first match counts.
     context: Literal[False],
     process: bool = False,
     match_steps: MatchSteps | None = None,
+    former_names: Sequence[str] = (),
+    renamed_steps: Mapping[str, str] | None = None,
     **options: Unpack[TaskOptions],
 ) -> DecoratorWithoutContext: ...
 @overload
@@ -447,6 +454,8 @@ def task(
     context: bool | None = None,
     process: bool = False,
     match_steps: MatchSteps | None = None,
+    former_names: Sequence[str] = (),
+    renamed_steps: Mapping[str, str] | None = None,
     **options: Unpack[TaskOptions],
 ) -> Decorator: ...
 def task(
@@ -455,6 +464,8 @@ def task(
     context: bool | None = None,
     process: bool = False,
     match_steps: MatchSteps | None = None,
+    former_names: Sequence[str] = (),
+    renamed_steps: Mapping[str, str] | None = None,
     **options: Unpack[TaskOptions],
 ) -> Any:
     """Make a function the handler for tasks of type *name*, by default `module.function`.
@@ -466,9 +477,11 @@ def task(
 
     A replay matches the steps of one name by number, and stops if their inputs prove a mix-up.
     With *match_steps*, it goes by the `inputs` alone, or by the `number` alone.
+
+    The handler also runs tasks of its *former_names*. *renamed_steps* maps the former names of its
+    steps to today's, so that a replay finds what earlier code has saved.
     """
-    if callable(name):
-        return task(context=context, process=process, match_steps=match_steps, **options)(name)
+    given, name = (name, None) if callable(name) else (None, name)
     if not isinstance(name, str | None):
         raise TypeError(f"@task takes a function or the name of a task type, not {name!r}")
     if unknown := sorted(options.keys() - TaskOptions.__annotations__.keys()):
@@ -490,9 +503,11 @@ def task(
             in_process=process,
             has_context=has_context,
             match_steps=match_steps,
+            former_names=former_names,
+            renamed_steps=renamed_steps,
         )
 
-    return decorate
+    return decorate if given is None else decorate(given)
 
 
 def queues_of(handlers: Mapping[str, Handler[..., Any]]) -> tuple[str, ...]:
@@ -522,7 +537,8 @@ def may_be_object(hint: Any) -> bool:
 def _advice_for_options(unknown: list[str]) -> str:
     if single := [name for name in unknown if name in SubmitOptions.__annotations__]:
         return f". {single[0]!r} is an option of a single task: set it with `using({single[0]}=…)`"
-    return suggestion(unknown, [*TaskOptions.__annotations__, "context", "process", "match_steps"])
+    own = ("context", "process", "match_steps", "former_names", "renamed_steps")
+    return suggestion(unknown, [*TaskOptions.__annotations__, *own])
 
 
 def _check_for_process(handler: Handler[..., Any]) -> None:

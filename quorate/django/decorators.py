@@ -22,27 +22,33 @@ T = TypeVar("T", bound="Task[..., Any]")
 
 
 def options(
-    *, process: bool | None = None, match_steps: MatchSteps | None = None, **given: Any
+    *,
+    process: bool | None = None,
+    match_steps: MatchSteps | None = None,
+    former_names: Sequence[str] | None = None,
+    renamed_steps: Mapping[str, str] | None = None,
+    **given: Any,
 ) -> Callable[[T], T]:
     """Give a task options that only Quorate has, such as `timeout`. Write it above `@task`.
 
     With *process*, a plain task runs in a process of its own, which is killed at its `timeout`.
-    *match_steps* is as in `quorate.task`.
+    *match_steps*, *former_names* and *renamed_steps* are as in `quorate.task`.
 
     Raises:
         TypeError: an option is unknown.
         InvalidTask: a value is invalid.
     """
     if unknown := given.keys() - OPTIONS:
-        known = sorted({*OPTIONS, "process", "match_steps"})
+        known = sorted({*OPTIONS, "process", "match_steps", "former_names", "renamed_steps"})
         raise TypeError(
             f"{min(unknown)} is not an option; the options are: {', '.join(known)}"
             + suggestion([min(unknown)], known)
         )
 
     def decorate(task: T) -> T:
-        converted = _converted(task, "options")
-        return cast("T", converted.using(process=process, match_steps=match_steps, **given))
+        converted = _converted(task, "options").using(process=process, match_steps=match_steps)
+        renamed = converted.using(former_names=former_names, renamed_steps=renamed_steps)
+        return cast("T", renamed.using(**given))
 
     return decorate
 

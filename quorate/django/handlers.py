@@ -113,9 +113,14 @@ def handler_of(task: Task[..., Any], backend: QuorateBackend) -> Handler[..., An
         function.__module__ = PROCESSES
         function.__qualname__ = f"{backend.alias}:{task.module_path}".replace(".", "/")
     options = options_of(task, backend.options)
-    match = getattr(task, "match_steps", None)
     handler = _TaskHandler(
-        task.module_path, function, options, in_process=in_process, match_steps=match
+        task.module_path,
+        function,
+        options,
+        in_process=in_process,
+        match_steps=getattr(task, "match_steps", None),
+        former_names=getattr(task, "former_names", ()),
+        renamed_steps=getattr(task, "renamed_steps", {}),
     )
     handler.schedules = getattr(task, "schedules", ())
     return handler

@@ -59,6 +59,8 @@ class QuorateTask(Task):  # type: ignore[type-arg]  # Django's own class has no 
     # These belong to the task's definition, where the worker and `quorate_apply` read them.
     process: bool = False
     match_steps: Literal["inputs", "number"] | None = None
+    former_names: Sequence[str] = field(default=(), hash=False)
+    renamed_steps: Mapping[str, str] = field(default_factory=dict, hash=False)
     schedules: tuple[Any, ...] = field(default=(), hash=False, repr=False)
 
     def using(self, *, run_after: datetime | timedelta | None = None, **options: Any) -> Self:

@@ -127,6 +127,7 @@ def test_the_task_class_has_each_option_with_the_type_that_the_client_declares()
     added = get_annotations(QuorateTask, eval_str=True)
 
     del added["process"], added["match_steps"], added["schedules"]
+    del added["former_names"], added["renamed_steps"]
 
     assert added == {name: declared[name] | None for name in OPTIONS}
 

@@ -47,7 +47,10 @@ def check_call(call):
         case ast.Attribute(_, "using"):
             assert keywords.keys() <= SubmitOptions.__optional_keys__
         case ast.Name("task"):
-            assert keywords.keys() <= TaskOptions.__optional_keys__ | {"process", "context"}
+            assert (
+                keywords.keys()
+                <= TaskOptions.__optional_keys__ | inspect.signature(quorate.task).parameters.keys()
+            )
         case ast.Name(name) | ast.Attribute(ast.Name("quorate"), name) if name in signatures():
             signatures()[name].bind(*call.args, **keywords)
 

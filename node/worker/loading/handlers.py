@@ -29,7 +29,7 @@ class Surroundings(NamedTuple):
 
 
 def by_type(handlers: Iterable[Handler[..., Any]]) -> dict[str, Handler[..., Any]]:
-    """Map task types to their handlers.
+    """Map task types to their handlers. A former name is a type like any other.
 
     Raises:
         ConfigurationError: two functions handle the same type.
@@ -39,12 +39,13 @@ def by_type(handlers: Iterable[Handler[..., Any]]) -> dict[str, Handler[..., Any
     for handler in handlers:
         if not isinstance(handler, Handler):
             raise TypeError(f"{handler!r} is not a handler: decorate it with @task")
-        other = found.setdefault(handler.name, handler).function
-        if not _is_same(other, handler.function):
-            raise ConfigurationError(
-                f"there are two handlers for the task type {handler.name!r}:"
-                f" {_place(other)} and {_place(handler.function)}"
-            )
+        for name in (handler.name, *handler.former_names):
+            other = found.setdefault(name, handler).function
+            if not _is_same(other, handler.function):
+                raise ConfigurationError(
+                    f"there are two handlers for the task type {name!r}:"
+                    f" {_place(other)} and {_place(handler.function)}"
+                )
     return found
 
 

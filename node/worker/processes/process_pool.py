@@ -41,7 +41,8 @@ END_SECONDS = 2.0  # How long an idle process may take to exit, including its mo
 START_SHARE_MAX = 0.1
 STUCK_SECONDS = 600.0  # A process that starts for longer is killed when a run is stopped.
 _CHUNK_BYTES = 256 * 1024
-_FOR_STEPS = ("steps", "depends_on", "replay", "match_steps", "in_process")  # Fields of a lease.
+# The fields of a lease that a run's steps need.
+_FOR_STEPS = ("steps", "depends_on", "replay", "match_steps", "renamed_steps", "in_process")
 # The new process runs this code, which gives it the worker's `sys.path`. Starting it with
 # `python -m` would put the working directory first in `sys.path`.
 _BOOT = (

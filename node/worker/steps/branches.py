@@ -12,8 +12,8 @@ from typing import Any
 
 from quorate.gateway.conversion.annotations import shown
 from quorate.node.worker.context import GiveUp
+from quorate.node.worker.former_names import check_step_name
 
-NAME_CHARACTERS_MAX = 200
 _DEPTH_MAX = 32  # The thread of a pool is a new branch in each run that it serves.
 
 Owner = asyncio.Task[Any] | threading.Thread
@@ -80,7 +80,7 @@ class Branches:
         key = prefix + name
         last = self._names.get(key)
         if last is None or ":" in name:
-            _check(name)
+            check_step_name(name, "a step's name")
         elif last[1] is not branch and branch.races_with(last[1], last[2]):
             raise GiveUp(
                 f"two concurrent branches use the step name {name!r}, so a replay could swap their"
@@ -95,11 +95,3 @@ class Branches:
         """The owners of the root and of the other branches that have not ended."""
         self.by_owner = {owner: each for owner, each in self.by_owner.items() if each.is_alive}
         return {*self.by_owner, self.root} if self.root else set(self.by_owner)
-
-
-def _check(name: str) -> None:
-    if not 0 < len(name) <= NAME_CHARACTERS_MAX or "#" in name or ":" in name:
-        raise ValueError(
-            f"a step's name must have 1 to {NAME_CHARACTERS_MAX} characters, without '#' and ':',"
-            f" not {shown(name)}"
-        )

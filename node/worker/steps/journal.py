@@ -11,7 +11,12 @@ from typing import Any
 
 import msgpack
 
-from quorate.cluster.state_machine.step_values import BEGUN_PREFIX, CANCEL, SIGNAL_PREFIX
+from quorate.cluster.state_machine.step_values import (
+    BEGUN_PREFIX,
+    CANCEL,
+    PATCH_PREFIX,
+    SIGNAL_PREFIX,
+)
 from quorate.node.worker.session.actions import Object
 from quorate.node.worker.steps.errors import INVALID_PREFIX, StepFailed
 
@@ -87,6 +92,7 @@ class Journal:
     seen: int | None = None  # The last position that the handler has reacted to.
     newest: str | None = None  # The last step that the handler has added.
     has_compensations = False
+    has_patches = False
     is_by_inputs = False  # Whether steps are named after their inputs.
 
     def __init__(self) -> None:
@@ -125,6 +131,8 @@ class Journal:
             self.is_by_inputs |= saved.inputs is not None and "-" in name.rpartition("#")[2]
             if self.newest is None or saved.added > self.steps[self.newest].added:
                 self.newest = name
+        else:
+            self.has_patches |= name.startswith(PATCH_PREFIX)
 
     def cancelled_children(self) -> list[str]:
         """The steps of the children that the request to cancel has reached, and that still run."""

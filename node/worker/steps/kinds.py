@@ -279,6 +279,32 @@ class Signal(Part):
         return [[each.name] for each in self.unended()]
 
 
+class Patch(Part):
+    """The answer of `context.patched`. It waits only for the journal, and so keeps the order."""
+
+    def __init__(self, workflow: Workflow, name: str) -> None:
+        self.workflow = workflow
+        self.name = name
+
+    def look(self, _replay: Replay, _claims: Claims, /) -> int | None:
+        self.position = 0
+        return 0
+
+    def settle(self, replay: Replay) -> None:
+        note = Single(self.workflow, self.name, "function")
+        self.value = replay.answer_patch(note, self.workflow.unawaited())
+        self.is_settled, self.position = True, 0
+
+    def unended(self) -> Iterator[Single]:
+        yield from ()
+
+    def singles(self) -> Iterator[Single]:
+        yield from ()
+
+    def until(self) -> Until:
+        return [[]]
+
+
 class Group(Part):
     """A step that consists of others."""
 

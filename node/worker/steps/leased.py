@@ -68,8 +68,14 @@ class LeasedWorkflow(Workflow):
             journal, is_loaded = shared.cache.take(context.task_id, page)
         else:  # No function may run before it is certain that the cluster can save it.
             journal, is_loaded = Journal(), shared.is_upgraded or version != FIRST_REPLAY
-        salt, match = context.task_id, lease.get("match_steps")
-        replay = Replay(journal, is_loaded=is_loaded, version=version, salt=salt, match=match)
+        replay = Replay(
+            journal,
+            is_loaded=is_loaded,
+            version=version,
+            salt=context.task_id,
+            match=lease.get("match_steps"),
+            renamed=lease.get("renamed_steps"),
+        )
         super().__init__(context, replay, root, lease.get("depends_on") or ())
         self._link = link
         self._shared = shared
@@ -127,6 +133,14 @@ class LeasedWorkflow(Workflow):
         if step.error is not None:
             raise step.error
         return step.value
+
+    def patched(self, name: str) -> Part:
+        patch = super().patched(name)
+        with self._lock:
+            if self._ending is None:
+                self._link.tell("use")
+                self._plan()
+        return patch
 
     def restart(self, checkpoint: Any) -> NoReturn:
         self._check_caller("restart")

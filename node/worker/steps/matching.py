@@ -8,14 +8,21 @@ from __future__ import annotations
 
 import re
 from collections import Counter, defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence, Set
+from copy import copy
 from functools import cached_property
 
-from quorate.cluster.state_machine.step_values import AFTER_EXCEPTION, BEGUN_PREFIX
+from quorate.cluster.state_machine.step_values import (
+    AFTER_EXCEPTION,
+    BEGUN_PREFIX,
+    PATCH_PREFIX,
+    TIMER_PREFIX,
+)
 from quorate.node.worker.context import GiveUp
 from quorate.node.worker.steps import inputs
 from quorate.node.worker.steps.journal import Journal, is_asked_for
 from quorate.node.worker.steps.kinds import Single, StepsChanged
+from quorate.node.worker.tasks import Handler
 
 REMEDIES = (
     "Loop over sorted(…), give each item a step name of its own, or pass the item as an argument"
@@ -29,16 +36,23 @@ _DIGITS = re.compile(r"\d+")
 
 
 class Matching:
-    """The steps of one run. *mode* is the handler's `match_steps`."""
+    """The steps of one run. *mode* and *renamed* are the handler's options for its steps."""
 
     _has_loaded = False
     _has_differences = False
+    _new_paths: Sequence[tuple[str, str]] = ()  # Each true patch, and the step that followed it.
 
     def __init__(
-        self, journal: Journal, salt: str, mode: str | None, warn: Callable[[str], None]
+        self,
+        journal: Journal,
+        salt: str,
+        mode: str | None,
+        renamed: Mapping[str, str],
+        warn: Callable[[str], None],
     ) -> None:
         self.asked: dict[str, Single] = {}
         self.mode = mode
+        self.renamed = renamed  # From the former names of steps to today's.
         self._journal = journal
         self._saved = journal.steps
         self._salt = salt
@@ -52,6 +66,8 @@ class Matching:
         self._has_loaded = True
         if self._journal.has_compensations:
             self._unreached = self._compensations()
+        if self._journal.has_patches:
+            self._new_paths = self._steps_after_patches()
         if self._journal.is_by_inputs:  # Matching by number would run its steps again.
             self.mode = "inputs"
         for step in self._early:
@@ -59,7 +75,7 @@ class Matching:
         self._early.clear()
 
     def add(self, step: Single) -> None:
-        """Note a step that the handler has made. With the mode `inputs`, this renames it."""
+        """Note a step that the handler has made. This gives it the name under which it is saved."""
         if step.kind != "sleep" and (self.mode != "number" or self._journal.is_by_inputs):
             step.inputs = inputs.digest(self._salt, step.call)
         if self._has_loaded:
@@ -80,6 +96,11 @@ class Matching:
         """Why the run must have no new effect, unless it asks for further saved steps first."""
         if self._has_differences and (mixed := self.mix_up()):
             return mixed
+        for patch, name in self._new_paths:
+            if patch not in self.asked and name not in self.asked:
+                change = patch.removeprefix(PATCH_PREFIX)
+                how = f"was saved on the new path of the patch {change!r}, which this code lacks"
+                return StepsChanged(name, how)
         if not self._unreached:
             return None
         first, last = next(iter(self._unreached)), next(reversed(self._unreached))
@@ -114,14 +135,31 @@ class Matching:
         names = (name for name in self._saved if name not in self.asked and is_asked_for(name))
         return next(names, None)
 
+    def has_steps_after(self, position: int, unawaited: Set[str]) -> bool:
+        """Whether the run has yet to come to a saved step that had not ended at *position*."""
+        return any(
+            name not in self.asked or name in unawaited
+            for name, saved in self._saved.items()
+            if saved.position is None or saved.position > position
+            if is_asked_for(name.removeprefix(BEGUN_PREFIX))
+        )
+
+    def name_for_key(self, name: str) -> str:
+        """The name from which a step's key is made. Earlier code must get the same key."""
+        return next(iter(self._former_names(name)), name)
+
     def release(self) -> None:
         """Forget the steps of the run, which has ended."""
         self.asked.clear()
         self._odd.clear()
 
     def _match(self, step: Single) -> None:
+        if step.kind == "task" and step.inputs is not None:
+            self._use_former_type(step)
         if self.mode == "inputs" and step.kind != "sleep":
             step.name = self._name_by_inputs(step)
+        elif self.renamed:
+            step.name = self._saved_name(step.name)
         self.asked[step.name] = step
         saved = self._saved.get(step.name)
         differs = False
@@ -138,6 +176,30 @@ class Matching:
             )
         if step.compensates or step.is_awaited:
             self.reach(step)
+
+    def _former_names(self, name: str) -> list[str]:
+        base, _, number = name.rpartition("#")
+        today = self.renamed.get(base, base)
+        return [f"{former}#{number}" for former, new in self.renamed.items() if new == today]
+
+    def _saved_name(self, name: str) -> str:
+        """The name under which earlier code has saved the step *name*, or else *name*."""
+        saved, discarded = self._saved, self._journal.discarded
+        for each in (name, *self._former_names(name)):
+            if each in saved or each in discarded or BEGUN_PREFIX + each in saved:
+                return each
+        return name
+
+    def _use_former_type(self, child: Single) -> None:
+        """If *child* was saved with a former name of its type, compare it by that name."""
+        handler, args, kwargs = child.call
+        for name in handler.former_names if isinstance(handler, Handler) else ():
+            former = copy(handler)
+            former.name = name
+            digest = inputs.digest(self._salt, (former, args, kwargs))
+            if digest in self._saved_inputs:
+                child.call, child.inputs = (former, args, kwargs), digest
+                return
 
     def _has_taken(self, step: Single, name: str, *, is_saved: bool) -> bool:
         """Whether *step* is the call that was saved as *name*, and not just an equal one."""
@@ -166,13 +228,18 @@ class Matching:
                 f"calls of the step {base!r} differ at most in objects that cannot be compared, so"
                 " they are matched by number: pass an id instead of the object"
             )
-        name = f"{base}#{exact}-{self._uses[base, exact]}"
+        name = self._saved_name(f"{base}#{exact}-{self._uses[base, exact]}")
         # The handler may have got the option after the workflow had begun.
         numbered = self._by_inputs.get((base, step.inputs))
         if name not in self._saved and numbered:
             return numbered.pop(0)
-        saved = self._saved.get(step.name)
-        return step.name if saved is not None and saved.inputs is None else name
+        by_number = self._saved_name(step.name)
+        saved = self._saved.get(by_number)
+        return by_number if saved is not None and saved.inputs is None else name
+
+    @cached_property
+    def _saved_inputs(self) -> set[str | None]:
+        return {each.inputs for each in self._saved.values()}
 
     @cached_property
     def _uses(self) -> Counter[tuple[str, str]]:
@@ -184,7 +251,8 @@ class Matching:
         numbered = [name for name in self._saved if name.rpartition("#")[2].isdecimal()]
         found = defaultdict(list)
         for name in sorted(numbered, key=lambda name: (len(name), name)):
-            found[base_of(name), self._saved[name].inputs].append(name)
+            base = base_of(name)
+            found[self.renamed.get(base, base), self._saved[name].inputs].append(name)
         return found
 
     @cached_property
@@ -192,6 +260,18 @@ class Matching:
         found = defaultdict(list)
         for name, saved in self._saved.items():
             found[_family_of(name), saved.inputs].append(name)
+        return found
+
+    def _steps_after_patches(self) -> list[tuple[str, str]]:
+        """Code that makes such a step without asking for the patch has only lost the old path."""
+        found: list[tuple[str, str]] = []
+        patches: list[str] = []
+        for name, saved in sorted(self._saved.items(), key=lambda item: item[1].added):
+            if name.startswith(PATCH_PREFIX) and saved.result() is True:
+                patches.append(name)
+            elif is_asked_for(name) and not name.startswith(TIMER_PREFIX):
+                found += [(patch, name) for patch in patches]
+                patches.clear()
         return found
 
     def _compensations(self) -> dict[str, None]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Set
 from typing import Any
 
 from quorate.cluster.state_machine.step_values import CANCEL, FIRST_REPLAY, NEWEST_REPLAY
@@ -16,7 +16,7 @@ from quorate.node.worker.context import GiveUp
 from quorate.node.worker.session.actions import Object
 from quorate.node.worker.steps.errors import SavedError
 from quorate.node.worker.steps.journal import Journal
-from quorate.node.worker.steps.kinds import Part, Signal, Single, StepsChanged, Until, Wait
+from quorate.node.worker.steps.kinds import Part, Patch, Signal, Single, StepsChanged, Until, Wait
 from quorate.node.worker.steps.matching import Matching, base_of
 from quorate.node.worker.steps.unsaved import Backlog, Unsaved
 
@@ -35,6 +35,7 @@ class Replay:
     is_frozen = False  # Whether the results of steps are left to it too.
     is_closing = False  # Whether the handler has ended, so that only what it owes goes on.
     _is_live = False  # Whether the run has come to a step that has not ended.
+    _unsaved_patch: str | None = None  # No step may start before this answer is saved.
     shown = 0  # The highest position whose outcome the handler has got.
     latest = ""  # The name of the step whose outcome it got last.
     # These three describe the latest `look`.
@@ -50,6 +51,7 @@ class Replay:
         version: int = NEWEST_REPLAY,
         salt: str = "",
         match: str | None = "number",
+        renamed: Mapping[str, str] | None = None,
     ) -> None:
         self.journal = journal
         self.saved = journal.steps
@@ -57,7 +59,7 @@ class Replay:
         self.is_first_version = version == FIRST_REPLAY
         self.backlog = Backlog(journal)
         mode = "number" if self.is_first_version else match
-        self.matching = Matching(journal, salt, mode, self.backlog.warn)
+        self.matching = Matching(journal, salt, mode, renamed or {}, self.backlog.warn)
         self.read: dict[str, int] = {}  # How many signals of each name the handler has read.
         self.waits: dict[Wait, None] = {}
         self.running: dict[Single, Wait] = {}  # The functions whose outcome matters.
@@ -125,7 +127,8 @@ class Replay:
             step.settle(self)
         except StepsChanged as error:
             self.fail(self.matching.mix_up() or error)
-        self.latest = step.name
+        if type(step) is not Patch:  # Adding a patch must not rename the timers after it.
+            self.latest = step.name
         if position > self.shown:
             self.shown = position
         return step.is_settled
@@ -141,6 +144,22 @@ class Replay:
                     ended.append(wait)
         self.start_all()
         return ended
+
+    def answer_patch(self, note: Single, unawaited: Set[str]) -> bool:
+        """The saved answer of a patch, or else a new one, which is saved as *note*.
+
+        A new answer is False if an earlier run has come further than this one. The handler has made
+        the steps in *unawaited*, but has not come to their waits.
+        """
+        self.matching.asked[note.name] = note
+        if (saved := self.saved.get(note.name)) is not None:
+            return saved.result() is True
+        seen = self.journal.seen
+        has_passed = seen is not None and self.shown <= seen
+        answer = not (has_passed or self.matching.has_steps_after(self.shown, unawaited))
+        self.backlog.add(note, {"result": answer})
+        self._unsaved_patch = note.name
+        return answer
 
     # Waits.
 
@@ -214,7 +233,8 @@ class Replay:
 
     @property
     def _may_start(self) -> bool:
-        return self.is_loaded and self.failure is None and not (self.is_leaving or self._held)
+        is_held = self.is_leaving or self._held or self._unsaved_patch
+        return self.is_loaded and self.failure is None and not is_held
 
     def _owes(self, wait: Wait) -> bool:
         finishes = wait.must_finish and not self.is_cancelling
@@ -419,6 +439,8 @@ class Replay:
                 due = [self._backing_off.pop(name) for name in names if name in self._backing_off]
                 if due:
                     self._start_again(due)
+        if self._unsaved_patch in self.saved:
+            self._unsaved_patch = None
         if not self.is_loaded:
             self.is_cancelling |= CANCEL in self.saved
             self.matching.load()

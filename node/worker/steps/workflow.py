@@ -17,6 +17,7 @@ from quorate.cluster.state_machine.step_values import (
     AFTER_EXCEPTION,
     AFTER_FAILURE,
     DEPENDENCY_PREFIX,
+    PATCH_PREFIX,
     RETRIES_FROM,
 )
 from quorate.gateway.client.before_submit import prepared
@@ -28,13 +29,14 @@ from quorate.gateway.validation.field_types import Invalid
 from quorate.gateway.validation.task_options import OPTIONS
 from quorate.gateway.wire import timestamps
 from quorate.node.worker.context import Context, GiveUp
+from quorate.node.worker.former_names import check_step_name
 from quorate.node.worker.retry import SECONDS_MAX
 from quorate.node.worker.session.actions import Object
 from quorate.node.worker.steps import compensation
 from quorate.node.worker.steps.branches import Branches, Owner
 from quorate.node.worker.steps.errors import is_saved
 from quorate.node.worker.steps.functions import running_step
-from quorate.node.worker.steps.kinds import All, First, Part, Signal, Single
+from quorate.node.worker.steps.kinds import All, First, Part, Patch, Signal, Single
 from quorate.node.worker.steps.replay import Replay
 from quorate.node.worker.steps.step import Step, StepOptions
 from quorate.node.worker.tasks import Handler, kept_with_size
@@ -118,6 +120,16 @@ class Workflow(ABC):
         self._unwaited[step] = None
         return step
 
+    def patched(self, name: str) -> Part:
+        """Return the answer for a patch. Each call with this *name* gets the same step."""
+        check_step_name(name, "a patch's name")
+        self._check_caller(PATCH_PREFIX + name)
+        with self._lock:
+            patch = self._patches.setdefault(name, Patch(self, PATCH_PREFIX + name))
+            if self.replay.is_loaded and not patch.is_settled:
+                patch.settle(self.replay)  # Waiting for it would let other branches overtake.
+        return patch
+
     def all(self, steps: Iterable[Step[Any]], container: Callable[[Any], Sequence[Any]]) -> Part:
         """Create a wait for all *steps*, whose results come in a *container*."""
         group = self._group(All, steps)
@@ -152,6 +164,15 @@ class Workflow(ABC):
     def note_wait(self, step: Step[Any]) -> None:
         """Note that the handler has not forgotten *step*."""
         self._unwaited.pop(step, None)
+
+    def unawaited(self) -> set[str]:
+        """The names of the steps that the handler has made, and has not waited for yet."""
+        parts = (each for each in self._unwaited if isinstance(each, Part))
+        return {single.name for each in parts for single in each.singles()}
+
+    @cached_property
+    def _patches(self) -> dict[str, Patch]:
+        return {}
 
     @cached_property
     def dependencies(self) -> Sequence[Part]:
@@ -188,7 +209,8 @@ class Workflow(ABC):
             raise RuntimeError("context.step_key exists only inside the function of a step")
         journal = self.replay.journal
         discarded = journal.discarded.get(step.name, 0)
-        text = f"{self.context.task_id}\n{journal.restarts}\n{step.name}\n{discarded}"
+        name = self.replay.matching.name_for_key(step.name)
+        text = f"{self.context.task_id}\n{journal.restarts}\n{name}\n{discarded}"
         if retries := journal.discarded.get(RETRIES_FROM):
             text += f"\n{retries}"
         return hashlib.sha256(text.encode()).hexdigest()[:32]
@@ -200,9 +222,13 @@ class Workflow(ABC):
             if self.replay.unhandled and not prefix:
                 self.replay.keep_failures()
             try:
-                return self._branches.number(name, self._branches.current(), prefix)
+                numbered = self._branches.number(name, self._branches.current(), prefix)
             except GiveUp as mistake:
                 self._reject(mistake)
+            if not prefix and (new := self.replay.matching.renamed.get(name)):
+                advice = f"renamed_steps says that it is now {new!r}: give this step another name"
+                self._reject(GiveUp(f"the handler uses the step name {name!r}, but {advice}"))
+            return numbered
 
     def _add(self, step: Single) -> None:
         """Note a new function, child or sleep."""

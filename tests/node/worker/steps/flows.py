@@ -106,3 +106,11 @@ def troubled(context: Context, trail: str, how: str) -> None:
     except (StepFailed, asyncio.CancelledError):
         context.step("release", release).result()
         raise
+
+
+@task("flows.renamed", process=True, renamed_steps={"pay": "charge"})
+def renamed_in_process(context):
+    before = context.patched("before").result()
+    charged = context.step("charge", str, "new").result()
+    context.signal("go").result()
+    return [charged, before, context.patched("after").result()]

@@ -1,0 +1,54 @@
+"""Checks the names that a handler says its task type and its steps had in earlier code."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from quorate.gateway.conversion.annotations import shown
+
+STEP_NAME_CHARACTERS_MAX = 200
+
+
+def checked_types(name: str, former: Iterable[str]) -> tuple[str, ...]:
+    """Return the `former_names` of the task type *name*.
+
+    Raises:
+        TypeError, ValueError: they are not a list of other names.
+    """
+    if not isinstance(former, list | tuple) or not all(isinstance(e, str) and e for e in former):
+        raise TypeError(f"former_names of {name!r} must be a list of names, not {shown(former)}")
+    if name in former:
+        raise ValueError(f"former_names of {name!r} has that name itself: list only earlier ones")
+    return tuple(former)
+
+
+def checked_steps(name: str, renamed: Mapping[str, str] | None) -> dict[str, str]:
+    """Return the `renamed_steps` of the task type *name*.
+
+    Raises:
+        TypeError, ValueError: it does not map former names of steps to today's.
+    """
+    if renamed is None:
+        return {}
+    owner = f"renamed_steps of {name!r}"
+    if not isinstance(renamed, Mapping):
+        raise TypeError(f"{owner} must be like {{'former name': 'new name'}}, not {shown(renamed)}")
+    for former, new in renamed.items():
+        check_step_name(former, f"{owner}: a name")
+        check_step_name(new, f"{owner}: a name")
+        if new in renamed:
+            raise ValueError(
+                f"{owner} has {new!r} as a former and as a new name: map each former name to the"
+                " one that the code uses today"
+            )
+    return dict(renamed)
+
+
+def check_step_name(name: object, what: str) -> None:
+    """Raise `ValueError` unless a step or a patch may have this *name*."""
+    is_text = isinstance(name, str) and 0 < len(name) <= STEP_NAME_CHARACTERS_MAX
+    if not is_text or "#" in str(name) or ":" in str(name):
+        raise ValueError(
+            f"{what} must have 1 to {STEP_NAME_CHARACTERS_MAX} characters, without '#' and ':',"
+            f" not {shown(name)}"
+        )
