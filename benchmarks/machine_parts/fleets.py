@@ -187,6 +187,9 @@ CASES = {
     "hosts_tenant_limit": _of_tenants(_HOSTS._replace(size=100), _TWO_EACH),
     "hosts_uneven_tenants": _of_tenants(_HOSTS._replace(size=100, is_uneven=True), _THREE_EACH),
     "required_tags_shared_limit": _SHARING_TAGS,
+    "required_tags_weights": _SHARING_TAGS._replace(
+        settings=lambda _: [SetLimit("shared", _TEN), SetQueue("other", QueueSettings(weight=3))]
+    ),
     "required_tags_queue_limit": _TAGS._replace(settings=lambda _: [_QUEUE_OF_TEN]),
     "tags_of_tenants": _of_tenants(_TAGS),
     "tags_of_tenants_shared_limit": _of_tenants(_SHARING_TAGS),
@@ -205,9 +208,6 @@ CASES = {
 }
 # In these, a freed unit still concerns every tag or queue: see docs/guide/flow-control.md.
 GROWING_CASES = {
-    "growing_weights": _SHARING_TAGS._replace(
-        settings=lambda _: [SetLimit("shared", _TEN), SetQueue("other", QueueSettings(weight=3))]
-    ),
     "growing_queues_of_tenants": _of_tenants(
         CASES["own_queues_shared_rate"]._replace(settings=_SHARING_TAGS.settings)
     ),

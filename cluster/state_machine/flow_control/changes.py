@@ -77,7 +77,10 @@ def set_queue(state: State, command: SetQueue) -> SettingsChanged | Refused:
         )
 
     queue = queues.open(command.queue)
+    had_weights = queues.turns.weighted > 0
     queues.set_settings(queue, command.settings)
+    if had_weights != (queues.turns.weighted > 0):
+        _line_up_anew(state)
     limit_queue(state, command.namespace, queue)
     state.happened_to_cluster("queue_changed", queue=queue.name)
     if command.settings == NO_SETTINGS:
@@ -247,6 +250,13 @@ def recount_tenants(state: State) -> None:
         state.ready.attach(task_list)
         task_list.refresh()
     state.groups.look_again(state.groups.by_profile.values())
+
+
+def _line_up_anew(state: State) -> None:
+    """With weights, each queue has a line of its own at a limiter."""
+    for partition in state.ready.partitions.values():
+        for waiter in (partition, *partition.every()):
+            waiter.keep_in_line()
 
 
 def _keep_rates(

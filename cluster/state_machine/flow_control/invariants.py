@@ -105,20 +105,20 @@ def _waiters(state: State) -> Iterator[str]:
 def _lines(state: State) -> Iterator[str]:
     """Each waiter is in its place in the line or is unsorted, and no line is half open."""
     for limiter in _all_limiters(state):
-        keys = {
-            waiter: waiter.next_line_key()
-            for waiter, wait in limiter.waiters.items()
-            if wait == (1, True)
-        }
-        line = sorted([(key, waiter) for waiter, key in keys.items() if key is not None])
-        by_queue: defaultdict[Queue, dict[Waiter, None]] = defaultdict(dict)
-        for waiter in keys:
-            if (queue := waiter.next_line_queue()) is not None:
-                by_queue[queue][waiter] = None
-        listed = chain(limiter.line, limiter.unsorted, *limiter.tenant_lines.values())
+        by_key: defaultdict[Queue | None, list[tuple[int, Waiter]]] = defaultdict(list)
+        by_turn: defaultdict[Queue, dict[Waiter, None]] = defaultdict(dict)
+        for waiter in [each for each, wait in limiter.waiters.items() if wait == (1, True)]:
+            key, queue = waiter.next_line_key(), waiter.next_line_queue()
+            if key is not None:
+                by_key[queue].append((key, waiter))
+            elif queue is not None and queue.tenants is not None:
+                by_turn[queue][waiter] = None
+        lines = limiter.sorted_lines
+        listed = chain(limiter.unsorted, *lines.values(), *limiter.tenant_lines.values())
+        found = {queue: [(each.line_key, each) for each in line] for queue, line in lines.items()}
         if (
-            line != [(waiter.line_key, waiter) for waiter in limiter.line]
-            or by_queue != limiter.tenant_lines
+            found != {queue: sorted(line) for queue, line in by_key.items()}
+            or by_turn != limiter.tenant_lines
             or Counter(listed) != Counter(list(limiter.waiters))
             or limiter in state.flow.opening
         ):

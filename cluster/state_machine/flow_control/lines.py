@@ -22,11 +22,13 @@ _STEPS_PER_WAITER: Final = 4  # Opening and closing a waiter costs more than the
 class LimitLine:
     """Blocked waiters of a limiter, each of which needs one unit."""
 
-    __slots__ = ("limiter", "now_ms")
+    __slots__ = ("limiter", "now_ms", "queue")
 
-    def __init__(self, limiter: Limiter, now_ms: int) -> None:
+    def __init__(self, limiter: Limiter, now_ms: int, queue: Queue | None) -> None:
+        """Without *queue*, the line has the waiters of all queues that are not shared fairly."""
         self.limiter = limiter
         self.now_ms = now_ms
+        self.queue = queue
 
     @abstractmethod
     def first_order(self) -> int | None:
@@ -43,11 +45,12 @@ class PlainLine(LimitLine):
     __slots__ = ()
 
     def first_order(self) -> int | None:
-        first = self.limiter.line.first
+        line = self.limiter.sorted_lines.get(self.queue)
+        first = None if line is None else line.first
         return first.line_key if first is not None and self.limiter.admits(1, self.now_ms) else None
 
     def open_front(self) -> list[Waiter]:
-        first = self.limiter.line.first
+        first = self.limiter.sorted_lines[self.queue].first
         assert first is not None, "a line that has an order must have a front"
         return self.limiter.update([first], self.now_ms)
 
@@ -59,19 +62,19 @@ class TenantLine(LimitLine):
     the lists of the queue. If too many of those wait for something else, the whole line opens.
     """
 
-    __slots__ = ("_steps_left", "_walk", "queue")
+    __slots__ = ("_queue", "_steps_left", "_walk")
 
     def __init__(self, limiter: Limiter, now_ms: int, queue: Queue) -> None:
-        super().__init__(limiter, now_ms)
-        self.queue = queue
+        super().__init__(limiter, now_ms, queue)
+        self._queue = queue
         self._steps_left = _STEPS_PER_WAITER * len(limiter.tenant_lines[queue])
         self._walk = _walk_for(limiter, queue)
 
     def first_order(self) -> int | None:
-        if self.queue not in self.limiter.tenant_lines or not self.limiter.admits(1, self.now_ms):
+        if self._queue not in self.limiter.tenant_lines or not self.limiter.admits(1, self.now_ms):
             return None
         if not self._walk.is_valid:
-            self._walk = _walk_for(self.limiter, self.queue)
+            self._walk = _walk_for(self.limiter, self._queue)
         while (task_list := self._walk.task_list()) is not None:
             if not self._steps_left or self._waiters_of(task_list):
                 return self._walk.order()
@@ -81,7 +84,7 @@ class TenantLine(LimitLine):
     def open_front(self) -> list[Waiter]:
         task_list = self._walk.task_list()
         assert task_list is not None, "a line that has an order must have a front"
-        front = self._waiters_of(task_list) or list(self.limiter.tenant_lines[self.queue])
+        front = self._waiters_of(task_list) or list(self.limiter.tenant_lines[self._queue])
         return self.limiter.update(front, self.now_ms)
 
     def ahead_of(self, order: int) -> list[Waiter]:
@@ -89,19 +92,19 @@ class TenantLine(LimitLine):
         found: dict[Waiter, None] = {}
         while (task_list := self._walk.task_list()) is not None and self._walk.order() < order:
             if not self._steps_left:
-                return list(self.limiter.tenant_lines[self.queue])
+                return list(self.limiter.tenant_lines[self._queue])
             for waiter in self._waiters_of(task_list):
                 found[waiter] = None
             self._step(task_list)
         return list(found)
 
     def _waiters_of(self, task_list: TaskList) -> list[Waiter]:
-        line = self.limiter.tenant_lines[self.queue]
+        line = self.limiter.tenant_lines[self._queue]
         return [each for each in waiters_of(task_list) if each in line]
 
     def _step(self, task_list: TaskList) -> None:
         self._steps_left -= 1
-        limiters = self.queue.tenant_limiters
+        limiters = self._queue.tenant_limiters
         is_full = (
             limiters is not None
             and self.limiter.siblings is None

@@ -133,14 +133,15 @@ def _waiters_ahead(state: State, claim: Claim) -> list[tuple[Waiter, int]]:
     """At least those waiters of the limiter that are ahead of *claim*, with the units they need."""
     task, limiter = claim.task, claim.limiter
     waiters: list[Waiter] = []
-    is_sorted = not (claim.is_last or task.spec.queue_record.turns.weighted)
-    for waiter in limiter.line:
-        # The line of a queue's limiter has no tasks with limits.
-        if isinstance(waiter, QueuePartition):
-            break
-        if is_sorted and (waiter.line_key or 0) > task.sort_key:
-            break
-        waiters.append(waiter)
+    for owner, in_order in limiter.sorted_lines.items():
+        is_sorted = not claim.is_last and (owner is None or owner is task.spec.queue_record)
+        for waiter in in_order:
+            # The line of a queue's limiter has no tasks with limits.
+            if isinstance(waiter, QueuePartition):
+                break
+            if is_sorted and (waiter.line_key or 0) > task.sort_key:
+                break
+            waiters.append(waiter)
     waiters.extend(limiter.unsorted)
     for queue, line in limiter.tenant_lines.items():
         if queue is task.spec.queue_record and len(line) >= lines.LINE_MIN and not claim.is_last:

@@ -7,12 +7,13 @@ opens the lines (`lines.py`). Between passes, a limiter is open for exactly the 
 from __future__ import annotations
 
 from collections.abc import Iterable
+from itertools import chain
 from operator import attrgetter
 from typing import Final
 
 from quorate.cluster.state_machine.flow_control import lines
 from quorate.cluster.state_machine.records.limit_registry import by_timer
-from quorate.cluster.state_machine.records.limiters import Limiter, Waiter
+from quorate.cluster.state_machine.records.limiters import Limiter, Waiter, by_line_key
 from quorate.cluster.state_machine.records.ready.sub_queues import QueuePartition, TaskList
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
 from quorate.cluster.state_machine.rule_versions import (
@@ -110,10 +111,12 @@ def begin_opening(state: State) -> list[lines.LimitLine]:
         # Unless it opens for all, only open those that have left their line since `reopen`.
         is_for_all = _opens_for_all(state, limiter)
         _update(state, limiter, limiter.waiters if is_for_all else limiter.unsorted)
-        if state.namespace(limiter.key[1]).queues.turns.weighted:
-            _update(state, limiter, limiter.line)  # Weights go before sort keys.
-        elif limiter.line.first is not None:
-            found.append(lines.PlainLine(limiter, state.flow.now_ms))
+        if state.machine_version < ONE_ORDER_FROM and None not in limiter.sorted_lines:
+            # Earlier rules open the lines of queues with weights at once.
+            _update(state, limiter, sorted(chain(*limiter.sorted_lines.values()), key=by_line_key))
+        found += [
+            lines.PlainLine(limiter, state.flow.now_ms, each) for each in limiter.sorted_lines
+        ]
         for queue in sorted(limiter.tenant_lines, key=_by_name):
             if len(limiter.tenant_lines[queue]) < lines.LINE_MIN:
                 _update(state, limiter, limiter.tenant_lines[queue])

@@ -7,8 +7,8 @@ rate limit allows another task to start, and the limiter is not paused.
 A `Waiter` is a group of pending tasks that need the same limiters. While one of these limiters is
 closed, the scheduler skips the whole group.
 
-A limiter keeps the waiters that it blocks in *lines*: one for each queue whose tenants take turns,
-and one for those that sort keys alone put in order. See `flow_control/lines.py`.
+A limiter keeps the waiters that it blocks in *lines*: one for each queue that is shared fairly,
+and one for all other queues. See `flow_control/lines.py`.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _STEPS_PER_MS = 1 << 20
 # sorted by this key.
 LimiterKey = tuple[str, str, str, str]
 
-_by_line_key: Final = attrgetter("line_key")
+by_line_key: Final = attrgetter("line_key")
 
 
 class Waiter:
@@ -43,8 +43,8 @@ class Waiter:
         # Pairs of a limiter and the number of its units that one task needs.
         self.limiters: tuple[tuple[Limiter, int], ...] = ()
         self.closed_limiters = 0
-        self.line_key: int | None = None  # The sort key of the next task, if it may be in lines.
-        self.line_queue: Queue | None = None  # Set instead, if its tenants decide the order.
+        self.line_key: int | None = None  # The sort key of the next task, if that orders its line.
+        self.line_queue: Queue | None = None  # Its queue, if that has a line of its own.
 
     def refresh(self) -> None:
         """Show the tasks to the scheduler if all limiters are open; otherwise hide them."""
@@ -54,13 +54,15 @@ class Waiter:
         return None
 
     def next_line_queue(self) -> Queue | None:
-        """The queue, if the turns of its tenants decide when the next task starts."""
+        """The queue, if its turn or that of a tenant decides when the next task starts."""
         return None
 
     def keep_in_line(self) -> None:
         """Update the place in the lines, after the next task or `closed_limiters` has changed."""
         line_key = self.next_line_key() if self.closed_limiters else None
-        queue = self.next_line_queue() if self.closed_limiters and line_key is None else None
+        queue = self.next_line_queue() if self.closed_limiters else None
+        if line_key is None and queue is not None and queue.tenants is None:
+            queue = None  # Neither sort keys nor tenants put it in order.
         if line_key != self.line_key or queue is not self.line_queue:
             self.line_up(line_key, queue)
 
@@ -96,10 +98,10 @@ class Limiter:
         "key",
         "largest",
         "last_sort_key",
-        "line",
         "paused_until_ms",
         "rate",
         "siblings",
+        "sorted_lines",
         "tenant",
         "tenant_lines",
         "timer",
@@ -127,7 +129,7 @@ class Limiter:
         # For each waiter: how many units one task needs, and whether the limiter is closed for it.
         self.waiters: dict[Waiter, tuple[int, bool]] = {}
         # The blocked waiters that need one unit and have a `line_key` or a `line_queue`.
-        self.line: Ordered[Waiter] = Ordered(_by_line_key)
+        self.sorted_lines: dict[Queue | None, Ordered[Waiter]] = {}
         self.tenant_lines: dict[Queue, dict[Waiter, None]] = {}
         self.unsorted: dict[Waiter, None] = {}  # All other waiters.
         self.blocked_waiters = 0  # The number of waiters for which this limiter is closed.
@@ -222,7 +224,10 @@ class Limiter:
         units, is_closed = self.waiters[waiter]
         is_in_line = is_closed and units == 1
         if is_in_line and waiter.line_key is not None:
-            self.line.add(waiter)
+            line = self.sorted_lines.get(waiter.line_queue)
+            if line is None:
+                line = self.sorted_lines[waiter.line_queue] = Ordered(by_line_key)
+            line.add(waiter)
         elif is_in_line and waiter.line_queue is not None:
             self.tenant_lines.setdefault(waiter.line_queue, {})[waiter] = None
         else:
@@ -233,8 +238,10 @@ class Limiter:
         queue = waiter.line_queue
         if waiter in self.unsorted:
             del self.unsorted[waiter]
-        elif queue is None:
-            self.line.remove(waiter)
+        elif queue is None or waiter.line_key is not None:
+            self.sorted_lines[queue].remove(waiter)
+            if self.sorted_lines[queue].first is None:
+                del self.sorted_lines[queue]
         elif len(self.tenant_lines[queue]) == 1:
             del self.tenant_lines[queue]
         else:

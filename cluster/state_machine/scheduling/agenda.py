@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from heapq import heappop, heappush
 
 from quorate.cluster.state_machine.flow_control import savers, savings, usage
-from quorate.cluster.state_machine.flow_control.lines import LimitLine, TenantLine
+from quorate.cluster.state_machine.flow_control.lines import LimitLine
 from quorate.cluster.state_machine.flow_control.savings import Saving
 from quorate.cluster.state_machine.records.limiters import Waiter
 from quorate.cluster.state_machine.records.queues import Queue
@@ -141,7 +141,7 @@ class Agenda:
             self._put(source, sub_queue.order, queue if queue.is_shared_fairly else None)
 
     def _list_line(self, line: LimitLine) -> None:
-        self._put(line, line.first_order(), line.queue if isinstance(line, TenantLine) else None)
+        self._put(line, line.first_order(), line.queue)
 
     def _put(self, item: Source | LimitLine, order: int | None, subject: _Subject) -> None:
         at = self._positions.get(item)

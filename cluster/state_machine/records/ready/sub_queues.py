@@ -93,8 +93,8 @@ class SubQueue(TaskList):
         return self.queue.tenants is None and self.partition.started_priority is None
 
     def queue_of_turns(self) -> Queue | None:
-        """Its queue, if its tasks wait for their tenants' turns and do not take those of others."""
-        has_turns = self.queue.tenants is not None and self.partition.started_priority is None
+        """Its queue, if its tasks wait for turns and do not take those of other tasks."""
+        has_turns = self.queue.is_shared_fairly and self.partition.started_priority is None
         return self.queue if has_turns else None
 
     def offered_in(self) -> SubQueue:

@@ -3,6 +3,7 @@
 import pytest
 
 from quorate.cluster.state_machine.commands import RaiseVersion
+from quorate.cluster.state_machine.records.ready import bundles
 from quorate.cluster.state_machine.records.settings import Rate
 from quorate.cluster.state_machine.scheduling.commands import Leave, PauseQueue, SuspendNode
 from quorate.cluster.state_machine.tasks.commands import Cancel
@@ -279,3 +280,28 @@ def test_a_task_says_that_a_place_in_its_queue_is_saved(driver, settings, reason
 
     assert driver.waits_for("late") == reason
     assert driver.task("late").waiting_detail.startswith(f"{subject} is saved for a task")
+
+
+def around_another_queue(driver, monkeypatch, *, own, other):
+    """Two of three units are free. It is the turn of `late`, but `early` is ahead of `between`."""
+    monkeypatch.setattr(bundles, "BUNDLED_MIN", 2)
+    driver.limit("api", concurrency=3)
+    driver.worker("busy", queues=("busy",))
+    driver.submit("running", queue="busy", limits=ONE)
+    driver.submit("unserved", tenant="a", requires=("gpu",))
+    driver.submit("early", tenant="b", limits=(*own, ("host1", 1)))
+    driver.submit("between", queue="other", limits=other)
+    driver.submit("late", tenant="a", limits=(*own, ("host2", 1)))
+    driver.worker(slots=9, queues=("default", "other"))
+
+
+def test_a_task_ahead_of_the_saver_starts_although_its_bundle_s_first_yields(driver, monkeypatch):
+    around_another_queue(driver, monkeypatch, own=ONE, other=THREE)
+
+    assert driver.running() == ["running", "early"]
+
+
+def test_units_are_saved_for_a_task_that_is_not_the_first_of_its_bundle(driver, monkeypatch):
+    around_another_queue(driver, monkeypatch, own=THREE, other=ONE)
+
+    assert driver.running() == ["running"]

@@ -37,6 +37,7 @@ def steps_of_a_task(case, size):
         ("tags_of_tenants_queue_limit", 20),
         ("tags_of_tenants_tenant_limit", 20),
         ("required_tags_shared_limit", 20),
+        ("required_tags_weights", 20),
         ("required_tags_queue_limit", 20),
         ("own_queues_shared_rate", 20),
         ("own_tags_served_queues", 6),
