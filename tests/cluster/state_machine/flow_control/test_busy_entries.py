@@ -10,15 +10,16 @@ import pytest
 
 from quorate.cluster.state_machine.flow_control import lines
 from quorate.cluster.state_machine.records.ready import bundles
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling import scheduler
 from tests.cluster.state_machine.copying import copy_of
-from tests.cluster.state_machine.flow_control.busy_entries import Work
+from tests.cluster.state_machine.flow_control.busy_entries import CrowdedWork, Work
 
 SEED = int(os.environ.get("QUORATE_TEST_SEED", "0"))
 
 
-def compare_with_copies(seed, monkeypatch):
-    work = Work(seed)
+def compare_with_copies(seed, version, monkeypatch):
+    work = (CrowdedWork if seed % 3 == 2 else Work)(seed, version)
     driver = work.driver
     monkeypatch.setattr(lines, "LINE_MIN", work.rng.choice((1, 2, 4)))
     monkeypatch.setattr(bundles, "BUNDLED_MIN", work.rng.choice((2, 3, 8)))
@@ -39,6 +40,7 @@ def compare_with_copies(seed, monkeypatch):
         pytest.param(range(SEED, SEED + 200), id="new", marks=pytest.mark.search),
     ],
 )
-def test_copies_agree(seeds, monkeypatch):
+@pytest.mark.parametrize("version", [4, NEWEST_VERSION])
+def test_copies_agree(seeds, version, monkeypatch):
     for seed in seeds:
-        compare_with_copies(seed, monkeypatch)
+        compare_with_copies(seed, version, monkeypatch)

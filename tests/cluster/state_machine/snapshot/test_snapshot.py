@@ -108,9 +108,9 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
         "bundle", "grouped", "in_order", "lanes", "limits", "listed_in",
     }  # fmt: skip
     assert set(Limiter.__slots__) == {
-        "last_sort_key", "tenant_lines",
+        "last_sort_key", "sorted_lines", "tenant_lines",
         "_interval", "_slack", "concurrency", "free_from", "key", "rate", "siblings",
-        "blocked_waiters", "largest", "tenant", "timer", "used", "waiters", "line", "unsorted",
+        "blocked_waiters", "largest", "tenant", "timer", "used", "waiters", "unsorted",
         "paused_until_ms",  # A copy of the limit's pause.
     }  # fmt: skip
     assert set(Limit.__slots__) == {"limiters", "key", "settings", "owners", "pauses"}
