@@ -34,7 +34,7 @@ EVENT_KINDS: Final = (
     "queue_changed", "limit_changed", "limit_deleted", "limit_paused", "limit_resumed",
     "owners_changed",
     "cluster_changed", "output",
-    "blocked", "step", "restarted", "scheduled", "warning",
+    "blocked", "step", "restarted", "scheduled", "warning", "woken",
     "maintenance_began", "maintenance_ended", "type_refused", "type_accepted",
     "notification_refused", "operation_cancelled",
     *KEY_EVENT_KINDS,

@@ -10,7 +10,7 @@ ENDS_LEASE = frozenset(
     {"completed", "failed", "cancelled", "expired", "removed"}
     | {"retrying", "snoozed", "released", "blocked", "restarted"}
 )
-KEEPS_STATUS = frozenset({"progress", "output", "cancel_requested", "step", "warning"})
+KEEPS_STATUS = frozenset({"progress", "output", "cancel_requested", "step", "warning", "woken"})
 
 
 def shows_steps(event: Event) -> bool:

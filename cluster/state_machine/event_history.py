@@ -109,7 +109,9 @@ PackedEntry = tuple[int, int, int, str, str | None, int | None, int | None, str 
 EMPTY: Packed = (0,)
 # These events are not added to timelines. Progress, output and steps do not change the task's
 # status, and a removed task no longer has a timeline.
-LEAVE_NO_ENTRY: Final = ("progress", "output", "step", "warning", "notification_refused", "removed")
+LEAVE_NO_ENTRY: Final = (
+    "progress", "output", "step", "warning", "woken", "notification_refused", "removed",
+)  # fmt: skip
 
 # Each entry has these fields: index, term, cluster time, kind, worker, token, attempt, error.
 FIELDS: Final = 8

@@ -30,7 +30,7 @@ class Event(NamedTuple):
     worker_id: str | None = None
     lease_token: int | None = None
     attempt: int | None = None
-    error: str | None = None  # For the kind `step`, the name of the step.
+    error: str | None = None  # For the kinds `step` and `woken`, the name of the step.
     node: str | None = None  # The node that the worker is connected to, or the new leader.
     # The schedule that the event is about, or the schedule that submitted the task. This field was
     # added in state machine version 3 (see `values_of_event`).

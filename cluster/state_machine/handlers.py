@@ -40,6 +40,7 @@ import quorate.cluster.state_machine.tasks.outcomes
 import quorate.cluster.state_machine.tasks.queries
 import quorate.cluster.state_machine.tasks.retries
 import quorate.cluster.state_machine.tasks.submissions
+import quorate.cluster.state_machine.tasks.waking
 import quorate.cluster.state_machine.uploads.changes
 import quorate.cluster.state_machine.uploads.queries
 import quorate.cluster.state_machine.versions

@@ -92,6 +92,8 @@ MAINTENANCE_FROM: Final = 5
 #   forget (`tasks/cancellation.py`, `tasks/step_retries.py`).
 # - Steps keep a digest of their inputs, and tasks keep warnings (`workflows/warning_texts.py`).
 REPLAY_FROM: Final = 5
+# A blocked workflow is woken on request, and by a signal that it does not wait for (`waking.py`).
+WAKING_FROM: Final = 5
 
 # Changed behaviour. Under earlier rules, the same command has another effect, so the code has both.
 

@@ -115,6 +115,7 @@ class BlockingHandle(Generic[R]):
     steps = blocking(Handle.steps)
     cancel = blocking(Handle.cancel)
     retry = blocking(Handle.retry)
+    wake = blocking(Handle.wake)
     later_signals = blocking(Handle.later_signals)
 
 
@@ -261,11 +262,13 @@ class BlockingClient(BlockingSchedules):
     task_events = blocking(Client.task_events)
     cancel = blocking(Client.cancel)
     retry = blocking(Client.retry)
+    wake = blocking(Client.wake)
     later_signals = blocking(Client.later_signals)
     steps = blocking(Client.steps)
     steps_page = blocking(Client.steps_page)
     failures = blocking(Client.failures)
     retry_tasks = blocking(Client.retry_tasks)
+    wake_tasks = blocking(Client.wake_tasks)
     cancel_tasks = blocking(Client.cancel_tasks)
     delete_task = blocking(Client.delete_task)
     delete_tasks = blocking(Client.delete_tasks)

@@ -235,6 +235,16 @@ class Pages(Calls):
         found = await self.call("later_signals", {"id": task_id, "from": from_step})
         return list(found["signals"])
 
+    async def wake(self, task_id: str) -> types.MovedTask:
+        """Let a blocked workflow replay, so that changed code can wait for something else.
+
+        Returns the task. Any other unfinished task stays as it is.
+
+        Raises:
+            TaskEnded: the task has ended.
+        """
+        return await self.call("wake", {"id": task_id})
+
     async def delete_task(self, task_id: str) -> None:
         """Delete a task permanently, unless it is running."""
         await self.call("delete_task", {"id": task_id})
@@ -304,10 +314,16 @@ class Pages(Calls):
         """Start deleting all tasks that match, except running ones. Returns the operation's id."""
         return await self._act_on_tasks("delete_tasks", filters)
 
+    async def wake_tasks(self, **filters: Unpack[ActionFilters]) -> str:
+        """Start waking all blocked workflows that match. Returns the operation's id."""
+        return await self._act_on_tasks("wake_tasks", filters)
+
     async def count_tasks(
-        self, action: Literal["retry", "cancel", "delete"], **filters: Unpack[DeletionFilters]
+        self,
+        action: Literal["retry", "cancel", "delete", "wake"],
+        **filters: Unpack[DeletionFilters],
     ) -> int:
-        """Return how many tasks `retry_tasks`, `cancel_tasks` or `delete_tasks` would change."""
+        """Return how many tasks the *action*, such as that of `retry_tasks`, would change."""
         body = {**as_members(filters), "dry_run": True, "id": new_id()}
         answer = await self.call(f"{action}_tasks", body, answer_seconds=SEARCH_SECONDS)
         return int(answer["matching"])

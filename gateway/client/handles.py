@@ -262,6 +262,10 @@ class Handle(Generic[R]):
         self._known_index = None
         return await self._client.retry(self.id, from_step=from_step, signals=signals)
 
+    async def wake(self) -> types.MovedTask:
+        """Let a blocked workflow replay, as `Client.wake` does. Returns the task."""
+        return await self._client.wake(self.id)
+
     async def later_signals(self, from_step: str) -> list[str]:
         """Return the step names of the signals that a retry from this step would reuse."""
         return await self._client.later_signals(self.id, from_step)

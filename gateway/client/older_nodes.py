@@ -33,6 +33,7 @@ _NEEDED_FROM_1_2: _Members = {
     "retry": frozenset({"from"}),
 }
 _CALLS_FROM_1_2 = frozenset({"steps", "add_steps", "suspend", "restart", "signal"})
+_CALLS_FROM_1_3 = frozenset({"later_signals", "wake", "wake_tasks"})
 _OPTIONAL_FROM_1_3: _Members = {
     "register": frozenset({"replay"}),
     "offer": frozenset({"replay"}),
@@ -48,7 +49,7 @@ UPGRADE_PENDING: Body = {
 
 def for_older_node(name: str, body: Body, protocol: str | None) -> Body | None:
     """Return *body* for a node with an earlier *protocol*, or None if the node cannot serve it."""
-    if name == "later_signals" or (name == "retry" and "signals" in body):
+    if name in _CALLS_FROM_1_3 or (name == "retry" and "signals" in body):
         return None
     body = without_members(name, body, _OPTIONAL_FROM_1_3)
     if protocol in PROTOCOLS_WITH_STEPS:

@@ -23,11 +23,11 @@ _ALWAYS = READS | {
     "disown_limit", "disown_queue", "disown_schedule",
     "add_chunk", "drop_upload",
     "begin_maintenance", "end_maintenance", "refuse_type", "accept_type", "cancel_operation",
-    "emit", "keep_logs", "set_type_options", "add_steps", "suspend", "restart",
+    "emit", "keep_logs", "set_type_options", "add_steps", "suspend", "restart", "wake",
 }  # fmt: skip
 _IF_NAMED = (
     "cancel_tasks", "delete_tasks", "register", "retry_tasks", "run_schedule", "signal", "submit",
-    "clear_bucket", "delete_key", "put_key",
+    "clear_bucket", "delete_key", "put_key", "wake_tasks",
 )  # fmt: skip
 _RETRY_SAFETY = {
     **dict.fromkeys(_ALWAYS, RetrySafety.ALWAYS),

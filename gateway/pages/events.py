@@ -68,7 +68,7 @@ def event(happened: Event, cluster_prefix: str) -> types.Event:
 
     `time` is cluster time, in milliseconds.
     """
-    is_step, is_key = happened.kind == "step", happened.kind in KEY_EVENT_KINDS
+    is_step, is_key = happened.kind in ("step", "woken"), happened.kind in KEY_EVENT_KINDS
     return {
         "position": positions.written(happened.position, cluster_prefix),
         "index": happened.index,

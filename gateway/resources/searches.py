@@ -21,7 +21,12 @@ from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.error_patterns import pattern_of
 from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
-from quorate.cluster.state_machine.rule_versions import DAMAGED_FROM, FILTERS_FROM, STEPS_FROM
+from quorate.cluster.state_machine.rule_versions import (
+    DAMAGED_FROM,
+    FILTERS_FROM,
+    STEPS_FROM,
+    WAKING_FROM,
+)
 from quorate.cluster.state_machine.searches.failures import (
     FAILURE_STEP_MS,
     FailureGroup,
@@ -399,6 +404,8 @@ def _action_of(members: Members, kind: OperationKind) -> _Action:
     problems.raise_errors(members)
     if kind is OperationKind.RETRY and wanted.status is None:
         wanted = wanted._replace(status=TaskStatus.FAILED)
+    elif kind is OperationKind.WAKE:  # An index finds these.
+        wanted = wanted._replace(status=TaskStatus.BLOCKED)
     operation_id = members.get(OPERATION_ID, "") or new_id()
     return _Action(ActOnTasks(operation_id, kind, wanted), members[DRY_RUN])
 
@@ -428,6 +435,7 @@ _CANCELLATION = _action_shape("TaskCancellation", *(s for s in TaskStatus if not
 _DELETION = _action_shape(
     "TaskDeletion", *(s for s in TaskStatus if s != TaskStatus.PROCESSING), more=(DAMAGED,)
 )
+_WAKING = _action_shape("TaskWaking", TaskStatus.BLOCKED)
 
 
 @_action_route("/retry", OperationKind.RETRY, _RETRY)
@@ -447,6 +455,14 @@ async def cancel_tasks(call: Call, action: _Action) -> Reply[types.TaskActionSta
 @_action_route("/delete", OperationKind.DELETE, _DELETION)
 async def delete_tasks(call: Call, action: _Action) -> Reply[types.TaskActionStarted]:
     """Permanently delete the tasks that match the filters, except running tasks."""
+    return await _act(call, action)
+
+
+@_action_route("/wake", OperationKind.WAKE, _WAKING)
+async def wake_tasks(call: Call, action: _Action) -> Reply[types.TaskActionStarted]:
+    """Let the blocked workflows that match the filters replay."""
+    if not action.is_dry_run:
+        await call.service.check_rules(WAKING_FROM, "waking")
     return await _act(call, action)
 
 

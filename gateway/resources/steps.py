@@ -1,4 +1,4 @@
-"""`/tasks/{id}/steps`, `/suspend`, `/restart` and `/signals`: the routes of workflows."""
+"""`/tasks/{id}/steps`, `/suspend`, `/restart`, `/signals` and `/wake`: the routes of workflows."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import re
 from typing import cast
 
 from quorate.cluster.state_machine.model import FINAL
-from quorate.cluster.state_machine.rule_versions import REPLAY_FROM, STEPS_FROM
+from quorate.cluster.state_machine.rule_versions import REPLAY_FROM, STEPS_FROM, WAKING_FROM
 from quorate.cluster.state_machine.step_values import (
     FIRST_REPLAY,
     SIGNAL_PREFIX,
@@ -14,16 +14,17 @@ from quorate.cluster.state_machine.step_values import (
     StepCursor,
     StepPage,
 )
+from quorate.cluster.state_machine.tasks.commands import Wake
 from quorate.cluster.state_machine.workflows.commands import AddSteps, Restart, Signal, Suspend
 from quorate.cluster.state_machine.workflows.queries import GetSteps
 from quorate.gateway import types
 from quorate.gateway.access.permits import renewed_caller
-from quorate.gateway.access.roles import READ, SUBMIT, WORK
+from quorate.gateway.access.roles import OPERATE, READ, SUBMIT, WORK
 from quorate.gateway.resources import polls
 from quorate.gateway.resources.attempts import LEASE_PROBLEMS, LEASE_TOKEN, settled
 from quorate.gateway.resources.new_steps import ADDING, KNOWN, REPLAY, Adding, has_newer_fields
 from quorate.gateway.resources.polls import Poll
-from quorate.gateway.resources.tasks import TASK_ID
+from quorate.gateway.resources.tasks import TASK_ID, moved
 from quorate.gateway.responses.steps import (
     CURSOR,
     SIGNAL_NAME,
@@ -252,3 +253,24 @@ async def signal(call: Call, task_id: str, name: str, sent: _Sent) -> Reply[type
     if committed.reply.is_duplicate:
         return Reply({"step": step, "duplicate": True}, 200, headers)
     return Reply({"step": step}, 201, headers)
+
+
+# Waking.
+
+
+@resource.route(
+    "POST",
+    "/{id}/wake",
+    roles=OPERATE,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    statuses=[202],
+    problems=["task_unknown", "task_ended"],
+)
+async def wake(call: Call, task_id: str) -> Reply[types.MovedTask]:
+    """Let a blocked workflow replay, so that changed code can wait for something else.
+
+    Any other unfinished task, and one that waits for its dependencies, stays as it is.
+    """
+    await call.service.check_rules(WAKING_FROM, "waking")
+    return await moved(call, Wake(task_id))

@@ -5,7 +5,7 @@ from typing import Annotated, Literal, NotRequired, TypedDict
 from quorate.gateway.types.tasks import Task
 from quorate.gateway.types.values import Count, Cursor, Id, Keywords, Named, Time
 
-OperationKind = Literal["purge", "retry_dead", "retry", "cancel", "delete"]
+OperationKind = Literal["purge", "retry_dead", "retry", "cancel", "delete", "wake"]
 
 
 class TaskPage(TypedDict):

@@ -1,4 +1,4 @@
-"""`quorate cancel`, `retry` and `delete`: for single tasks, or for all that match filters."""
+"""`quorate cancel`, `retry`, `wake` and `delete`: for single tasks, or all that match filters."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ _dry_run = click.option(
 class _Action(NamedTuple):
     """An action on tasks, and the client's methods that carry it out."""
 
-    name: Literal["cancel", "retry", "delete"]
+    name: Literal["cancel", "retry", "wake", "delete"]
     done: str
     one: Callable[[Client, str], Awaitable[Row | None]]
     many: Callable[..., Awaitable[str]]
@@ -44,6 +44,7 @@ class _Action(NamedTuple):
 
 _CANCEL = _Action("cancel", "cancelled", Client.cancel, Client.cancel_tasks)
 _RETRY = _Action("retry", "retried", Client.retry, Client.retry_tasks)
+_WAKE = _Action("wake", "woken", Client.wake, Client.wake_tasks)
 _DELETE = _Action("delete", "deleted", Client.delete_task, Client.delete_tasks)
 
 
@@ -125,6 +126,22 @@ async def _ask_about_signals(client: Client, task_id: str, step: str | None) -> 
         return None
     confirm(f"Reuse {', '.join(later)}? To wait for new signals instead, use --signals discard")
     return "keep"
+
+
+@click.command(short_help="Let blocked workflows replay.")
+@_ids
+@filter_options()
+@_all
+@_dry_run
+@wait_option
+@client_options
+def wake(**given: Any) -> int:
+    """Let the workflows with the given IDs replay, or all blocked ones that match the filters.
+
+    Use this after a deployment that has changed what they wait for. Wait until the old workers have
+    stopped. A workflow whose wait is the same blocks again.
+    """
+    return _run(_WAKE, yes=True, **given)
 
 
 @click.command(short_help="Delete tasks permanently.")

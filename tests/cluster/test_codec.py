@@ -100,6 +100,7 @@ from quorate.cluster.state_machine.tasks.commands import (
     SetKeyRetention,
     Submit,
     SubmitEach,
+    Wake,
 )
 from quorate.cluster.state_machine.uploads.changes import AddChunk, DropUpload
 from quorate.cluster.state_machine.workflows.commands import (
@@ -179,6 +180,7 @@ WRITTEN = {
     Report("a", 1, b"p"): "9609a16101c40170b86170706c69636174696f6e2f6f637465742d73747265616da764"
     "656661756c74",
     Cancel("a"): "930aa161a764656661756c74",
+    Wake("a"): "9346a161a764656661756c74",
     Retry("a"): "930ba161a764656661756c74",
     Tick(): "910c",
     BeginTerm("n1", 1, 2, 3): "950da26e31010203",

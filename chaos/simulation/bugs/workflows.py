@@ -17,7 +17,8 @@ from quorate.chaos.simulation.bugs.patching import (
 )
 from quorate.cluster.state_machine.model import BLOCKED, PROCESSING
 from quorate.cluster.state_machine.new_task import LEFT_OUT_BITS
-from quorate.cluster.state_machine.operations.commands import PurgeQueue
+from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue
+from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.ready import precedence
 from quorate.cluster.state_machine.records.sources import Source, Sources
 from quorate.cluster.state_machine.records.steps import StepOutcome, Steps, children_of
@@ -36,8 +37,9 @@ from quorate.cluster.state_machine.tasks import (
     steps,
     suspects,
     transitions,
+    waking,
 )
-from quorate.cluster.state_machine.tasks.commands import Accepted, Retry
+from quorate.cluster.state_machine.tasks.commands import Accepted, Retry, Wake
 from quorate.cluster.state_machine.workflows import (
     adding,
     children,
@@ -355,6 +357,36 @@ def _expiries_unreported(original: Any, state: Any, task: Any, notify: Any) -> N
 @planted("deliveries-notify", "a delivery task notifies nobody", profile=PROFILE)
 def _deliveries_notify(stack: ExitStack) -> None:
     replace(stack, notifications, "_LEFT_OUT", lambda bits: bits | LEFT_OUT_BITS["notify"])
+
+
+# Waking.
+
+_skipped(waking, "is_unexpected", "other-signals-ignored", "an unexpected signal wakes a workflow")
+
+
+@_around(waking, "is_unexpected", "each-signal-wakes", "one name of a signal wakes only once")
+def _each_signal_wakes(_original: Any, _state: Any, task: Any, own: Steps, name: str) -> bool:
+    lists = {} if own.wait is None else own.wait.lists
+    return waking.is_wakeable(task) and own.next_signal(name) not in lists
+
+
+@_around(waking, "is_wakeable", "dependants-woken", "nothing wakes a task before its dependencies")
+def _dependants_woken(_original: Any, task: Any) -> bool:
+    return task.status is BLOCKED
+
+
+@_handling(Wake, "requests-wake-nothing", "a request wakes a blocked workflow")
+def _requests_wake_nothing(original: Any, state: Any, command: Wake) -> Any:
+    with ExitStack() as stack:
+        replace(stack, waking, "request", constant(None))
+        return original(state, command)
+
+
+@_handling(ActOnTasks, "operations-wake-all", "an operation wakes only what its filter selects")
+def _operations_wake_all(original: Any, state: Any, command: ActOnTasks) -> Any:
+    if command.action is OperationKind.WAKE:
+        command = dataclasses.replace(command, filter=command.filter._replace(queue=None))
+    return original(state, command)
 
 
 # Output across replays.

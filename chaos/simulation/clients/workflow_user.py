@@ -1,4 +1,4 @@
-"""Simulated users of workflows: they submit graphs, and signal, cancel, retry and read tasks."""
+"""Simulated users of workflows: they submit graphs, and signal, wake, cancel and retry tasks."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from quorate.chaos.simulation.clients.clients import Client
+from quorate.chaos.simulation.clients.clients import QUEUES, Client
 from quorate.chaos.simulation.clients.programs import (
     DELIVERY,
     SIGNALS,
@@ -19,12 +19,18 @@ from quorate.chaos.simulation.history import RequestKind
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import NewTask, Notify, TypeOptions, Unique, UniqueAmong
+from quorate.cluster.state_machine.operations.commands import ActOnTasks
+from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.output.queries import GetOutput
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.rule_versions import DISCARDED_SIGNALS_FROM, STEPS_FROM
+from quorate.cluster.state_machine.rule_versions import (
+    DISCARDED_SIGNALS_FROM,
+    STEPS_FROM,
+    WAKING_FROM,
+)
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.searches.queries import ListTasks
-from quorate.cluster.state_machine.tasks.commands import Cancel, Retry, Submit
+from quorate.cluster.state_machine.tasks.commands import Cancel, Retry, Submit, Wake
 from quorate.cluster.state_machine.workflows.commands import Restart, Signal
 from quorate.cluster.state_machine.workflows.queries import GetSteps
 
@@ -49,6 +55,7 @@ class WorkflowUser(Client):
         options = TypeOptions(DELIVERY, notify=Notify(DELIVERY))
         await self._send(SetTypeOptions((DELIVERY,), (options,)))
         pauses = {self._submit: 0.7, self._signal: 0.25, self._cancel: 0.9, self._retry: 0.7}
+        pauses[self._wake] = 0.8
         await asyncio.gather(*(self._repeat(job, seconds) for job, seconds in pauses.items()))
 
     async def _repeat(self, job: Callable[[], Awaitable[None]], pause_seconds: float) -> None:
@@ -87,6 +94,16 @@ class WorkflowUser(Client):
             await self._send(signal)
             kind = self.dice.choice((GetSteps, GetOutput))
             await self.read(kind(task_id), kind=RequestKind.STALE)
+
+    async def _wake(self) -> None:
+        if not self.knows(WAKING_FROM):
+            return
+        if self.dice.random() < 0.2:
+            wanted = TaskFilter(TaskStatus.BLOCKED, self.dice.choice(QUEUES))
+            await self._send(ActOnTasks(self._new_name(), OperationKind.WAKE, wanted))
+            return
+        for task_id in await self._some_task(_UNFINISHED):
+            await self._send(Wake(task_id))
 
     async def _cancel(self) -> None:
         # The children of steps that were just discarded may still be undoing their work.

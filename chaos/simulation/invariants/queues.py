@@ -59,6 +59,7 @@ _ENDED = (TaskStatus.FAILED, TaskStatus.CANCELLED, TaskStatus.EXPIRED)
 _CHANGED_BY = {
     OperationKind.RETRY: _ENDED,
     OperationKind.CANCEL: WAITING,
+    OperationKind.WAKE: (),  # `workflows/waking.py` checks it.
     OperationKind.DELETE: (*WAITING, *_ENDED, TaskStatus.COMPLETED),
 }
 _STARTING = PurgeQueue | RetryDead | ActOnTasks  # The commands that start a bulk operation.

@@ -108,7 +108,7 @@ class RetryPromises:
 
     def _happened(self, event: Event) -> Iterator[Finding]:
         task_id = event.task_id or ""
-        if event.kind in ("step", "warning"):
+        if event.kind in ("step", "warning", "woken"):
             return
         due_ms = self._due_ms.pop(task_id, None)
         if event.kind == "submitted":

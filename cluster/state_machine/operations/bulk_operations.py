@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Mapping
 from types import MappingProxyType
 from typing import NamedTuple
 
-from quorate.cluster.state_machine.commands import Noted, Refusal, Refused
+from quorate.cluster.state_machine.commands import Noted, Refusal, Refused, too_early
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.model import WAITING
 from quorate.cluster.state_machine.operations import archived_tasks, filtered_actions
@@ -32,7 +32,7 @@ from quorate.cluster.state_machine.operations.records import (
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.registry import UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import FILTERS_FROM, MAINTENANCE_FROM
+from quorate.cluster.state_machine.rule_versions import FILTERS_FROM, MAINTENANCE_FROM, WAKING_FROM
 from quorate.cluster.state_machine.scope import (
     ChoosesName,
     Scope,
@@ -113,6 +113,8 @@ def act_on_tasks(state: State, command: ActOnTasks) -> Started | Refused:
             f"match a filter need version {FILTERS_FROM}",
             ("early_filter", state.machine_version),
         )
+    if command.action is OperationKind.WAKE and state.machine_version < WAKING_FROM:
+        return too_early(state.machine_version, "waking", WAKING_FROM)
     wanted = command.filter
     action = filtered_actions.ACTIONS[command.action]
     return _start(

@@ -56,14 +56,14 @@ class RetryDead(Command[Started | Refused]):
 
 @dataclass(frozen=True, slots=True)
 class ActOnTasks(Command[Started | Refused]):
-    """Retry, cancel or delete the tasks that match a filter. Since state machine version 3.
+    """Retry, cancel, delete or wake the tasks that match a filter. Since version 3 of the rules.
 
     A task is not affected if it is submitted after this command, or if it ends after this command.
     """
 
     op: ClassVar[str] = "act_on_tasks"
     operation_id: str
-    action: OperationKind  # RETRY, CANCEL or DELETE.
+    action: OperationKind  # RETRY, CANCEL, DELETE or, since version 5, WAKE.
     filter: TaskFilter  # The times in the filter are calendar time.
     namespace: str = DEFAULT_NAMESPACE
 

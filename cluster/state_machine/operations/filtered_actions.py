@@ -1,9 +1,9 @@
-"""Actions on the tasks that match a filter: retry, cancel and delete.
+"""Actions on the tasks that match a filter: retry, cancel, delete and wake.
 
 An action checks each task against the filter when it reaches that task. It skips the tasks that
 were submitted or ended after the action was requested.
 
-Each task is changed as if it had been retried, cancelled or deleted individually. If that
+Each task is changed as if it had been named in a request of its own. If that
 individual request would be refused, the task is skipped.
 """
 
@@ -22,7 +22,7 @@ from quorate.cluster.state_machine.records.task_index import Look
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.rule_versions import SHORT_SEARCHES_FROM
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import cancellation, retries, steps, transitions
+from quorate.cluster.state_machine.tasks import cancellation, retries, steps, transitions, waking
 
 CHANGES_A_STEP_MAX = 20
 EXAMINED_A_UNIT = 50  # Changing one task takes about as long as examining this many tasks.
@@ -121,5 +121,6 @@ ACTIONS: Mapping[OperationKind, Action] = MappingProxyType(
         OperationKind.DELETE: Action(
             lambda task: task.status is not PROCESSING, transitions.delete, lambda _of: True
         ),
+        OperationKind.WAKE: Action(waking.is_wakeable, waking.request, lambda _of: False),
     }
 )

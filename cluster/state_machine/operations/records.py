@@ -29,6 +29,7 @@ class OperationKind(StrEnum):
     RETRY = "retry"
     CANCEL = "cancel"
     DELETE = "delete"
+    WAKE = "wake"
 
 
 @dataclass(slots=True, eq=False)

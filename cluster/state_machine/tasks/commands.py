@@ -178,6 +178,15 @@ class Cancel(Command[Accepted | Refused]):
 
 
 @dataclass(frozen=True, slots=True)
+class Wake(Command[Accepted | Refused]):
+    """Let a blocked workflow replay. For any other unfinished task, this is a duplicate."""
+
+    op: ClassVar[str] = "wake"
+    task_id: str
+    namespace: str = DEFAULT_NAMESPACE
+
+
+@dataclass(frozen=True, slots=True)
 class Retry(Command[Accepted | Refused]):
     """Return a failed, cancelled or expired task to its queue and reset its attempts."""
 

@@ -23,7 +23,7 @@ from quorate.cluster.state_machine.step_values import (
     StepKind,
     StepStatus,
 )
-from quorate.cluster.state_machine.tasks import outcomes, step_space, steps
+from quorate.cluster.state_machine.tasks import outcomes, step_space, steps, waking
 from quorate.cluster.state_machine.workflows import runs
 from quorate.cluster.state_machine.workflows.commands import Signal, Signalled
 
@@ -48,11 +48,14 @@ def signal(state: State, command: Signal) -> Signalled | Refused:
         return refused
 
     own = steps.of(state, task)
+    is_unexpected = waking.is_unexpected(state, task, own, command.name)
     step = Step(own.next_signal(command.name), StepKind.SIGNAL, state.now.wall_ms)
     steps.grow(state, task, own, _remember(own, command, step.name))
     outcome = StepOutcome(state.store(command.payload), command.content_type)
     steps.add_ended(state, task, step, StepStatus.COMPLETED, outcome)
     steps.announce(state, task, step)
+    if is_unexpected:
+        waking.request(state, task, step.name)
     return Signalled(step.name, is_duplicate=False)
 
 

@@ -45,6 +45,7 @@ def test_workflows_survive_an_upgrade_and_the_leader(version):
         ("leases-without-steps", ["the checker 'saved steps'"]),
         ("signals-stored-twice", ["a repeated signal is acknowledged, and stored once"]),
         ("every-step-wakes", ["a task is blocked until its wait is over"]),
+        ("other-signals-ignored", ["an unexpected name of a signal wakes a workflow once"]),
         ("replays-lose-output", ["a new run replaces exactly the values that it emits again"]),
     ],
 )
@@ -56,7 +57,7 @@ def test_a_short_run_breaks_the_rule_that_a_bug_removes(bug, rules):
     ("bug", "rules"), [(None, []), ("step-backoffs-ignored", ["a function has its own backoff"])]
 )
 def test_a_short_run_of_sagas_checks_the_attempts_of_functions(bug, rules):
-    report = simulate(replace(SHORT, has_sagas=True), bug=bug)
+    report = simulate(replace(SHORT, has_sagas=True, seed=1), bug=bug)
 
     assert [violation.rule for violation in report.violations] == rules
 

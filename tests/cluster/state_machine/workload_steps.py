@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 from quorate.cluster.state_machine.new_task import Notify
-from quorate.cluster.state_machine.tasks.commands import Cancel, Complete, Fail, Retry
+from quorate.cluster.state_machine.operations.commands import ActOnTasks
+from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.tasks.commands import Cancel, Complete, Fail, Retry, Wake
 from quorate.cluster.state_machine.workflows.commands import (
     AddSteps,
     NewStep,
@@ -47,6 +50,9 @@ def draw(rng, machine, new_task):
         names = [step.name for step in page.steps if rng.random() < 0.3]
         discards = machine.version >= 5 and rng.random() < 0.5
         return Retry(task_id, from_step=rng.choice([None, *names]), discards_signals=discards)
+    if machine.version >= 5 and rng.random() < 0.2:
+        in_bulk = ActOnTasks(f"wake{machine.applied_index}", OperationKind.WAKE, TaskFilter())
+        return rng.choice((Wake(task_id), Wake(task_id), in_bulk))
     if rng.random() < 0.4:
         return Cancel(task_id, force=rng.random() < 0.3)
     signal_id = rng.choice((None, str(rng.randrange(5))))

@@ -1,10 +1,10 @@
-"""A token for some queues lists and cancels only the operations on those queues."""
+"""A token for some queues starts, lists and cancels only operations on those queues."""
 
 import asyncio
 
 import pytest
 
-from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance
+from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance, EndMaintenance
 from quorate.cluster.state_machine.operations.commands import PurgeQueue, RetryDead
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import RequestRefused
@@ -24,3 +24,21 @@ async def test_operations_on_other_queues_and_on_all_queues_are_hidden(guarded, 
             with pytest.raises(RequestRefused, match="operation_unknown"):
                 await team.cancel_operation(hidden)
         assert (await team.cancel_operation(own))["cancelled"] is True
+    await replica.propose(EndMaintenance())
+
+
+async def test_a_token_wakes_only_the_workflows_of_its_queues(guarded):
+    async with (
+        Client(guarded.url, token=guarded.issue("all", ["submit"])) as anybody,
+        Client(guarded.url, token=guarded.issue("waker", ["operate"], ["shop"])) as team,
+    ):
+        hidden = await anybody.submit("t", queue="payroll")
+
+        for refused, code in (
+            (lambda: team.wake(hidden.id), "task_unknown"),
+            (lambda: team.wake_tasks(all=True), "forbidden"),
+            (lambda: anybody.wake(hidden.id), "forbidden"),
+        ):
+            with pytest.raises(RequestRefused, match=code):
+                await refused()
+        assert await team.count_tasks("wake", queue="shop") == 0

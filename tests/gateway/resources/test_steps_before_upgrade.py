@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from quorate.cluster.state_machine.commands import Tick
+from tests.gateway.calls import call
 from tests.gateway.resources import test_type_options
 from tests.gateway.resources.test_step_groups import BEGUN, SAVED, replies
 from tests.gateway.runs import Run
@@ -48,3 +49,10 @@ async def test_a_new_worker_replays_by_the_first_version(run):
     await run.post("restart")
 
     assert (await run.lease())["replay"] == 1
+
+
+async def test_waking_is_refused(run):
+    answers = [await call(run.http, "POST", f"/tasks/{run.id}/wake")]
+    answers += [await call(run.http, "POST", "/tasks/wake", all=True)]
+
+    assert {(status, problem["code"]) for status, problem in answers} == {(409, "upgrade_pending")}

@@ -90,6 +90,7 @@ async def use_a_worker(client):
     await client.retry_dead_letter(task)
     await failed()
     await client.retry(task)
+    await client.wake(task)
     run = await leased()
     await client.complete(*run, 1)
     await client.complete(*run, 1)

@@ -177,3 +177,13 @@ def test_wrong_usage_is_explained(run, arguments, message):
     done = run(*arguments.split())
 
     assert (done.returncode, message in done.stderr) == (2, True)
+
+
+def test_blocked_workflows_are_woken_by_id_and_by_filters(run, client, ids):
+    assert run("wake", "--all", "--dry-run").stdout == "2 tasks would be woken\n"
+    assert run("wake", ids.ship).stdout == f"{ids.ship}  pending\n"
+    assert "it cannot be woken" in run("wake", ids.quote).stderr
+
+    run("wake", "--signal", "ok")
+
+    assert client.task(ids.order)["status"] == "pending"

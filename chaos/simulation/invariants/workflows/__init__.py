@@ -13,6 +13,7 @@ from quorate.chaos.simulation.invariants.workflows.replays import ReplayPromises
 from quorate.chaos.simulation.invariants.workflows.runs import RunPromises
 from quorate.chaos.simulation.invariants.workflows.steps import StepPromises
 from quorate.chaos.simulation.invariants.workflows.waits import WaitPromises
+from quorate.chaos.simulation.invariants.workflows.waking import WakingPromises
 
 __all__ = ["Change", "changes_of", "judge_workflows"]
 
@@ -22,6 +23,7 @@ def judge_workflows(changes: Iterable[Change]) -> Iterator[Finding]:
     checkers = (
         StepPromises(),
         WaitPromises(),
+        WakingPromises(),
         RunPromises(),
         OutputPromises(),
         FamilyPromises(),

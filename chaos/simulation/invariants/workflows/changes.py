@@ -56,6 +56,7 @@ class TaskCopy(NamedTuple):
     cursor: StepCursor | None  # This and the next two: as in `StepPage`.
     discarded: Mapping[str, int]
     seen: int | None
+    blocked_on: tuple[str, ...]  # The first steps that it waits for.
 
     def functions(self) -> dict[str, StepView]:
         """The functions that are open steps."""
@@ -213,6 +214,7 @@ class _Replay:
             None if page is None else page.next,
             {} if page is None else dict(page.discarded),
             None if page is None else page.seen,
+            view.blocked_on,
         )
 
     def _readers(self, old: TaskCopy) -> list[tuple[OutputPage, OutputPage]]:

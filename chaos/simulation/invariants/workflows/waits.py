@@ -140,7 +140,9 @@ class WaitPromises:
                 self._surprised.add(event.lease_token)
             if task is None or event.status != BLOCKED or event.kind == "step":
                 continue
-            if event.lease_token in self._surprised:
+            if event.kind == "woken":
+                self._until.pop(task.id, None)  # `waking.py` checks the reason.
+            elif event.lease_token in self._surprised:
                 self._until.pop(task.id, None)  # Whether `until` counts depends on what it knew.
             elif event.kind == "blocked" and isinstance(command, Suspend):
                 self._until[task.id] = command.until

@@ -62,6 +62,10 @@ class Reference:
         """The payload is also the signal's id."""
         if task.status not in ENDED and payload not in task.signal_ids:
             task.signal_ids.add(payload)
+            is_unexpected = not (task.signals() or any("signal:go#1" in e for e in task.until))
+            may_run = all(step.kind != "dependency" for step in task.open_steps().values())
+            if task.status == "blocked" and is_unexpected and may_run:
+                task.status = "pending"
             task.steps[f"signal:go#{len(task.signals()) + 1}"] = Step(
                 "signal", "completed", payload
             )

@@ -55,9 +55,9 @@ def test_two_signals_at_once_wake_a_task_once(driver):
     driver.start("a")
     driver.suspend("a", "signal:x#1", "signal:y#1")
 
-    driver.entry(*(Signal("a", name, b"") for name in ("other", "x", "y")))
+    driver.entry(*(Signal("a", name, b"") for name in ("x", "other", "y")))
 
-    assert driver.kinds() == ["step", "step", "ready", "step"]
+    assert driver.kinds() == ["step", "ready", "step", "step"]
 
 
 def test_a_filter_finds_the_tasks_that_are_blocked_on_a_signal(driver):

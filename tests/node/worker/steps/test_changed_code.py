@@ -334,3 +334,48 @@ def test_a_former_name_cannot_be_the_type_of_another_handler():
 def test_invalid_former_names_are_refused(options, message):
     with pytest.raises((TypeError, ValueError), match=message):
         task("flow", **options)(lambda _: None)
+
+
+def approval(name):
+    @task("flow")
+    async def flow(context):
+        await context.step("ask", int)
+        return await context.signal(name, timeout=3_600)
+
+    return flow
+
+
+def test_new_code_gets_a_signal_that_the_old_code_did_not_wait_for(quorate_cluster):
+    handle = started(quorate_cluster, approval("go"))
+
+    deployed(quorate_cluster, approval("approved"))
+    handle.signal("approved", 7)
+
+    assert handle.result(timeout=30) == 7
+
+
+@pytest.mark.parametrize("in_bulk", [False, True])
+def test_waking_delivers_a_signal_that_arrived_before_the_new_code(quorate_cluster, in_bulk):
+    handle = started(quorate_cluster, approval("go"))
+    handle.signal("approved", 7)
+    settle(quorate_cluster)
+    deployed(quorate_cluster, approval("approved"))
+    settle(quorate_cluster)
+    assert handle.status() == "blocked"
+
+    if in_bulk:
+        BlockingClient().wake_tasks(signal="go")
+    else:
+        handle.wake()
+
+    assert handle.result(timeout=30) == 7
+
+
+def test_a_workflow_that_is_woken_for_nothing_keeps_its_wait(quorate_cluster):
+    handle = started(quorate_cluster, approval("go"))
+    before = handle.steps()
+
+    handle.wake()
+    settle(quorate_cluster)
+
+    assert (handle.status(), handle.steps(), handle.task()["attempts"]) == ("blocked", before, 0)

@@ -1,0 +1,63 @@
+"""Wakes a workflow whose wait is not over, because changed code may wait for something else.
+
+Its handler replays, and blocks again if nothing has changed. A new version of the code wakes no
+workflow by itself: versions are optional, and mixed during a deployment.
+"""
+
+from __future__ import annotations
+
+from quorate.cluster.state_machine.archive import lookups
+from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
+from quorate.cluster.state_machine.descriptions import all_fields
+from quorate.cluster.state_machine.records.steps import Steps
+from quorate.cluster.state_machine.records.tasks import Task, steps_of
+from quorate.cluster.state_machine.registry import UPKEEP, handles
+from quorate.cluster.state_machine.rule_versions import WAKING_FROM
+from quorate.cluster.state_machine.scope import of_task
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.step_values import DEPENDENCY_PREFIX, signal_step
+from quorate.cluster.state_machine.tasks import leases, steps
+from quorate.cluster.state_machine.tasks.commands import Accepted, Wake
+
+
+@handles(Wake, code=70, since=WAKING_FROM, traffic=UPKEEP, scope=of_task, describe=all_fields)
+def wake(state: State, command: Wake) -> Accepted | Refused:
+    """Wake the task, if it is a blocked workflow. Refused: TASK_ENDED."""
+    if state.machine_version < WAKING_FROM:
+        return too_early(state.machine_version, "waking", WAKING_FROM)
+    task = lookups.named_task(state, command.namespace, command.task_id)
+    if task is None:
+        return leases.unknown(command.task_id)
+    if task.status.is_final:
+        return Refused(Refusal.TASK_ENDED, f"task {task.id} is {task.status}: it cannot be woken")
+    if not is_wakeable(task):
+        return Accepted(task.id, task.status, is_duplicate=True)
+    request(state, task)
+    return Accepted(task.id, task.status)
+
+
+def is_wakeable(task: Task) -> bool:
+    """Whether the task's handler has blocked it. No code can change a wait for dependencies."""
+    own = steps_of(task)
+    if own is None or own.wait is None:
+        return False
+    return not next(iter(own.wait.lists)).startswith(DEPENDENCY_PREFIX)
+
+
+def request(state: State, task: Task, signal: str | None = None) -> None:
+    """Wake a task for which `is_wakeable` holds. *signal* is the step that causes this."""
+    state.happened("woken", task, error=signal)
+    steps.wake(state, task)
+
+
+def is_unexpected(state: State, task: Task, own: Steps, name: str) -> bool:
+    """Whether the next signal of this *name* wakes the task, although it does not wait for that.
+
+    Further signals of the name do not, until the handler has got an outcome that is as new.
+    """
+    if state.machine_version < WAKING_FROM or own.wait is None or not is_wakeable(task):
+        return False
+    if own.next_signal(name) in own.wait.lists:
+        return False
+    previous = own.by_name.get(signal_step(name, (own.signal_counts or {}).get(name, 0)))
+    return previous is None or previous.position <= (own.seen or 0)
