@@ -209,6 +209,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value | humanizePercentage }} of the attempts of {{ $labels.type }} fail"
+      - alert: QuorateStartsRefused
+        expr: max by (type, code_version) (increase(quorate_task_starts_refused_total[3m])) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Workers of the version '{{ $labels.code_version }}' keep refusing tasks of {{ $labels.type }}"
       - alert: QuorateQueueNearlyFull
         expr: max by (queue) (quorate_queue_length / quorate_queue_length_max) > 0.8
         for: 1m

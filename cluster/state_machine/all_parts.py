@@ -19,7 +19,7 @@ from quorate.cluster.state_machine.owners.part import OWNERS
 from quorate.cluster.state_machine.parts import Parts
 from quorate.cluster.state_machine.schedules.part import SCHEDULES
 from quorate.cluster.state_machine.scheduling.part import QUEUES, SCHEDULER, WORKERS
-from quorate.cluster.state_machine.statistics.part import STATISTICS
+from quorate.cluster.state_machine.statistics.part import REFUSED_STARTS, STATISTICS
 from quorate.cluster.state_machine.store.part import STORE
 from quorate.cluster.state_machine.tasks.part import EVICTION, TASKS
 from quorate.cluster.state_machine.tasks.submission_parts import (
@@ -59,4 +59,5 @@ PARTS = Parts(
     KEPT_CHILDREN,
     NOTIFICATION_ROOM,
     MAINTENANCE,
+    REFUSED_STARTS,
 )

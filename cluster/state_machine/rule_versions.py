@@ -84,6 +84,8 @@ DISCARDED_SIGNALS_FROM: Final = 5
 # An operator can hold the cluster in maintenance mode, refuse a task type (`maintenance/`), and
 # cancel an operation (`bulk_operations.cancel`).
 MAINTENANCE_FROM: Final = 5
+# The statistics and the metrics count the starts that workers refuse (`counting.start_refused`).
+REFUSED_STARTS_FROM: Final = 5
 # A workflow keeps the version by which it is replayed, and goes only to workers that have it
 # (`TaskSpec.replay`). With the second version of replays:
 # - A function can be an open step with its own attempts. A timeout or a crash fails that step, and

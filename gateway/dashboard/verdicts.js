@@ -254,8 +254,16 @@ export function ofCode({ dead, latest, samples, killer }, { steps }) {
 	);
 }
 
-/** Whether a type fails more often since a deployment, and still does. */
+/** Whether workers refuse a type, or it fails more often since a deployment, and that goes on. */
 export function ofDeployment(types) {
+	const refused = types.find(({ steps }) => steps.refused_starts?.slice(-2).some(Boolean));
+	if (refused)
+		return warn(
+			`Workers refuse tasks of ${brief(refused.type, 40)}, which do not fit their code.`,
+			{
+				path: ["types", refused.type],
+			},
+		);
 	const worse = types.find(
 		({ change, steps }) =>
 			change?.verdict === "failing" && steps.failed_attempts.slice(-2).some(Boolean),

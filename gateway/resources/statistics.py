@@ -6,9 +6,15 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import NamedTuple, TypeVar
 
+from prometheus_client.core import CounterMetricFamily, Metric
+
 from quorate.cluster.state_machine.records.statistics import RANGES_MS
 from quorate.cluster.state_machine.rule_versions import STATISTICS_FROM
-from quorate.cluster.state_machine.statistics.queries import GetStatistics, TableView
+from quorate.cluster.state_machine.statistics.queries import (
+    GetStatistics,
+    ListRefusedStarts,
+    TableView,
+)
 from quorate.gateway import types
 from quorate.gateway.access.permits import renewed_caller
 from quorate.gateway.access.roles import READ
@@ -19,6 +25,7 @@ from quorate.gateway.schema import queries
 from quorate.gateway.schema.outcomes import read_headers
 from quorate.gateway.schema.queries import STALE, QueryParser, Reading
 from quorate.gateway.schema.responses import Reply
+from quorate.gateway.server.service import Service
 from quorate.gateway.statistics import breakdowns, throughput
 from quorate.gateway.statistics.window import RANGES, Window
 from quorate.gateway.validation import field_types
@@ -95,3 +102,15 @@ async def _answer(
 
     key = summarize, wanted, renewed_caller()
     return await service.costly_answers.get(key, compute, may_reuse=wanted.reading == STALE)
+
+
+@resource.metrics
+def _metrics(service: Service) -> list[Metric]:
+    refused = CounterMetricFamily(
+        "quorate_task_starts_refused",
+        "Runs whose data or saved steps did not fit the worker's code.",
+        labels=["type", "code_version"],
+    )
+    for row in service.replica.machine.answer(ListRefusedStarts()):
+        refused.add_metric([row.type, row.code_version], row.starts)
+    return [refused]

@@ -38,7 +38,7 @@ class _Group:
             "type": self.name,
             "queues": sorted(self.queues)[:NAMES_MAX],
             **self._row(),
-            "versions": [self._version(name) for name in newest_first(self.versions)[:NAMES_MAX]],
+            "versions": [self._version(name) for name in self._shown_versions()],
             "change": change_of(self.versions, self._window),
         }
 
@@ -47,6 +47,11 @@ class _Group:
 
     def as_queue(self) -> types.QueueFigures:
         return {"queue": self.name, **self._row()}
+
+    def _shown_versions(self) -> list[str]:
+        refusing = [name for name, row in self.versions.items() if row.last_ms and not row.attempts]
+        refusing.sort(key=lambda name: -self.versions[name].last_ms)
+        return newest_first(self.versions)[:NAMES_MAX] + refusing[:NAMES_MAX]
 
     def _version(self, name: str) -> types.VersionFigures:
         row = self.versions[name]
@@ -64,6 +69,7 @@ class _Group:
             "steps": {
                 "attempts": [row.attempts for row in steps],
                 "failed_attempts": [row.failed_attempts for row in steps],
+                "refused_starts": [row.refused_starts for row in steps],
                 "run_mean_seconds": [
                     round(row.busy_ms / row.attempts / 1000, 4) if row.attempts else None
                     for row in steps
@@ -142,6 +148,7 @@ def _shown(row: Figures) -> types.Figures:
         "failed": row.failed,
         "attempts": row.attempts,
         "failed_attempts": row.failed_attempts,
+        "refused_starts": row.refused_starts,
         "failure_rate": round(row.failed_attempts / row.attempts, 6) if row.attempts else None,
         "wait": _percentiles(row.waited),
         "run": _percentiles(row.ran),

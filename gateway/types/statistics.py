@@ -83,6 +83,9 @@ class Figures(TypedDict):
     failed: Annotated[Count, "Tasks that have failed for good, without children."]
     attempts: Annotated[Count, "Runs that have completed or failed."]
     failed_attempts: Count
+    refused_starts: Annotated[
+        Count, "Runs whose data or saved steps did not fit the worker's code. They are no attempts."
+    ]
     failure_rate: Annotated[float | None, "`failed_attempts` divided by `attempts`."]
     wait: Annotated[Percentiles | None, "From being ready until a worker got the task."]
     run: Annotated[Percentiles | None, "From then until the attempt ended."]
@@ -92,6 +95,7 @@ class Figures(TypedDict):
 class FigureSeries(TypedDict):
     attempts: list[Count]
     failed_attempts: list[Count]
+    refused_starts: list[Count]
     run_mean_seconds: list[Seconds | None]
 
 
@@ -108,7 +112,7 @@ class VersionFigures(Figures):
 class TypeFigures(SeriesFigures):
     type: str
     queues: list[str]
-    versions: Annotated[list[VersionFigures], "The newest first."]
+    versions: Annotated[list[VersionFigures], "The newest first, and then those without attempts."]
     change: Annotated[VersionChange | None, "The first of `versions` against the second."]
 
 

@@ -53,7 +53,8 @@ def types(
     """List the busiest task types, and what has changed with their newest code version.
 
     With NAME, list the code versions of that type. `wait` and `run` are medians. The failure rate
-    counts attempts, also those that were retried.
+    counts attempts, also those that were retried. `refused_starts` counts the runs whose data or
+    saved steps did not fit the worker's code.
     """
 
     async def work(client: Client) -> int:
@@ -92,6 +93,8 @@ def _print(answer: Row, rows: Sequence[Row], columns: Sequence[str], *, wants_js
     if wants_json:
         print_table(rows, columns, wants_json=True)
     elif rows:
+        if any(row.get("refused_starts") for row in rows):  # Nodes of 0.3 do not count them.
+            columns = [*columns, "refused_starts"]
         others = [{columns[0]: "(others)", **answer["other"]}] if answer["other"] else []
         print_table(map(_in_words, [*rows, *others]), columns, least_first=LEAST_FIRST)
     else:

@@ -172,6 +172,13 @@ def test_a_deployment_is_a_problem_while_its_runs_fail(tab: Page, failed, colour
     assert verdict(tab, "ofDeployment", [type_])[0] == colour
 
 
+@pytest.mark.parametrize(("refused", "colour"), [([0, 1, 0], "warn"), ([9, 0, 0], "good")])
+def test_refused_starts_are_a_problem_while_they_go_on(tab: Page, refused, colour) -> None:
+    type_ = {"type": "a", "change": None, "steps": {"refused_starts": refused}}
+
+    assert verdict(tab, "ofDeployment", [type_])[0] == colour
+
+
 def test_cron_is_put_in_words_unless_they_would_mislead(tab: Page) -> None:
     words = {
         "@daily": "every day at 00:00",

@@ -409,6 +409,14 @@ async def two_of_three_attempts_fail(nodes):
         await nodes.run("fail", {"error": "often"})
 
 
+@case("StartsRefused", size=3, goes_on=True)
+@case("StartsRefused", count=0)
+async def a_worker_refuses_a_task(nodes):
+    await nodes.run("fail", {"error": "no fit", "started": False})
+    for replica in nodes.replicas.values():
+        await replica.read(GetCounts())
+
+
 @case("QueueNearlyFull", size=3)
 async def ready_tasks_fill_a_queue(nodes):
     await nodes.call("PUT", "/queues/short", max_length=10)

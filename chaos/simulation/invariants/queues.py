@@ -18,6 +18,7 @@ from quorate.chaos.simulation.invariants.flow_control import FlowPromises
 from quorate.chaos.simulation.invariants.lost_workers import Finding, Losses
 from quorate.chaos.simulation.invariants.maintenance import MaintenancePromises
 from quorate.chaos.simulation.invariants.owners import OwnerPromises
+from quorate.chaos.simulation.invariants.refused_starts import RefusalPromises
 from quorate.chaos.simulation.invariants.retries import RetryPromises
 from quorate.chaos.simulation.invariants.schedules import SchedulePromises
 from quorate.chaos.simulation.invariants.tenants import TaggedTurns, TenantTurns
@@ -165,6 +166,7 @@ class Promises:
         self._uploads = UploadPromises(machine)
         self._maintenance = MaintenancePromises(machine)
         self._disk = DiskPromises(machine)
+        self._refusals = RefusalPromises(machine)
 
     def before(self) -> None:
         """Record the state before the next entry is applied."""
@@ -192,6 +194,7 @@ class Promises:
         yield from self._owners.after(answered)
         yield from self._uploads.after(answered, events)
         yield from self._disk.after(answered, events)
+        yield from self._refusals.after(answered)
         entry = _Entry.of(answered)
         self._losses.hear(answered)
         for event in events:

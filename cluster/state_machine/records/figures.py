@@ -6,6 +6,7 @@ from typing import Any, Final
 
 # Histograms have 8 buckets for each doubling of the duration, and are exact below 16 ms.
 _BUCKETS: Final = 8
+_REFUSED: Final = 12  # The place of `refused_starts` in `plain`, which version 4 lacks.
 
 Histogram = dict[int, int]  # The number of durations in each bucket that has any.
 
@@ -42,6 +43,7 @@ class Figures:
         "last_ms",
         "oldest_ms",
         "ran",
+        "refused_starts",
         "running",
         "submitted",
         "waited",
@@ -53,8 +55,9 @@ class Figures:
         # Only for queues. `waiting` and `running` are sums of samples, `oldest_ms` is the highest.
         self.submitted = self.waiting = self.running = self.oldest_ms = 0
         # Only for types and tenants: the sum of the run times, and the wall times at which the
-        # first and the last attempt ended.
+        # first and the last attempt ended. A refused start has such a time too.
         self.busy_ms = self.first_ms = self.last_ms = 0
+        self.refused_starts = 0
         self.waited: Histogram = {}
         self.ran: Histogram = {}
 
@@ -66,16 +69,18 @@ class Figures:
     @property
     def activity(self) -> int:
         """Ranks rows, if not all of them can be kept or shown."""
-        return self.attempts + self.failed + self.submitted + self.waiting + self.running
+        ended = self.attempts + self.failed + self.refused_starts
+        return ended + self.submitted + self.waiting + self.running
 
     @property
     def plain(self) -> list[Any]:
         """The values, as `add` takes them."""
-        return [
+        values = [
             self.completed, self.failed, self.failed_attempts,
             self.submitted, self.waiting, self.running, self.oldest_ms,
             self.busy_ms, self.first_ms, self.last_ms, self.waited, self.ran,
         ]  # fmt: skip
+        return [*values, self.refused_starts] if self.refused_starts else values
 
     def count_attempt(self, *, has_failed: bool) -> None:
         """Count an attempt that has ended."""
@@ -83,6 +88,12 @@ class Figures:
             self.failed_attempts += 1
         else:
             self.completed += 1
+
+    def count_refusal(self, now_ms: int) -> None:
+        """Count a start that a worker has refused."""
+        self.first_ms = self.first_ms or now_ms
+        self.last_ms = now_ms
+        self.refused_starts += 1
 
     def time_attempt(self, now_ms: int, waited_ms: int, ran_ms: int) -> None:
         """Add the durations of an attempt that has ended."""
@@ -97,7 +108,7 @@ class Figures:
     def add(self, plain: list[Any]) -> None:
         """Add the values of another row."""
         self.add_counts(plain)
-        if plain[11]:
+        if plain[11] or len(plain) > _REFUSED:
             self.first_ms = min(self.first_ms or plain[8], plain[8])
             self.last_ms = max(self.last_ms, plain[9])
             _add(self.waited, plain[10])
@@ -113,6 +124,8 @@ class Figures:
         self.running += plain[5]
         self.oldest_ms = max(self.oldest_ms, plain[6])
         self.busy_ms += plain[7]
+        if len(plain) > _REFUSED:
+            self.refused_starts += plain[_REFUSED]
 
 
 def _add(total: Histogram, more: Histogram) -> None:

@@ -1,10 +1,11 @@
-"""The statistics as a part of the state."""
+"""The statistics, and the counts of refused starts, as parts of the state."""
 
 from __future__ import annotations
 
 from typing import Any
 
 from quorate.cluster.state_machine.parts import Contents, Loading, Part, Row, Section, batches
+from quorate.cluster.state_machine.records.refused_starts import RefusedRow, RefusedStarts
 from quorate.cluster.state_machine.records.statistics import Period, merged, pack
 from quorate.cluster.state_machine.state import State
 
@@ -48,4 +49,22 @@ STATISTICS = Part(
     free=None,
     check=None,
     bytes_used=None,  # Each table limits the number and the size of its periods.
+)
+
+
+def _dump_refused(state: State) -> Contents:
+    return batches(state.of(RefusedStarts).rows.values())
+
+
+def _load_refused(loading: Loading, *rows: Row) -> None:
+    for row in rows:
+        loading.state.of(RefusedStarts).rows[row[0], row[1]] = RefusedRow(*row)
+
+
+REFUSED_STARTS = Part(
+    records=RefusedStarts,
+    sections=(Section("refused_starts", _dump_refused, _load_refused),),
+    free=None,
+    check=None,
+    bytes_used=None,  # It has a fixed number of rows at most.
 )

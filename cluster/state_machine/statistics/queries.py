@@ -1,4 +1,4 @@
-"""Reads a table of the statistics."""
+"""Reads a table of the statistics, or the counts of refused starts."""
 
 from __future__ import annotations
 
@@ -7,9 +7,10 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from quorate.cluster.state_machine.queries import Query, Sees
+from quorate.cluster.state_machine.records.refused_starts import RefusedRow, RefusedStarts
 from quorate.cluster.state_machine.records.statistics import OTHER, Key, Period, Rows, pack, unpack
 from quorate.cluster.state_machine.registry import answers
-from quorate.cluster.state_machine.scope import Hides, Scope, UsesQueue
+from quorate.cluster.state_machine.scope import Hides, Scope, UsesQueue, all_queues
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.statistics.sampling import sample
 
@@ -56,3 +57,13 @@ def get_statistics(state: State, query: GetStatistics) -> TableView:
         sample(state, now)
     periods = (*table.periods(query.tier), Period(table.open_ms, 0, pack(table.open)))
     return TableView(query, statistics.since_ms, table.steps_ms[query.tier], periods, pack(now))
+
+
+@dataclass(frozen=True, slots=True)
+class ListRefusedStarts(Query[tuple[RefusedRow, ...]]):
+    """How many starts workers have refused, by type and code version."""
+
+
+@answers(ListRefusedStarts, scope=all_queues, hides=Hides.NOTHING)
+def list_refused_starts(state: State, _query: ListRefusedStarts) -> tuple[RefusedRow, ...]:
+    return tuple(state.of(RefusedStarts).rows.values())

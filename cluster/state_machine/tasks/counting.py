@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from quorate.cluster.state_machine.model import ARRIVALS_PER_MS, arrival_of
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
+from quorate.cluster.state_machine.records.refused_starts import RefusedStarts
 from quorate.cluster.state_machine.records.tasks import Run, SharedSpec, Task, is_dead_letter
+from quorate.cluster.state_machine.rule_versions import REFUSED_STARTS_FROM
 from quorate.cluster.state_machine.state import State
 
 
@@ -30,6 +32,18 @@ def attempt_ended(state: State, task: Task, run: Run, *, has_failed: bool) -> No
         row = statistics.tenants.row((spec.queue, spec.tenant, ""))
         row.count_attempt(has_failed=has_failed)
         row.time_attempt(now.wall_ms, waited_ms, now.cluster_ms - leased_ms)
+
+
+def start_refused(state: State, task: Task, run: Run) -> None:
+    """Count a run whose data or saved steps did not fit the worker's code. It is no attempt."""
+    spec, statistics, now_ms = task.spec, state.statistics, state.now.wall_ms
+    if state.machine_version < REFUSED_STARTS_FROM or not _is_counted(state, spec):
+        return
+    version = run.code_version or ""
+    state.of(RefusedStarts).add(spec.type, version, now_ms)
+    statistics.types.row((spec.queue, spec.type, version)).count_refusal(now_ms)
+    if spec.tenant is not None:
+        statistics.tenants.row((spec.queue, spec.tenant, "")).count_refusal(now_ms)
 
 
 def failed(state: State, task: Task, run: Run) -> None:

@@ -36,6 +36,7 @@ from quorate.cluster.state_machine.scope import (
 )
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import (
+    counting,
     durations,
     exceptions,
     leases,
@@ -167,6 +168,7 @@ def fail_unstarted(
     task becomes a dead letter.
     """
     run = transitions.run_of(state, task)
+    counting.start_refused(state, task, run)
     if ends_cancelled(task, run):
         fail_attempt(state, task, error, may_retry=False, worker_id=worker_id)
         return

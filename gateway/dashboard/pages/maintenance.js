@@ -19,6 +19,7 @@ const VERBS = {
 	retry: "Retry tasks",
 	cancel: "Cancel tasks",
 	delete: "Delete tasks",
+	wake: "Wake workflows",
 };
 
 export const maintenance = {

@@ -70,6 +70,13 @@ export const tenant = pageOf(TENANTS);
 const seconds = (value) => (value === undefined ? none() : duration(value));
 const cells = (one) =>
 	Object.values(FIGURES).map(([of, shown]) => shown?.(one) ?? seconds(of(one)));
+const refusedTag = ({ refused_starts: count }) =>
+	count > 0 &&
+	h(
+		"span.tag.warn",
+		{ title: "The task's data or saved steps did not fit the worker's code." },
+		counted(count, "refused start"),
+	);
 const isWorse = ({ change }) => ["failing", "slower"].includes(change?.verdict);
 
 /** Types that a deployment has made worse come first. Otherwise the order stays. */
@@ -129,6 +136,7 @@ function listing({ title, column, field, list }, { answer, backlog }, { path, qu
 				"div.named",
 				rowLink([list, one[field]], one[field], { range: query.range }),
 				changeTag(one),
+				refusedTag(one),
 			),
 			...waiting(one[field]),
 			...cells(one),
@@ -175,7 +183,7 @@ function pageOf({ title, field, list }) {
 			return [
 				crumbs(link([list], title)),
 				titled(
-					[filter[field], one && changeTag(one)],
+					[filter[field], one && changeTag(one), one && refusedTag(one)],
 					h("a.button", { href: to(["tasks"], filter) }, "All its tasks"),
 					answer && rangeChoice(range, route),
 				),
@@ -235,7 +243,11 @@ function versions({ type: name, versions: all }) {
 	const rows = all.map(({ code_version: version, ...one }) => ({
 		key: version ?? "",
 		cells: [
-			version ? rowLink(["tasks"], version, { type: name, code_version: version }) : "no version",
+			h(
+				"div.named",
+				version ? rowLink(["tasks"], version, { type: name, code_version: version }) : "no version",
+				refusedTag(one),
+			),
 			...cells(one),
 			age(one.first_seen),
 			age(one.last_seen),

@@ -34,6 +34,8 @@ PROFILED = (
     "pauses-lost-in-snapshots",
     "read-back-is-durable",
     "read-without-a-round",
+    "refusals-lost-in-snapshots",
+    "refusals-not-counted",
     "set-backs-forgotten",
     "silence-for-ever",
     "sleep-not-counted",

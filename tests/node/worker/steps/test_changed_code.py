@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from urllib.request import urlopen
 
 import pytest
 
@@ -379,3 +380,19 @@ def test_a_workflow_that_is_woken_for_nothing_keeps_its_wait(quorate_cluster):
     settle(quorate_cluster)
 
     assert (handle.status(), handle.steps(), handle.task()["attempts"]) == ("blocked", before, 0)
+
+
+def test_a_replay_that_does_not_fit_counts_as_a_refused_start(quorate_cluster, command_line):
+    handle = started(quorate_cluster, payment([], "both"))
+    deployed(quorate_cluster, payment([], "old"))
+
+    handle.signal("go")
+    settle(quorate_cluster)
+
+    (figures,) = BlockingClient().type_statistics("flow")["types"]
+    with urlopen(f"{quorate_cluster.url}/metrics") as page:  # noqa: S310 - The test's own node.
+        metrics = page.read().decode()
+    printed = command_line.run("types", "--url", quorate_cluster.url).stdout.split()
+    assert [(each["refused_starts"], each["attempts"]) for each in figures["versions"]] == [(16, 0)]
+    assert 'quorate_task_starts_refused_total{code_version="",type="flow"} 16.0' in metrics
+    assert printed[-1] == "16"

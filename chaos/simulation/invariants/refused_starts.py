@@ -1,0 +1,39 @@
+"""Checks that each start that a worker refuses is counted once."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+from quorate.chaos.simulation.invariants.lost_workers import Finding
+from quorate.cluster.state_machine.commands import Command
+from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.rule_versions import REFUSED_STARTS_FROM
+from quorate.cluster.state_machine.statistics.queries import ListRefusedStarts
+from quorate.cluster.state_machine.tasks.commands import Accepted, Fail
+
+
+class RefusalPromises:
+    """Compares the counts before and after each entry."""
+
+    def __init__(self, machine: StateMachine) -> None:
+        self._machine = machine
+        self._version = machine.version
+        self._counted = self._total()
+
+    def after(self, answered: Sequence[tuple[Command[Any], Any]]) -> Iterator[Finding]:
+        """Check an entry that was just applied."""
+        accepted = (each for each, reply in answered if _is_new(reply))
+        refused = sum(isinstance(each, Fail) and not each.started for each in accepted)
+        before, self._counted = self._counted, self._total()
+        former, self._version = self._version, self._machine.version
+        expected = refused if former >= REFUSED_STARTS_FROM else 0
+        if former == self._version and self._counted - before != expected:
+            yield "a refused start counts once", f"{refused} counted as {self._counted - before}"
+
+    def _total(self) -> int:
+        return sum(row.starts for row in self._machine.answer(ListRefusedStarts()))
+
+
+def _is_new(reply: Any) -> bool:
+    return isinstance(reply, Accepted) and not reply.is_duplicate
