@@ -17,6 +17,7 @@ from quorate.cluster.state_machine.records.limiters import Limiter, Waiter
 from quorate.cluster.state_machine.records.ready.sub_queues import (
     Bundle,
     BundleEntry,
+    Lane,
     LimitedSubQueue,
     QueuePartition,
     TaskList,
@@ -56,6 +57,14 @@ def saving_against(state: State, task: Task, findings: Findings | None = None) -
     return saving
 
 
+def still_saves(state: State, saver: Task, claim: Claim) -> bool:
+    """Whether a task that is still the first of its lane is a saver against *claim*."""
+    lane = savings.list_of(saver)
+    assert isinstance(lane, Lane), "a saver has limits, so it waits in a lane"
+    is_candidate = claim.limiter.siblings is not None or _candidate(state, lane.sub_queue) is saver
+    return is_candidate and savings.saving_by(state, saver, claim) is not None
+
+
 def _own_saving(state: State, task: Task, likely: Saving | None) -> Saving | None:
     for limiter, units in state.flow.limiters_of(task.spec):
         if limiter.siblings is not None:
@@ -88,9 +97,7 @@ def _search(state: State, claim: Claim, findings: Findings) -> Saving | None:
 
 def _is_before(saving: Saving, task: Task) -> bool:
     saver = saving.saver
-    return (
-        saver is None or (saver.run is not None and saver.run.is_suspect) or is_ahead(saver, task)
-    )
+    return saver is None or savings.is_suspect(saver) or is_ahead(saver, task)
 
 
 def _known(state: State, likely: Saving | None, claim: Claim) -> Saving | None:

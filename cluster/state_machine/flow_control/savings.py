@@ -60,7 +60,7 @@ def saving_by(state: State, saver: Task, claim: Claim) -> Saving | None:
 def saving_by_suspect(state: State, suspects: SubQueue, claim: Claim) -> Saving | None:
     """Like `saving_by`, for the first of these tasks whose worker was lost. It is ahead of all."""
     saver, limiter = first_of(suspects), claim.limiter
-    units = _units_of(state.flow.limiters_of(saver.spec), limiter)
+    units = units_of(state.flow.limiters_of(saver.spec), limiter)
     is_delayed = units > 1 and not limiter.has_room(claim.units + units)
     if is_delayed and _may_save(state, saver, suspects, limiter):
         return Saving(limiter, units, saver)
@@ -78,7 +78,7 @@ def units_at_risk(state: State, saver: Task, claim: Claim) -> int:
     if has_slot and demand_of(saver) <= demand_of(claim.task) and not _is_blocked(state, saver):
         return 0
     limiters = state.flow.limiters_of(saver.spec)
-    units = _units_of(limiters, claim.limiter)
+    units = units_of(limiters, claim.limiter)
     if not claim.limiter.has_room(claim.units + units):
         return units if has_slot or units > 1 else 0
     return units if has_slot and _is_rate_needed(state, limiters, claim) else 0
@@ -99,6 +99,19 @@ def has_worker(sub_queue: SubQueue, *, with_slot: bool) -> bool:
         if pool.takes(sub_queue.type) and (not with_slot or pool.least_loaded() is not None):
             return True
     return False
+
+
+def units_of(limiters: Limiters, wanted: Limiter) -> int:
+    """How many units of the limiter *wanted* a task with these *limiters* needs."""
+    for limiter, units in limiters:
+        if limiter is wanted:
+            return units
+    return 0
+
+
+def is_suspect(task: Task) -> bool:
+    """Whether a pending task waits apart, because its worker was lost."""
+    return task.run is not None and task.run.is_suspect
 
 
 def demand_of(task: Task) -> int:
@@ -161,10 +174,3 @@ def _is_rate_needed(state: State, limiters: Limiters, claim: Claim) -> bool:
             return False
         starts_ms = max(starts_ms, limiter.opens_ms())
     return claim.limiter.reopens_ms(claim.units, now_ms) > starts_ms
-
-
-def _units_of(limiters: Limiters, wanted: Limiter) -> int:
-    for limiter, units in limiters:
-        if limiter is wanted:
-            return units
-    return 0

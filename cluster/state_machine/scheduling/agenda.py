@@ -42,7 +42,7 @@ class Agenda:
 
     def __init__(self, state: State) -> None:
         self._state = state
-        self._hidden = HiddenLists()
+        self._hidden = HiddenLists(state)
         self._items: list[Source | LimitLine] = []
         self._positions: dict[Source | LimitLine, int] = {}
         self._orders: list[int | None] = []  # For each item, that of its one valid entry in a heap.
@@ -53,7 +53,7 @@ class Agenda:
     def next_sub_queue(self) -> SubQueue | None:
         """The sub-queue whose next task is the one to lease; None if no task can start."""
         fresh = self._state.groups.fresh
-        self._hidden.show_again(fresh)
+        self._hidden.show_changed(fresh)
         for source in fresh:
             if isinstance(source, SubQueue):
                 self._list(source)
@@ -72,7 +72,7 @@ class Agenda:
     def close(self) -> None:
         """Show all lists, and leave the unfinished sources in `fresh` for the next agenda."""
         groups = self._state.groups
-        self._hidden.show_again(groups.fresh if self._heaps else groups.yielded)
+        self._hidden.show_all(groups.fresh if self._heaps else groups.yielded)
         for item, order in zip(self._items, self._orders, strict=True):
             if order is not None and isinstance(item, SubQueue):
                 groups.fresh[item] = None

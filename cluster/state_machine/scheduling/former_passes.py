@@ -42,7 +42,7 @@ def match(state: State, token_max: int) -> None:
         state.groups.yielded.clear()
     while fresh or state.flow.opening:
         token, units_left = state.newest_token, state.units_left
-        hidden = HiddenLists()
+        hidden = HiddenLists(state)
         opening = usage.begin_opening(state) if state.flow.opening else None
         has_pools = state.machine_version >= POOLS_FROM
         sources = _sources_of(state, fresh) if has_pools else _sources_without_pools(fresh)
@@ -62,7 +62,7 @@ def match(state: State, token_max: int) -> None:
             usage.end_opening(state)
         # A task that started or expired may have ended a saving.
         is_changed = token != state.newest_token or units_left != state.units_left
-        hidden.show_again(fresh if is_changed else state.groups.yielded)
+        hidden.show_all(fresh if is_changed else state.groups.yielded)
         if not state.units_left or state.newest_token >= token_max:
             added = list(fresh)
             fresh.clear()

@@ -1,37 +1,62 @@
 """Hides task lists whose first task must wait although it has a worker and its limits have room.
 
 Such a task yields to a saving (`flow_control/savings.py`), or waits for room for its notification.
-Almost any change can end that, so lists are hidden only within a scheduler pass.
+Almost any command can end that, so lists are hidden only within a scheduler pass.
 """
 
 from __future__ import annotations
 
+from quorate.cluster.state_machine.flow_control import savers, savings
 from quorate.cluster.state_machine.flow_control.savers import Findings
-from quorate.cluster.state_machine.flow_control.savings import Saving, list_of
+from quorate.cluster.state_machine.flow_control.savings import Claim, Saving, list_of
 from quorate.cluster.state_machine.memory import notification_room
+from quorate.cluster.state_machine.model import PENDING
+from quorate.cluster.state_machine.records.limiters import Limiter
+from quorate.cluster.state_machine.records.ready.precedence import weighted_order
 from quorate.cluster.state_machine.records.ready.sub_queues import Lane, SubQueue, TaskList
 from quorate.cluster.state_machine.records.ready.worker_groups import WorkerGroup
 from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.rule_versions import ONE_ORDER_FROM
 from quorate.cluster.state_machine.state import State
+
+
+class _Yielding:
+    """The lists that yield to one saver with equal claims, and its place when the first did."""
+
+    __slots__ = ("claim", "lists", "place", "saver")
+
+    def __init__(self, saver: Task, claim: Claim) -> None:
+        self.saver = saver
+        self.claim = claim
+        self.place = _place_of(saver)
+        self.lists: list[TaskList] = []
+
+    def goes_on(self, state: State) -> bool:
+        """Whether all must still wait. A lease never moves them forward, but may move the saver."""
+        saver = self.saver
+        is_there = saver.status is PENDING and _place_of(saver) == self.place
+        return is_there and savers.still_saves(state, saver, self.claim)
 
 
 class HiddenLists:
     """The lists that are hidden now, and what is known about the reasons."""
 
-    __slots__ = ("findings", "lists")
+    __slots__ = ("_others", "_state", "_yielding", "findings")
 
-    def __init__(self) -> None:
-        self.lists: list[TaskList] = []
+    def __init__(self, state: State) -> None:
+        self._state = state
+        self._yielding: dict[tuple[Task, Limiter, int, int], _Yielding] = {}
+        self._others: list[TaskList] = []  # Those whose reason has no quick check.
         self.findings = Findings()
 
     def hide_for_notifications(self, task: Task) -> None:
         """Hide the list of a task whose notification has no room."""
-        self._hide(list_of(task))
+        _hide(list_of(task), self._others)
 
     def hide_for(self, saving: Saving, task: Task, *, with_bundle: bool) -> None:
         """Hide *task*, and the tasks behind it that want the same units for the same work.
 
-        *with_bundle* says whether that includes the tasks of its bundle that have other limits.
+        *with_bundle* says that the saver is ahead of all tasks behind it in its bundle too.
         """
         task_list, limiter = list_of(task), saving.limiter
         if isinstance(task_list, Lane):
@@ -43,21 +68,38 @@ class HiddenLists:
             elif with_bundle and tenant_bundle is not None and tenant_bundle in limiter.waiters:
                 tenant_bundle.yields_from = task.sort_key
                 task_list = tenant_bundle
-        self._hide(task_list)
+        saver = saving.saver
+        # Earlier rules show all lists at once, in the order in which they were hidden.
+        has_check = with_bundle and self._state.machine_version >= ONE_ORDER_FROM
+        if saver is None or savings.is_suspect(saver) or not has_check:
+            _hide(task_list, self._others)
+            return
+        wanted = savings.units_of(self._state.flow.limiters_of(task.spec), limiter)
+        key = saver, limiter, wanted, savings.demand_of(task)
+        if key not in self._yielding:
+            claim = Claim(task, limiter, wanted, is_last=True)
+            self._yielding[key] = _Yielding(saver, claim)
+        _hide(task_list, self._yielding[key].lists)
 
-    def show_again(self, to_check: dict[SubQueue | WorkerGroup, None]) -> None:
-        """Show all lists, and add their sub-queues to *to_check*."""
-        for task_list in self.lists:
-            task_list.is_yielding = False
-            task_list.refresh()
-            to_check[task_list.offered_in()] = None
-        self.lists.clear()
+    def show_changed(self, to_check: dict[SubQueue | WorkerGroup, None]) -> None:
+        """After a lease, show the lists that may start now. Add their sub-queues to *to_check*."""
         self.findings = Findings()
+        if not self._yielding and not self._others:
+            return
+        ended = [key for key, each in self._yielding.items() if not each.goes_on(self._state)]
+        if ended or self._others:
+            # A lane that is shown may be ahead of the saver to which its whole sub-queue yields.
+            ended += [key for key in self._yielding if key[1].siblings is None]
+        for key in dict.fromkeys(ended):
+            _show(self._yielding.pop(key).lists, to_check)
+        _show(self._others, to_check)
 
-    def _hide(self, task_list: TaskList) -> None:
-        task_list.is_yielding = True
-        task_list.refresh()
-        self.lists.append(task_list)
+    def show_all(self, to_check: dict[SubQueue | WorkerGroup, None]) -> None:
+        """Show all lists, and add their sub-queues to *to_check*."""
+        for each in self._yielding.values():
+            _show(each.lists, to_check)
+        self._yielding.clear()
+        _show(self._others, to_check)
 
 
 def with_room(state: State, task: Task) -> Task | None:
@@ -70,3 +112,21 @@ def with_room(state: State, task: Task) -> Task | None:
     newest = notification_room.unfinished_newest(state)
     is_behind = newest is not None and list_of(task).tasks.get(newest.sort_key) is newest
     return newest if is_behind else None
+
+
+def _hide(task_list: TaskList, hidden: list[TaskList]) -> None:
+    task_list.is_yielding = True
+    task_list.refresh()
+    hidden.append(task_list)
+
+
+def _show(hidden: list[TaskList], to_check: dict[SubQueue | WorkerGroup, None]) -> None:
+    for task_list in hidden:
+        task_list.is_yielding = False
+        task_list.refresh()
+        to_check[task_list.offered_in()] = None
+    hidden.clear()
+
+
+def _place_of(task: Task) -> tuple[int, tuple[int, int, int]]:
+    return savings.order_of(task), weighted_order(task)

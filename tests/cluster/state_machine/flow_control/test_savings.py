@@ -3,12 +3,15 @@
 import pytest
 
 from quorate.cluster.state_machine.commands import RaiseVersion
+from quorate.cluster.state_machine.flow_control import lines
+from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.records.ready import bundles
 from quorate.cluster.state_machine.records.settings import Rate
 from quorate.cluster.state_machine.scheduling.commands import Leave, PauseQueue, SuspendNode
-from quorate.cluster.state_machine.tasks.commands import Cancel
+from quorate.cluster.state_machine.tasks.commands import Cancel, Submit
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.flow_control.conftest import FlowDriver
+from tests.steps import counting_steps
 
 ONE = (("api", 1),)
 THREE = (("api", 3),)
@@ -178,8 +181,9 @@ def test_units_are_saved_for_a_task_whose_worker_was_lost(driver):
     driver.limit("disk", concurrency=1)
 
     driver.submit("other", limits=DISK)
+    driver.submit("third", limits=BOTH)
 
-    assert driver.status("other") == "processing"
+    assert (driver.status("other"), driver.status("third")) == ("processing", "pending")
     assert ends_until_start(driver, "big") == 3
 
 
@@ -305,3 +309,42 @@ def test_units_are_saved_for_a_task_that_is_not_the_first_of_its_bundle(driver, 
     around_another_queue(driver, monkeypatch, own=THREE, other=ONE)
 
     assert driver.running() == ["running"]
+
+
+def test_a_saver_is_found_behind_many_tasks_that_wait_for_something_else(driver, monkeypatch):
+    monkeypatch.setattr(lines, "LINE_MIN", 1)
+    driver.limit("api", concurrency=1)
+    driver.limit("disk", concurrency=1)
+    driver.worker(slots=9)
+    driver.submit("running", tenant="a", limits=ONE)
+    for number in range(30):
+        driver.submit(f"unserved{number}", tenant="a", requires=(f"tag{number}",))
+    driver.submit("both", tenant="a", limits=BOTH)
+    driver.submit("overtaking", tenant="a", limits=DISK)
+    driver.submit("small", tenant="a", limits=ONE)
+
+    driver.complete("running")
+
+    assert driver.running() == ["overtaking"]
+
+
+@pytest.mark.slow
+def test_a_batch_does_not_look_at_the_yielding_tasks_again_for_each_lease(driver):
+    driver.limit("api", concurrency=3)
+    driver.worker(slots=200)
+    driver.submit("running", limits=ONE)
+    driver.submit("big", limits=THREE)
+    for number in range(20):
+        driver.submit(f"t{number}", type=f"type{number}", limits=ONE)
+    steps = []
+
+    for batch in (["one"], numbered("p", 40)):
+        tasks = tuple(NewTask.of(each, "t", b"", "json") for each in batch)
+        with counting_steps() as counted:
+            driver.machine.apply_entry(
+                [Submit(tasks)], index=99, term=1, cluster_time_ms=0, wall_time_ms=0
+            )
+        steps.append(counted.total)
+
+    assert len(driver.running()) == 42
+    assert steps[1] < 5 * steps[0]

@@ -177,7 +177,9 @@ def test_prefetched_tasks_do_not_keep_a_suspect_from_its_slot(fleet):
     assert fleet.work_off(worker) == ["2", "3", "a", "4", "b", "5"]
 
 
-def test_suspects_beyond_the_budget_of_an_entry_start_in_the_next(fleet, monkeypatch):
+@pytest.mark.parametrize("version", [4, 5])
+def test_suspects_beyond_the_budget_of_an_entry_start_in_the_next(version, monkeypatch):
+    fleet = Fleet(version)
     fleet.set_aside(*"abcdefgh")
     worker = fleet.start()
     monkeypatch.setattr("quorate.cluster.state_machine.timers.UNITS_MAX", 3)
