@@ -102,6 +102,8 @@ def _optional_fields(view: TaskView) -> types.OptionalTaskFields:
     shown: types.OptionalTaskFields = {}
     if view.spec.argument is not None:
         shown["argument"] = view.spec.argument
+    if view.spec.has_steps:
+        shown["replay"] = view.spec.replay
     if view.payload_bytes:
         shown["data_bytes"] = view.payload_bytes
     if view.result_bytes:

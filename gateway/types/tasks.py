@@ -93,6 +93,7 @@ class _TaskIdentity(TypedDict):
 
 class OptionalTaskFields(TypedDict):
     argument: NotRequired[Annotated[str, "As it was submitted. A copy of the task needs it too."]]
+    replay: NotRequired[Annotated[Count, "Only for a workflow: the version of its replays."]]
     data_bytes: NotRequired[LargeSize]
     result_bytes: NotRequired[LargeSize]
     body_unavailable: NotRequired[
