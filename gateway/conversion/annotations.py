@@ -16,7 +16,7 @@ from quorate.gateway.conversion.hints import evaluated
 from quorate.gateway.conversion.values import Ambiguous
 
 if TYPE_CHECKING:
-    from quorate.gateway.conversion.shapes.base import Changed
+    from quorate.gateway.conversion.shapes.base import Changed, Shape
     from quorate.gateway.conversion.shapes.conversion import Conversion
 
 VALUE_CHARACTERS_MAX = 100  # Longer values are shortened in error messages.
@@ -109,6 +109,12 @@ class Annotation:
         """Whether what `read` returns may contain a set."""
         conversion = None if self._is_of_json else self._conversion
         return conversion is not None and conversion.has_sets
+
+    @property
+    def shape(self) -> Shape | None:
+        """The structure of the type. It is None if `read` leaves objects and lists as they are."""
+        conversion = None if self._is_of_json else self._conversion
+        return None if conversion is None else conversion.shape
 
     def _unconverted(self, value: Any) -> Any:
         """Return *value* if it is plain. `read` could not convert any other value back."""

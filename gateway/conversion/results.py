@@ -22,7 +22,7 @@ class ResultType:
     """An annotated type. Unless it *is_exact*, the items of JSON's containers are not checked."""
 
     def __init__(self, annotation: Annotation, *, is_exact: bool = False) -> None:
-        self._annotation = annotation
+        self.annotation = annotation
         self._hint = annotation.hint
         self._is_exact = is_exact
         self._is_open = self._hint in (Any, inspect.Parameter.empty) or (
@@ -33,16 +33,16 @@ class ResultType:
     @cached_property
     def has_sets(self) -> bool:
         """Whether a converted value may contain a set."""
-        return self._annotation.has_sets
+        return self.annotation.has_sets
 
     def read(self, value: Any) -> Any:
         """Convert a plain value. Raises `Misfit` if it does not fit."""
         if self._is_open or type(value) is self._hint:
             return value
-        converted = self._annotation.read(value)
+        converted = self.annotation.read(value)
         if type(converted) not in self._fitting:
             if not self._fits(converted, self._hint):
-                raise Misfit(f"must be {self._annotation!r}, not {shown(value)}")
+                raise Misfit(f"must be {self.annotation!r}, not {shown(value)}")
             if not self._is_exact:
                 self._fitting.add(type(converted))
         return converted

@@ -43,9 +43,9 @@ class Conversion:
             Exception: pydantic does not support the type.
         """
         shapes = _Shapes(is_result=is_result)
-        self._shape = shapes(hint)
-        self._convert = converter(hint, inner=_classes_in(self._shape))
-        self.has_sets = any(issubclass(each, Set) for each in _classes_in(self._shape))
+        self.shape = shapes(hint)
+        self._convert = converter(hint, inner=_classes_in(self.shape))
+        self.has_sets = any(issubclass(each, Set) for each in _classes_in(self.shape))
 
     def read(self, data: Any) -> Any:
         """Convert a plain value to the annotated type.
@@ -53,7 +53,7 @@ class Conversion:
         Raises:
             ValueError: *data* does not fit.
         """
-        value = self._convert(self._shape.prepared(data) if self._shape.needs_preparing else data)
+        value = self._convert(self.shape.prepared(data) if self.shape.needs_preparing else data)
         if type(data) is str:
             if _NUMBER.fullmatch(data):
                 _refuse_guess(data, value)
@@ -70,17 +70,17 @@ class Conversion:
             TypeError, ValueError, OverflowError: *value* has no plain form.
         """
         data = plain(value)
-        if not self._shape.has_models:
+        if not self.shape.has_models:
             yield data
             return
-        yield self._shape.trimmed(value, data, keeps_unset=False)
+        yield self.shape.trimmed(value, data, keeps_unset=False)
         # A union may need the unset fields to tell its classes apart.
-        yield self._shape.trimmed(value, data, keeps_unset=True)
+        yield self.shape.trimmed(value, data, keeps_unset=True)
 
     def change(self, sent: Any, arrived: Any) -> Changed | None:
         """The first part of *sent* that has its annotated type, but has arrived changed."""
         try:
-            self._shape.check(sent, arrived)
+            self.shape.check(sent, arrived)
         except Changed as changed:
             return changed
         return None
@@ -90,7 +90,7 @@ class Conversion:
             return value.get(key)
         names = (
             member.name
-            for shape in (self._shape, *self._shape.parts)
+            for shape in (self.shape, *self.shape.parts)
             if isinstance(shape, Record) and shape.holds(value)
             for member, _ in shape.members
             if key in member.keys

@@ -228,7 +228,7 @@ class Attempts:
         choice = error.choice if isinstance(error, Retry) else {}
         is_last = function.own.attempt >= function.own.max_attempts and "counts" not in choice
         fields = failure_fields(error)
-        if isinstance(error, GiveUp) or is_last:
+        if (isinstance(error, GiveUp) or is_last) and not replay.ends_at_errors:
             if function.has_timed_out:  # Without an exception, it keeps its `step_key`.
                 fields = {"error": fields["error"]}
             replay.gave_up(step, fields, len(str(fields)))
@@ -236,7 +236,7 @@ class Attempts:
             return
         with contextlib.suppress(Exception):  # The exception may be immutable.
             error.add_note(f"in step {step.name!r}")
-        if replay.is_first_version:
+        if replay.is_first_version or replay.ends_at_errors:
             replay.raised(step, error)
             return
         replay.is_leaving |= choice.pop("pause", None) is not None  # Only its end pauses a limit.

@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Any
 from quorate.cluster.state_machine.step_values import SIGNAL_PREFIX, signal_step
 from quorate.gateway.conversion.annotations import Misfit
 from quorate.gateway.conversion.results import ANYTHING, ResultType
-from quorate.gateway.conversion.sorted_sets import with_sorted_sets
 from quorate.node.worker.context import NotStarted
 from quorate.node.worker.session.actions import Object
 from quorate.node.worker.steps.errors import (
@@ -122,11 +121,6 @@ class Part(Step[Any]):
             self.error = StepFailed(self.name, "cancelled")
 
 
-def _read(returns: ResultType, saved: Saved, replay: Replay) -> Any:
-    value = returns.read(saved.result())
-    return with_sorted_sets(value) if returns.has_sets and not replay.is_first_version else value
-
-
 class Single(Part):
     """A function, a sleep, a child or a dependency: one step of the journal."""
 
@@ -171,7 +165,7 @@ class Single(Part):
         saved = replay.saved[self.name]
         if saved.status == "completed":
             try:
-                self.value = _read(self.returns, saved, replay)
+                self.value = replay.result_of(self.name, self.returns)
             except Misfit as error:
                 raise StepsChanged(self.name, f"has a saved result that {error}") from None
         else:
@@ -253,7 +247,7 @@ class Signal(Part):
             replay.show_failure(self.error)
             return
         try:
-            self.value = _read(self._returns, replay.saved[self.name], replay)
+            self.value = replay.result_of(self.name, self._returns)
         except Misfit as error:
             self.error = InvalidSignal(f"the data of the signal {self.signal!r} {error}")
             replay.reject(Single(self.workflow, self._rejection, "function"), self.error)

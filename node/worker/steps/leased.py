@@ -30,7 +30,7 @@ from quorate.node.worker.steps.functions import (
 from quorate.node.worker.steps.journal import Journal, is_resumed
 from quorate.node.worker.steps.kinds import Part, Single, StepsChanged, Until
 from quorate.node.worker.steps.matching import base_of
-from quorate.node.worker.steps.replay import AT_ONCE, Replay
+from quorate.node.worker.steps.replay import AT_ONCE
 from quorate.node.worker.steps.saving import Link, Saver, Shared
 from quorate.node.worker.steps.step import Step
 from quorate.node.worker.steps.step_context import StepContext
@@ -68,7 +68,7 @@ class LeasedWorkflow(Workflow):
             journal, is_loaded = shared.cache.take(context.task_id, page)
         else:  # No function may run before it is certain that the cluster can save it.
             journal, is_loaded = Journal(), shared.is_upgraded or version != FIRST_REPLAY
-        replay = Replay(
+        replay = shared.new_replay(
             journal,
             is_loaded=is_loaded,
             version=version,
@@ -325,7 +325,7 @@ class LeasedWorkflow(Workflow):
             self._interrupt_all(asyncio.CancelledError())
             # Reference cycles would keep the steps' values until the next garbage collection.
             self._attempts.release()
-            self.replay.matching.release()
+            self.replay.release()
         if type(ending) is GiveUp and (children := self.replay.matching.compensating_children()):
             ending = Suspended("suspend", {"until": [children]})  # The end would cancel them.
         if isinstance(ending, StepsChanged) and self._shared.replays:

@@ -12,6 +12,8 @@ from collections.abc import Iterable, Mapping, Set
 from typing import Any
 
 from quorate.cluster.state_machine.step_values import CANCEL, FIRST_REPLAY, NEWEST_REPLAY
+from quorate.gateway.conversion.results import ResultType
+from quorate.gateway.conversion.sorted_sets import with_sorted_sets
 from quorate.node.worker.context import GiveUp
 from quorate.node.worker.session.actions import Object
 from quorate.node.worker.steps.errors import SavedError
@@ -28,6 +30,7 @@ class Replay:
 
     # Defaults of the class, because most runs change few of them.
     failure: BaseException | None = None  # It fails the attempt once nothing runs.
+    ends_at_errors = False  # Whether a function's error ends the run, and is not saved.
     has_shown_failure = False
     has_shown_cancel = False
     has_news = False  # Whether any wait may have ended since they were all looked at.
@@ -86,6 +89,10 @@ class Replay:
             return False
         return self.shown < (self.saved[journal.newest].position or math.inf)
 
+    def release(self) -> None:
+        """Forget the steps of the run, which has ended."""
+        self.matching.release()
+
     # Outcomes.
 
     def look(self, step: Part, limit: float = math.inf) -> int | None:
@@ -132,6 +139,11 @@ class Replay:
         if position > self.shown:
             self.shown = position
         return step.is_settled
+
+    def result_of(self, name: str, returns: ResultType) -> Any:
+        """The saved result of a completed step, converted. Raises `Misfit` if it does not fit."""
+        value = returns.read(self.saved[name].result())
+        return with_sorted_sets(value) if returns.has_sets and not self.is_first_version else value
 
     def review(self) -> list[Wait]:
         """Remove and return all waits that have ended, and start the others."""

@@ -85,6 +85,7 @@ class Shared:
     # Whether a handler has used steps. Until its first run has ended, it may.
     uses_steps: dict[str, bool] = field(default_factory=dict)
     searched_loops: set[tuple[str, str]] = field(default_factory=set)  # See `hash_order.py`.
+    new_replay: Callable[..., Replay] = Replay  # `node/checking` has one that starts no steps.
 
 
 class _Exchange:
