@@ -18,7 +18,7 @@ from msgspec import Struct
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.errors import NoQuorum, OutcomeUnknown, Overloaded, QuorateError
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS
-from quorate.gateway.client import large_values
+from quorate.gateway.client import large_values, read_only
 from quorate.gateway.client.connection import Answer, AnswerLost, Connection, Oversized, Unreachable
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.errors import refusal
@@ -256,6 +256,8 @@ class Caller:
 
         The returned status is 0 if the node was not reached, and 504 if the response was lost.
         """
+        if read_only.reasons:
+            read_only.check_call(call.name)
         connections = self._connections
         call.url, routed = url, None
         try:

@@ -65,6 +65,8 @@ COMMANDS = {
     "schedules": Home("schedules", "schedules", "List schedules, change or apply them"),
     "store": Home("store", "store", "List, read, write and watch the keys of the store"),
     "apply": Home("apply", "apply", "Set the limits, queues and schedules that code declares"),
+    "check": Home("check", "check", "Try new code against the tasks that wait in the cluster"),
+    "replay": Home("replay", "replay", "Run one task in this terminal, or in the debugger"),
     "dlq": Home("dead_letters", "dlq", "List dead letters; retry or delete them"),
     "workers": Home("workers", "workers", "List workers, or drain one"),
     "publish": Home("topics", "publish", "Send a message to the subscribers of a topic"),
@@ -96,6 +98,7 @@ GROUPS = {
     ),
     "Inspect tasks": ("tasks", "task", "output", "failures", "types", "tenants", "events"),
     "Control when tasks run": ("apply", "queues", "limits", "schedules", "workers"),
+    "Try your code": ("check", "replay"),
     "Store and topics": ("store", "publish", "subscribe"),
     "Operate the cluster": (
         "cluster",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from itertools import groupby
 from operator import itemgetter
+from pathlib import Path
 from typing import Any
 
 import click
@@ -11,9 +12,11 @@ import click
 from quorate.gateway import types
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import RequestRefused
+from quorate.node.checking.exports import write_export
+from quorate.node.checking.saved_tasks import read_task
 from quorate.node.commands.calls import with_client
 from quorate.node.commands.filters import filter_options
-from quorate.node.commands.options import client_options
+from quorate.node.commands.options import FILE, client_options
 from quorate.node.commands.output import Row, as_json, print_object, print_table
 from quorate.node.commands.waiting import finished, wait_options
 from quorate.node.commands.workflows import print_steps, print_tree
@@ -40,48 +43,71 @@ EVENT_COLUMNS = ("time", "kind", "status", "worker_id", "lease_token", "attempt"
 )
 @click.option("--data", "wants_data", is_flag=True, help="Print only its data, of any size.")
 @click.option("--result", "wants_result", is_flag=True, help="Print only its result, of any size.")
+@click.option(
+    "--export",
+    "export_file",
+    metavar="FILE",
+    type=FILE,
+    help="Save the task with its data and steps in a file for `quorate replay`.",
+)
 @client_options
 def show_task(
     *,
     task_id: str,
     waits: bool,
     wait_timeout: float | None,
-    wants_events: bool,
-    wants_steps: bool,
-    wants_tree: bool,
-    wants_data: bool,
-    wants_result: bool,
+    export_file: Path | None,
     url: str,
     patience: float,
     wants_json: bool,
+    **views: bool,
 ) -> int:
     """Show the task with this ID: its status, result, settings, exceptions and logs."""
-    if wants_events + wants_steps + wants_tree + wants_data + wants_result > 1:
-        raise click.UsageError("give only one of --events, --steps, --tree, --data and --result")
+    if sum(views.values()) + (export_file is not None) > 1:
+        raise click.UsageError(
+            "give only one of --events, --steps, --tree, --data, --result and --export"
+        )
 
     async def work(client: Client) -> int:
         if waits or wait_timeout is not None:
             task = await finished(client, task_id, timeout=wait_timeout)
         else:
             task = await client.task(task_id)
-        if wants_events:
-            events = await client.task_events(task_id)
-            least = ("lease_token", "worker_id", "error")
-            print_table(events, EVENT_COLUMNS, least_first=least, wants_json=wants_json)
-        elif wants_data or wants_result:
-            echo(as_json(await (client.data(task_id) if wants_data else client.result(task_id))))
-        elif wants_steps or wants_tree:
-            await (print_steps if wants_steps else print_tree)(client, task, wants_json=wants_json)
+        if export_file is None:
+            await _show(client, task, wants_json=wants_json, **views)
         else:
-            logs = await _logs_of(client, task)
-            if wants_json:
-                print_object({**task, "logs": logs["lines"]} if logs else task, wants_json=True)
-            else:
-                _print_task(task)
-                _print_logs(logs)
+            write_export(await read_task(client, task_id), export_file)
         return 0
 
     return with_client(url, patience, work)
+
+
+async def _show(
+    client: Client,
+    task: types.Task,
+    *,
+    wants_events: bool,
+    wants_steps: bool,
+    wants_tree: bool,
+    wants_data: bool,
+    wants_result: bool,
+    wants_json: bool,
+) -> None:
+    if wants_events:
+        events = await client.task_events(task["id"])
+        least = ("lease_token", "worker_id", "error")
+        print_table(events, EVENT_COLUMNS, least_first=least, wants_json=wants_json)
+    elif wants_data or wants_result:
+        echo(as_json(await (client.data if wants_data else client.result)(task["id"])))
+    elif wants_steps or wants_tree:
+        await (print_steps if wants_steps else print_tree)(client, task, wants_json=wants_json)
+    else:
+        logs = await _logs_of(client, task)
+        if wants_json:
+            print_object({**task, "logs": logs["lines"]} if logs else task, wants_json=True)
+        else:
+            _print_task(task)
+            _print_logs(logs)
 
 
 async def _logs_of(client: Client, task: types.Task) -> types.Logs | None:

@@ -65,6 +65,13 @@ def test_every_figure_of_large_workflows_is_measured() -> None:
     assert len(json.loads(done.stdout)["results"]) == 7
 
 
+def test_every_figure_of_a_check_is_measured() -> None:
+    done = run("checking.py", "--quick", "--json")
+
+    assert done.stdout, done.stderr
+    assert len(json.loads(done.stdout)["results"]) == 3
+
+
 def test_celery_is_measured() -> None:
     done = run("celery_brokers.py", "--systems", "quorate", "--rounds", "1", "--tasks", "20")
 

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple, Protocol
 
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.gateway.client.client import Client, many_tasks
+from quorate.gateway.client.read_only import check_call
 from quorate.gateway.client.submissions import Submission, check_data
 from quorate.gateway.conversion.values import plain, to_text
 from quorate.gateway.validation.task_options import SUBMISSION
@@ -69,6 +70,7 @@ def new_row(submission: Submission[Any], client: Client) -> tuple[str, Row]:
     """
     if not isinstance(submission, Submission):
         raise TypeError(f"{submission!r} is not a submission: pass `handler.submission(…)`")
+    check_call("submit")
     outgoing = many_tasks([submission])
     with client._middleware(outgoing):
         (body,) = outgoing.tasks

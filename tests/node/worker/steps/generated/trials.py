@@ -192,12 +192,16 @@ class Trials:
         exec(compile(program.source, f"<seed {program.seed}>", "exec"), names)  # noqa: S102
         return names["handler"]
 
+    @staticmethod
+    def id_of(program, number):
+        return str(uuid.UUID(int=program.seed << 16 | number))
+
     async def _try(self, program, function, number, plan):
         """Run and judge one workflow. Returns how many points it has passed."""
         async with self._room:
             if self._has_found:
                 return 0
-            task_id = str(uuid.UUID(int=program.seed << 16 | number))
+            task_id = self.id_of(program, number)
             user = self._users[task_id] = User(self._client, task_id, plan)
             self._functions[task_id] = function
             handler = self._handlers[plan.replays][program.style].using(id=task_id)

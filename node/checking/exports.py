@@ -1,0 +1,107 @@
+"""The file of `quorate task --export`: one task with its steps, as JSON.
+
+Reading a file runs no code, and trusts nothing in it.
+"""
+
+from __future__ import annotations
+
+import os
+import tempfile
+from pathlib import Path
+from typing import Any, NotRequired, TypedDict, cast
+
+import msgspec
+
+from quorate.cluster.errors import ConfigurationError
+from quorate.gateway import types
+from quorate.gateway.wire.encoding import Format, Undecodable, decode, encode
+from quorate.node.checking.saved_tasks import SavedTask
+
+FORMAT = "quorate-task"
+VERSION = 1
+_LEVELS = 4  # How deep the file nests a step's result.
+
+
+class _Task(TypedDict):
+    """The fields that a replay reads. All others are for people."""
+
+    id: str
+    type: str
+    data: Any
+    argument: NotRequired[str]
+    queue: str
+    status: types.TaskStatus
+    attempts: int
+    max_attempts: int
+    deliveries: int
+    lease_token: int | None
+    timeout: float | None
+    meta: dict[str, str]
+    traceparent: str | None
+    schedule: str | None
+    run_at: str | None
+    progress: Any
+    error: str | None
+    depends_on: list[str]
+    blocked_on: list[str]
+    replay: NotRequired[int]
+
+
+class _Contents(TypedDict):
+    task: _Task
+    steps: types.StepPage | None
+
+
+def write_export(saved: SavedTask, path: Path) -> None:
+    """Write the file, whole or not at all. Only its owner may read it.
+
+    Raises:
+        ConfigurationError: it cannot be written.
+    """
+    contents = {"format": FORMAT, "version": VERSION, "task": saved.task, "steps": saved.page}
+    text = msgspec.json.format(encode(contents, Format.JSON)) + b"\n"
+    try:
+        if path.exists() and not path.is_file():  # Renaming would replace a device or a pipe.
+            path.write_bytes(text)
+            return
+        with tempfile.TemporaryDirectory(dir=path.parent, prefix=".quorate-") as directory:
+            partial = Path(directory) / "export"
+            partial.touch(0o600)
+            partial.write_bytes(text)
+            partial.replace(path)
+    except OSError as error:
+        raise ConfigurationError(f"cannot write {path}: {error.strerror}") from None
+
+
+def read_export(path: str | os.PathLike[str]) -> SavedTask:
+    """Read a file that `write_export` has written.
+
+    Raises:
+        ConfigurationError: it is unreadable, cut off or damaged, or is no export.
+    """
+    try:
+        text = Path(path).read_bytes()
+    except OSError as error:
+        raise ConfigurationError(f"cannot read {path}: {error.strerror}") from None
+    foreign = ConfigurationError(
+        f"{path} is not a file that `quorate task ID --export` has written"
+    )
+    try:
+        contents: Any = decode(text, Format.JSON, around=_LEVELS)
+    except Undecodable as error:
+        if not (text.startswith(b"{") and FORMAT.encode() in text[:100]):
+            raise foreign from None
+        raise ConfigurationError(f"{path} is cut off or damaged: {error}") from None
+    if not isinstance(contents, dict) or contents.get("format") != FORMAT:
+        raise foreign
+    if (version := contents.get("version")) != VERSION:
+        raise ConfigurationError(
+            f"{path} has the format version {version!r}, but this Quorate reads version {VERSION}"
+        )
+    try:
+        msgspec.convert(contents, _Contents)
+    except msgspec.ValidationError as error:
+        raise ConfigurationError(f"{path} is damaged: {error}") from None
+    page = contents["steps"]
+    whole = None if page is None else {**page, "after": None, "more": False}
+    return SavedTask(cast("dict[str, Any]", contents["task"]), whole)

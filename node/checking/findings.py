@@ -1,0 +1,104 @@
+"""What a check has found, in groups of a bounded number. It does no I/O."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from typing import Literal, NamedTuple
+
+EXAMPLES_MAX = 3
+GROUPS_MAX = 20  # For each kind and task type. Further findings share one more group.
+TEXT_CHARACTERS_MAX = 600
+
+Level = Literal["problem", "unchecked", "note"]
+Kind = Literal[
+    "no_handler",
+    "misfit",
+    "dropped_field",
+    "stops",
+    "repeats",
+    "late_step",
+    "other_wait",
+    "unchecked",
+    "fails",
+    "skips",
+    "warning",
+    "other_queue",
+    "needs_apply",
+]
+LEVELS: dict[Kind, Level] = {
+    "no_handler": "problem",
+    "misfit": "problem",
+    "dropped_field": "problem",
+    "stops": "problem",
+    "repeats": "problem",
+    "late_step": "problem",
+    "other_wait": "problem",
+    "unchecked": "unchecked",
+    "fails": "note",
+    "skips": "note",
+    "warning": "note",
+    "other_queue": "note",
+    "needs_apply": "note",
+}
+
+_VALUE = re.compile(r", not .*?(?=: [\w.]+: |$)|\d+", re.DOTALL)
+
+
+class Finding(NamedTuple):
+    """One thing that the code would do to one task or schedule."""
+
+    kind: Kind
+    text: str
+
+
+@dataclass(slots=True)
+class Group:
+    """The findings of one kind and task type whose texts differ only in values and numbers."""
+
+    kind: Kind
+    type: str
+    of: Literal["task", "schedule"]
+    text: str  # That of the first example.
+    count: int = 0
+    examples: list[str] = field(default_factory=list)  # Ids of tasks, or names of schedules.
+
+
+class Findings:
+    """The groups of one check."""
+
+    def __init__(self) -> None:
+        self._groups: dict[tuple[Kind, str, str, str], Group] = {}
+        self._sizes: Counter[tuple[Kind, str]] = Counter()
+
+    def add(
+        self, findings: Iterable[Finding], type_: str, of: Literal["task", "schedule"], name: str
+    ) -> None:
+        """Count the task or the schedule *name* once in the group of each of its findings."""
+        groups = {id(group): group for group in (self._group(e, type_, of) for e in findings)}
+        for group in groups.values():
+            group.count += 1
+            if len(group.examples) < EXAMPLES_MAX:
+                group.examples.append(name)
+
+    def groups(self) -> list[Group]:
+        """All groups: problems first, and then by type."""
+        levels = list(dict.fromkeys(LEVELS.values()))
+        return sorted(
+            self._groups.values(),
+            key=lambda each: (levels.index(LEVELS[each.kind]), each.type, -each.count, each.text),
+        )
+
+    def _group(self, finding: Finding, type_: str, of: Literal["task", "schedule"]) -> Group:
+        kind, text = finding
+        if len(text) > TEXT_CHARACTERS_MAX:
+            text = f"{text[:TEXT_CHARACTERS_MAX]}…"
+        key = kind, type_, of, _VALUE.sub("", text)
+        if key not in self._groups and self._sizes[kind, type_] >= GROUPS_MAX:
+            key, text = (kind, type_, of, ""), f"further findings, such as: {text}"
+        if key not in self._groups:
+            self._groups[key] = Group(kind, type_, of, text)
+            self._sizes[kind, type_] += 1
+        return self._groups[key]

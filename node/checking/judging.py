@@ -1,0 +1,223 @@
+"""Says what a program would do to one saved task, from its conversions and from a dry run.
+
+It has no rules of its own for data or for replays: it compares what the worker's code has done with
+what the cluster has saved. It does no I/O.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from itertools import islice
+
+from quorate.cluster.state_machine.step_values import (
+    DEPENDENCY_PREFIX,
+    SIGNAL_PREFIX,
+    TIMER_PREFIX,
+    StepKind,
+    StepStatus,
+)
+from quorate.gateway.conversion.annotations import Annotation
+from quorate.node.checking.dropped_fields import dropped_fields
+from quorate.node.checking.findings import Finding
+from quorate.node.checking.local_run import LocalRun, Program, Start
+from quorate.node.checking.saved_tasks import SavedTask
+from quorate.node.worker.context import NotStarted
+from quorate.node.worker.outcomes import CANCELLED, Failed, Suspended
+from quorate.node.worker.session.actions import Object
+from quorate.node.worker.steps.errors import INVALID_PREFIX, is_saved
+from quorate.node.worker.steps.journal import is_asked_for
+from quorate.node.worker.steps.matching import base_of
+
+RUN_SECONDS_MAX = 30.0
+_NAMES_MAX = 3
+_TIMEOUT_PREFIX = "timeout:"  # Of the sleep that limits a wait for a signal.
+_KINDS = {"function": "step", "task": "child", "sleep": "sleep"}
+
+
+def judge_data(program: Program, task: Object) -> list[Finding]:
+    """What happens before a worker calls the handler of a task, or of a schedule's task."""
+    handler = program.handlers.get(task["type"])
+    if handler is None:
+        return [Finding("no_handler", "no handler has this type, so no worker would take it")]
+    try:
+        arguments = handler.bind(task["data"], task.get("argument"))
+        handler.read(arguments)
+    except NotStarted as error:
+        return [Finding("misfit", f"workers would refuse the data: {error}")]
+    return [
+        finding
+        for name, value in arguments.items()
+        for finding in _dropped(handler.annotations[name], value, "the data")
+    ]
+
+
+def can_start(findings: Iterable[Finding]) -> bool:
+    """Whether a worker would call the handler, given the findings of `judge_data`."""
+    return all(each.kind not in ("no_handler", "misfit") for each in findings)
+
+
+async def judge_steps(program: Program, saved: SavedTask) -> tuple[list[Finding], LocalRun | None]:
+    """Replay a workflow whose handler can start. Returns the findings, and the dry run."""
+    if not program.handlers[saved.task["type"]].has_context:
+        text = "the handler takes no context now, so it would do all its work again"
+        return [Finding("repeats", text)], None
+    run = LocalRun(program, saved)
+    await run.run(RUN_SECONDS_MAX)
+    return judge_run(saved, run), run
+
+
+def judge_run(saved: SavedTask, run: LocalRun) -> list[Finding]:
+    """The findings of a dry run that has ended."""
+    if reason := why_unchecked(run):
+        return [Finding("unchecked", reason)]
+    return list(dict.fromkeys(_Comparison(saved, run).findings()))
+
+
+def why_unchecked(run: LocalRun) -> str | None:
+    """Why a dry run says nothing about a real one, if that is so."""
+    if run.missing_resources:
+        name = run.missing_resources[0]
+        return f"the code between steps needs the resource {name}: use --with-resources"
+    if run.refused_calls:
+        return f"the code between steps calls {run.refused_calls[0]!r}: move that into a step"
+    if run.outcome is None:
+        return f"the code between steps took more than {RUN_SECONDS_MAX:g} s"
+    return None
+
+
+def waits_of(run: LocalRun) -> list[str]:
+    """The steps for which the task would be blocked after the run."""
+    lists = run.outcome.fields.get("until", ()) if isinstance(run.outcome, Suspended) else ()
+    return list(dict.fromkeys(name for names in lists for name in names))
+
+
+def listed(names: Iterable[str]) -> str:
+    """The first few *names*, for a message."""
+    first = list(islice(names, _NAMES_MAX + 1))
+    return ", ".join(map(repr, first[:_NAMES_MAX])) + " and more" * (len(first) > _NAMES_MAX)
+
+
+def _dropped(annotation: Annotation, value: object, place: str) -> Iterator[Finding]:
+    for name in dropped_fields(annotation, value):
+        yield Finding("dropped_field", f"the saved field {name} in {place} would be dropped")
+
+
+def _has_effect(step: Object) -> bool:
+    is_running = step["status"] == StepStatus.OPEN and step["kind"] == StepKind.TASK
+    return bool(is_running or step["status"] == StepStatus.COMPLETED)
+
+
+class _Comparison:
+    """The saved steps of a workflow beside those that a dry run has made."""
+
+    def __init__(self, saved: SavedTask, run: LocalRun) -> None:
+        self._task = saved.task
+        self._run = run
+        self._steps = {each["name"]: each for each in saved.steps}
+        self._left = [  # The saved steps that the run has not made.
+            each
+            for name, each in self._steps.items()
+            if is_asked_for(name) and name not in run.made and not name.startswith(TIMER_PREFIX)
+        ]
+        self._new = [each for each in run.starts if each.step.name not in self._steps]
+        # Whether earlier code had nothing left to do with these steps.
+        self._was_at_rest = self._task["status"] in ("blocked", "completed")
+        self._was_at_rest &= not (self._waits_for_dependencies() or self._has_timed_out())
+
+    def findings(self) -> Iterator[Finding]:
+        outcome = self._run.outcome
+        yield from self._dropped_fields()
+        for name, step in self._run.steps.added.items():
+            if name.startswith(INVALID_PREFIX):  # All that follows is a consequence.
+                yield Finding("misfit", f"would reject a saved signal: {step['error']}")
+                return
+        if isinstance(outcome, Failed) and outcome != CANCELLED:
+            yield from self._failure(outcome)
+            return
+        if self._run.objection is not None:  # The run only waits for its compensating children.
+            yield Finding("stops", f"would stop: {self._run.objection}")
+            return
+        starts = [each for each in map(self._misplaced, self._new) if each is not None]
+        only_waits = all(each.step.name.startswith(_TIMEOUT_PREFIX) for each in self._new)
+        if self._was_at_rest and only_waits:  # Another signal comes with another timeout.
+            starts = list(self._other_waits()) or starts
+        yield from starts
+        if self._left and not starts:
+            names = listed(dict.fromkeys(base_of(each["name"]) for each in self._left))
+            yield Finding("skips", f"would ignore the saved step {names}")
+        for text in self._run.steps.warnings:
+            yield Finding("warning", f"would get the warning: {text}")
+
+    def _waits_for_dependencies(self) -> bool:
+        """After a retry, the cluster may block a workflow for them before it runs."""
+        return any(name.startswith(DEPENDENCY_PREFIX) for name in self._task["blocked_on"])
+
+    def _has_timed_out(self) -> bool:
+        """Whether an asyncio timeout has fired by this host's clock, and so opened a new path."""
+        added = self._run.steps.added.values()
+        return any(
+            each["kind"] == StepKind.SLEEP and each["status"] == "completed" for each in added
+        )
+
+    def _dropped_fields(self) -> Iterator[Finding]:
+        for name, returns in self._run.results.items():
+            if name in self._steps:
+                place = f"the step {base_of(name)!r}"
+                yield from _dropped(returns.annotation, self._steps[name]["result"], place)
+
+    def _failure(self, failed: Failed) -> Iterator[Finding]:
+        run = self._run
+        has_passed = self._was_at_rest or self._ahead_of(run.shown) is not None
+        is_objection = run.objection is not None and str(run.objection) == str(run.error)
+        if has_passed or is_objection or not failed.started:
+            yield Finding("stops", f"would stop: {failed.error}")
+        elif not (failed.is_snooze or (run.error is not None and is_saved(run.error))):
+            yield Finding("fails", f"would fail after its saved steps: {failed.error}")
+
+    def _ahead_of(self, shown: int) -> Object | None:
+        """A step that the run has not made, and that earlier code made after the position."""
+        if not self._left:
+            return None
+        ended = (each for each in self._steps.values() if 0 < (each["position"] or 0) <= shown)
+        latest = max((each["added"] for each in ended), default=0)
+        return next((each for each in self._left if each["added"] > latest), None)
+
+    def _misplaced(self, start: Start) -> Finding | None:
+        """The finding if earlier code has passed the place of a new step."""
+        step = start.step
+        new = f"{_KINDS[step.kind]} {base_of(step.name)!r}"
+        if (ahead := self._ahead_of(start.shown)) is not None:
+            same = (each for each in self._left if each.get("inputs") == (step.inputs or ""))
+            if (former := next(same, None)) is not None and _has_effect(former):
+                name = base_of(former["name"])
+                return Finding("repeats", f"would repeat the saved step {name!r} as the {new}")
+            text = (
+                f"would start the new {new} where earlier code came to {base_of(ahead['name'])!r}"
+            )
+            if ahead["kind"] == step.kind and None in (step.inputs, ahead.get("inputs")):
+                text += ". If that is its former name, it runs twice"
+            return Finding("late_step", text)
+        if not self._was_at_rest:
+            return None
+        waits = listed(dict.fromkeys(map(base_of, self._task["blocked_on"])))
+        after = f"only after the wait for {waits}" if waits else "which the saved run did not have"
+        return Finding("late_step", f"would start the new {new}, {after}")
+
+    def _other_waits(self) -> Iterator[Finding]:
+        """A sleep or a child that the code merely no longer waits for ends by itself."""
+        now = waits_of(self._run)
+        lost = [name for name in self._task["blocked_on"] if name not in now]
+        if not lost:
+            return
+        signals = [name for name in lost if name.startswith(SIGNAL_PREFIX)]
+        is_replaced = any(
+            self._is_unended(name) for name in now if name not in self._task["blocked_on"]
+        )
+        if signals or is_replaced:
+            other = listed(dict.fromkeys(map(base_of, now))) or "nothing"
+            before = listed(dict.fromkeys(map(base_of, lost)))
+            yield Finding("other_wait", f"waits for {before}, but the code waits for {other}")
+
+    def _is_unended(self, name: str) -> bool:
+        step = self._steps.get(name)
+        return step is None or step["status"] == StepStatus.OPEN

@@ -1,0 +1,32 @@
+"""Opens the resources of the code to try, if the user has asked for that."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterable, Mapping
+from contextlib import asynccontextmanager
+from typing import Any
+
+from quorate.node.checking.local_run import Program
+from quorate.node.worker.loading.handlers import surroundings_in
+from quorate.node.worker.runs.open_resources import WorkerResources
+from quorate.node.worker.tasks import Handler
+
+
+@asynccontextmanager
+async def opened(
+    modules: Iterable[str], handlers: Mapping[str, Handler[..., Any]], *, with_resources: bool
+) -> AsyncIterator[Program]:
+    """The program of loaded *modules*. Only *with_resources* it has those, and its middleware.
+
+    Raises:
+        ResourceFailed: a resource could not be opened.
+    """
+    if not with_resources:
+        yield Program(handlers)
+        return
+    found = surroundings_in(modules, handlers.values())
+    # An outbox would take its rows from the workers, and could not deliver them.
+    wanted = [each for each in found.resources if not each.is_outbox]
+    async with WorkerResources(wanted, on_failure=lambda: None) as resources:
+        await resources.open()
+        yield Program(handlers, resources.values, found.middleware)

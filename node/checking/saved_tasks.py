@@ -1,0 +1,145 @@
+"""A task with all its data and steps, as a worker would get it. This module only reads."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Any, NamedTuple
+
+from quorate.cluster.errors import ConfigurationError
+from quorate.cluster.state_machine.step_values import (
+    DEPENDENCY_PREFIX,
+    FIRST_REPLAY,
+    NEWEST_REPLAY,
+    SIGNAL_PREFIX,
+    StepKind,
+)
+from quorate.gateway import types
+from quorate.gateway.client.client import Client
+from quorate.node.worker.session.actions import Object
+from quorate.node.worker.steps.journal import is_asked_for
+
+
+class SavedTask(NamedTuple):
+    """*page* has all steps of the *task*, with their whole results. It is None without steps."""
+
+    task: Object
+    page: Object | None = None
+
+    @property
+    def steps(self) -> list[Object]:
+        """The steps, in the order of adding."""
+        return [] if self.page is None else list(self.page["steps"])
+
+    @property
+    def is_workflow(self) -> bool:
+        """Whether its handler has used steps. Any other task may have signals and dependencies."""
+        if self.page is None:
+            return False
+        # Nodes of 0.3 do not send `replay`.
+        has_own = any(is_asked_for(each["name"]) for each in self.page["steps"])
+        return "replay" in self.task or has_own or _waits_for_signal(self.task)
+
+    def lease(self) -> dict[str, Any]:
+        """What a worker would get for the next run."""
+        task = self.task
+        return {
+            **task,
+            "attempt": min(task["attempts"] + 1, task["max_attempts"]),
+            "deliveries": task["deliveries"] + 1,
+            "lease_token": task["lease_token"] or 0,
+            "scheduled_for": task["run_at"] if task["schedule"] else None,
+            "replay": task.get("replay", FIRST_REPLAY if self.is_workflow else NEWEST_REPLAY),
+            "steps": self.page,
+        }
+
+    def before(self, name: str) -> SavedTask:
+        """The task without the step *name* and the later ones, but with all its signals.
+
+        Raises:
+            ConfigurationError: it has no such step.
+        """
+        by_name = {each["name"]: each for each in self.steps}
+        start = by_name.get(name) or by_name.get(f"{name}#1")
+        if self.page is None or start is None or not is_asked_for(start["name"]):
+            known = ", ".join(list(filter(is_asked_for, by_name))[:20]) or "none"
+            raise ConfigurationError(f"the task has no step {name!r}; its steps are: {known}")
+        steps = [
+            each
+            for each in self.steps
+            if each["added"] < start["added"]
+            or each["kind"] == StepKind.SIGNAL
+            or each["name"].startswith(DEPENDENCY_PREFIX)
+        ]
+        page = {key: value for key, value in self.page.items() if key != "seen"}
+        task = {
+            **self.task,
+            "replay": self.lease()["replay"],
+            "status": "pending",
+            "blocked_on": [],
+        }
+        return SavedTask(task, {**page, "steps": steps})
+
+
+def may_be_workflow(task: Object) -> bool:
+    """Whether the steps of *task* must be read to replay it."""
+    count = sum((task.get("step_counts") or {}).values())
+    return "replay" in task or count > len(task.get("depends_on") or ()) or _waits_for_signal(task)
+
+
+async def read_task(client: Client, task_id: str) -> SavedTask:
+    """Read a task of any size.
+
+    Raises:
+        TaskUnknown: it does not exist, or the token may not see it.
+    """
+    task = await client.task(task_id)
+    has_steps = task.get("step_counts") or may_be_workflow(task)
+    return await read_rest(client, task, await client.steps_page(task_id) if has_steps else None)
+
+
+def is_large(task: Object, first: types.StepPage | None) -> bool:
+    """Whether `read_rest` would fetch more than the task and the *first* page of its steps."""
+    has_more = first is not None and (
+        first["more"] or any("result_bytes" in each for each in first["steps"])
+    )
+    return has_more or "data_bytes" in task
+
+
+async def read_rest(client: Client, task: Object, first: types.StepPage | None) -> SavedTask:
+    """Add the large values, and the steps after the *first* page."""
+    page = None if first is None else await _whole_page(client, task["id"], first)
+    if page is not None and not _belong_together(task, page):
+        task = await client.task(task["id"])
+        if not _belong_together(task, page):  # It is running, so what it waited for is past.
+            task = {**task, "status": "processing", "blocked_on": []}
+    whole = {key: value for key, value in task.items() if key != "data_bytes"}
+    if "data_bytes" in task:
+        whole["data"] = await client.data(task["id"])
+    return SavedTask(whole, page)
+
+
+async def _whole_page(client: Client, task_id: str, first: types.StepPage) -> Object:
+    by_name: dict[str, dict[str, Any]] = {}
+    page = first
+    while True:
+        if page["after"] is None:  # A retry or a restart may have discarded steps meanwhile.
+            first, by_name = page, {}
+        by_name.update((each["name"], dict(each)) for each in page["steps"])
+        if not page["more"]:
+            break
+        page = await client.steps_page(task_id, cursor=page["next"])
+    for name, step in by_name.items():
+        if step.pop("result_bytes", None):
+            step["result"] = await client.result(task_id, step=name)
+    steps = sorted(by_name.values(), key=lambda each: each["added"])
+    return {**first, **page, "steps": steps, "after": None, "discarded": first["discarded"]}
+
+
+def _belong_together(task: Object, page: Object) -> bool:
+    counts = {name: count for name, count in (task["step_counts"] or {}).items() if count}
+    is_same = counts == dict(Counter(each["status"] for each in page["steps"]))
+    return is_same and task["status"] == page["status"]
+
+
+def _waits_for_signal(task: Object) -> bool:
+    return any(name.startswith(SIGNAL_PREFIX) for name in task.get("blocked_on") or ())

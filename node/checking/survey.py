@@ -1,0 +1,155 @@
+"""Checks a program against all unfinished tasks and all schedules of a cluster. It only reads.
+
+It holds one page of tasks, and the steps of a bounded number of workflows.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections import Counter
+from collections.abc import Collection
+from itertools import product
+
+from quorate.cluster.constants import DEFAULT_QUEUE
+from quorate.gateway import types
+from quorate.gateway.client.calls import TaskFilters
+from quorate.gateway.client.client import Client
+from quorate.gateway.client.declarations import name_of
+from quorate.gateway.client.errors import RequestRefused, TaskUnknown
+from quorate.node.checking.findings import Finding, Findings
+from quorate.node.checking.judging import can_start, judge_data, judge_steps
+from quorate.node.checking.leftovers import Leftovers
+from quorate.node.checking.local_run import Program
+from quorate.node.checking.saved_tasks import is_large, may_be_workflow, read_rest
+from quorate.node.worker.schedules import schedules_of
+from quorate.node.worker.session.actions import Object
+from quorate.node.worker.tasks import queues_of
+
+WORKFLOWS_MAX = 100  # At a time, each with up to one page of steps. Larger ones take turns.
+# In the order in which most tasks pass them, so that a task that moves on is seen later.
+UNFINISHED: tuple[types.TaskStatus, ...] = (
+    "scheduled", "blocked", "retrying", "pending", "processing",
+)  # fmt: skip
+
+
+class Survey:
+    """One check. Without *queues*, it covers all that the token may see."""
+
+    def __init__(
+        self,
+        client: Client,
+        program: Program,
+        *,
+        queues: Collection[str] = (),
+        with_failed: bool = False,
+    ) -> None:
+        self.findings = Findings()
+        self.leftovers = Leftovers(program.handlers)
+        self.counts: Counter[str] = Counter(tasks=0, workflows=0, schedules=0)
+        self.dead_letters = 0  # Those that were left out.
+        self.unknown_queues: list[str] = []
+        self.total = 0  # How many tasks and workflows there were at the start.
+        self._client = client
+        self._program = program
+        self._queues = queues
+        self._statuses = (*UNFINISHED, "failed") if with_failed else UNFINISHED
+        self._served = queues_of(program.handlers)
+        self._room = asyncio.Semaphore(WORKFLOWS_MAX)
+        self._large = asyncio.Lock()
+
+    @property
+    def done(self) -> int:
+        """How many tasks and workflows have been looked at."""
+        return self.counts["tasks"] + self.counts["workflows"]
+
+    async def run(self) -> None:
+        """Look at everything. The caller must have made the process `read_only`."""
+        await self._count()
+        await self._check_schedules()
+        try:
+            async with asyncio.TaskGroup() as group:
+                for status, queue in product(self._statuses, dict.fromkeys(self._queues or [""])):
+                    filters: TaskFilters = {"status": status}
+                    if queue:
+                        filters["queue"] = queue
+                    async for task in self._client.tasks(**filters):
+                        if may_be_workflow(task) or "data_bytes" in task:
+                            await self._room.acquire()
+                            group.create_task(self._read_and_check(task))
+                        else:
+                            self._add(task, self._judge_data(task))
+        except ExceptionGroup as errors:
+            raise errors.exceptions[0] from None
+
+    async def _count(self) -> None:
+        queues = await self._client.queues()
+        self.unknown_queues = sorted(set(self._queues) - {each["name"] for each in queues})
+        for queue in queues:
+            if not self._queues or queue["name"] in self._queues:
+                depth: Object = queue["depth"]
+                self.total += sum(depth.get(status, 0) for status in self._statuses)
+                self.dead_letters += 0 if "failed" in self._statuses else queue["dead_letters"]
+
+    async def _check_schedules(self) -> None:
+        declared = schedules_of(self._program.handlers.values())
+        for schedule in await self._client.schedules():
+            name, task = schedule["name"], schedule["task"]
+            handler = self._program.handlers.get(task["type"])
+            queue = task.get("queue") or (handler and handler.options.get("queue")) or DEFAULT_QUEUE
+            if self._queues and name_of(queue) not in self._queues:
+                continue
+            findings = judge_data(self._program, task)
+            if findings and name in declared:
+                text = f"`quorate apply` must replace it before its next run: {findings[0].text}"
+                findings = [Finding("needs_apply", text)]
+            self.findings.add(findings, task["type"], "schedule", name)
+            self.leftovers.add_type(task["type"], name)
+            self.counts["schedules"] += 1
+
+    def _judge_data(self, task: Object) -> list[Finding]:
+        if task.get("body_unavailable"):
+            return [Finding("unchecked", "no reachable node has its data")]
+        findings = judge_data(self._program, task)
+        if task["queue"] not in self._served and can_start(findings):
+            text = f"no handler names its queue {task['queue']!r}: a worker needs it in --queues"
+            findings.append(Finding("other_queue", text))
+        return findings
+
+    async def _read_and_check(self, task: Object) -> None:
+        try:
+            if task["type"] in self._program.handlers and not task.get("body_unavailable"):
+                await self._check_whole(task)
+            else:
+                self._add(task, self._judge_data(task))
+        except TaskUnknown:  # It was deleted meanwhile.
+            self.total -= 1
+        except RequestRefused as error:
+            self._add(task, [Finding("unchecked", f"it could not be read: {error.detail}")])
+        finally:
+            self._room.release()
+
+    async def _check_whole(self, task: Object) -> None:
+        client = self._client
+        first = await client.steps_page(task["id"]) if may_be_workflow(task) else None
+        async with self._large if is_large(task, first) else contextlib.nullcontext():
+            saved = await read_rest(client, task, first)
+            if saved.task["status"] not in self._statuses:  # It has ended meanwhile.
+                self.total -= 1
+                return
+            findings, run = self._judge_data(saved.task), None
+            if saved.is_workflow and can_start(findings):
+                of_steps, run = await judge_steps(self._program, saved)
+                findings += of_steps
+            if run is not None:
+                self.leftovers.add_run(saved, run)
+            self._add(task, findings, is_workflow=saved.is_workflow)
+
+    def _add(self, task: Object, findings: list[Finding], *, is_workflow: bool = False) -> None:
+        is_workflow |= "replay" in task
+        self.counts["workflows" if is_workflow else "tasks"] += 1
+        self.leftovers.add_type(task["type"], task["id"])
+        if is_workflow:
+            self.leftovers.add_findings(task["type"], findings)
+        if findings:
+            self.findings.add(findings, task["type"], "task", task["id"])

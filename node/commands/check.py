@@ -1,0 +1,212 @@
+"""`quorate check`: try new code against what waits in the cluster."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import os
+from collections.abc import Collection, Iterator
+from dataclasses import asdict
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import click
+
+from quorate.gateway.client.client import Client
+from quorate.gateway.client.defaults import adopt_cluster
+from quorate.gateway.client.read_only import read_only
+from quorate.gateway.client.urls import parse_urls
+from quorate.node.checking.findings import LEVELS, Group
+from quorate.node.checking.leftovers import Leftover
+from quorate.node.checking.programs import opened
+from quorate.node.checking.survey import Survey
+from quorate.node.commands.calls import with_client
+from quorate.node.commands.options import client_options
+from quorate.node.commands.output import as_json
+from quorate.node.terminal import echo, echo_heading, echo_progress
+from quorate.node.worker.loading.handlers import load_handlers
+
+PROBLEMS = 1
+INCOMPLETE = 3
+BAR_CHARACTERS = 30
+BAR_SECONDS = 0.2
+
+_HEADINGS = {
+    "problem": "Problems",
+    "unchecked": "Not checked",
+    "accepted": "Accepted",
+    "note": "Notes",
+}
+_MEANS = {"former_name": "former name", "renamed_step": "former step name", "patch": "patch"}
+
+resources_option = click.option(
+    "--with-resources",
+    is_flag=True,
+    help="Open the program's resources, and run its middleware, as a worker does.",
+)
+
+
+def _acceptable(written: str) -> str:
+    kinds = [kind for kind, level in LEVELS.items() if level != "note"]
+    if written.partition(":")[0] not in kinds:
+        raise click.BadParameter(f"{written!r} must begin with one of: {', '.join(kinds)}")
+    return written
+
+
+@click.command()
+@click.argument("modules", metavar="MODULE...", nargs=-1, required=True, envvar="QUORATE_MODULES")
+@click.option(
+    "--queue",
+    "queues",
+    metavar="NAME",
+    multiple=True,
+    help="Check only this queue; repeatable. Default: all that the token may see.",
+)
+@click.option("--failed", "with_failed", is_flag=True, help="Also check the failed tasks.")
+@click.option(
+    "--accept",
+    "accepted",
+    metavar="KIND[:TYPE]",
+    type=_acceptable,
+    multiple=True,
+    help="Leave findings of this kind, and task type, out of the exit status; repeatable.",
+)
+@resources_option
+@client_options
+def check(
+    *,
+    modules: tuple[str, ...],
+    accepted: tuple[str, ...],
+    with_resources: bool,
+    url: str,
+    patience: float,
+    wants_json: bool,
+    **scope: Any,
+) -> int:
+    """Try the code in MODULE against the unfinished tasks and the schedules of the cluster.
+
+    It only reads. It runs no step and no plain task, but it does run the code between the steps of
+    workflows. The exit status is 1 if it finds a problem, and otherwise 3 if it could not check
+    everything.
+    """
+
+    async def work(client: Client) -> int:
+        with _silence():
+            async with opened(modules, handlers, with_resources=with_resources) as program:
+                survey = Survey(client, program, **scope)
+                with _progress_bar(survey):
+                    await survey.run()
+        return _report(survey, accepted, wants_json=wants_json)
+
+    adopt_cluster(parse_urls(url), {})
+    with read_only("`quorate check` changes nothing"):
+        with _silence():
+            handlers = load_handlers(modules)
+        return with_client(url, patience, work)
+
+
+@contextlib.contextmanager
+def _silence() -> Iterator[None]:
+    """Drop what the program prints and logs. Its logs would also reach services such as Sentry."""
+    with Path(os.devnull).open("w", errors="replace") as nowhere:
+        logging.disable()
+        try:
+            with contextlib.redirect_stdout(nowhere):
+                yield
+        finally:
+            logging.disable(logging.NOTSET)
+
+
+@contextlib.contextmanager
+def _progress_bar(survey: Survey) -> Iterator[None]:
+    async def keep_showing() -> None:
+        while True:
+            await asyncio.sleep(BAR_SECONDS)
+            show(is_last=False)
+
+    show = partial(_show_progress, survey)
+    showing = asyncio.create_task(keep_showing())
+    try:
+        yield
+    finally:
+        showing.cancel()
+        show(is_last=True)
+
+
+def _show_progress(survey: Survey, *, is_last: bool) -> None:
+    total = max(survey.total, survey.done)
+    filled = BAR_CHARACTERS * survey.done // total if total else 0
+    bar = "#" * filled + "-" * (BAR_CHARACTERS - filled)
+    echo_progress(f"[{bar}] {survey.done:,} of {total:,} tasks", is_last=is_last)
+
+
+def _report(survey: Survey, accepted: Collection[str], *, wants_json: bool) -> int:
+    by_level: dict[str, list[Group]] = {level: [] for level in _HEADINGS}
+    for group in survey.findings.groups():
+        is_accepted = group.kind in accepted or f"{group.kind}:{group.type}" in accepted
+        by_level["accepted" if is_accepted else LEVELS[group.kind]].append(group)
+    leftovers = survey.leftovers.all()
+    for name in survey.unknown_queues:  # It may be a typo, but an empty queue is not listed either.
+        echo(f"quorate: warning: the token sees no queue {name!r}", err=True)
+    if wants_json:
+        findings = [{"level": level, **asdict(e)} for level, each in by_level.items() for e in each]
+        report = {
+            "checked": dict(survey.counts),
+            "dead_letters_left_out": survey.dead_letters,
+            "findings": findings,
+            "leftovers": [asdict(each) for each in leftovers],
+        }
+        echo(as_json(report))
+    else:
+        for level, groups in by_level.items():
+            _print_section(_HEADINGS[level], [_lines_of(each) for each in groups])
+        _print_section("Former names and patches", [_advice_on(each) for each in leftovers])
+        echo(_summary(survey, by_level))
+    return PROBLEMS if by_level["problem"] else INCOMPLETE if by_level["unchecked"] else 0
+
+
+def _print_section(heading: str, entries: list[str]) -> None:
+    if entries:
+        echo_heading(heading)
+        echo("\n".join(entries) + "\n")
+
+
+def _lines_of(group: Group) -> str:
+    text = " ".join(group.text.split())
+    head = f"{group.type}: {group.kind}, {_counted(group.count, group.of)}"
+    return f"  {head}\n    {text}\n    {_examples(group.examples, group.count)}"
+
+
+def _advice_on(leftover: Leftover) -> str:
+    what = f"  {leftover.type}: the {_MEANS[leftover.kind]} {leftover.name!r}"
+    if leftover.count:
+        examples = _examples(leftover.examples, leftover.count)
+        return f"{what} is still needed, by {leftover.count:,}\n    {examples}"
+    if leftover.removable:
+        return f"{what} can be removed"
+    return f"{what} may still be needed, by the workflows above"
+
+
+def _examples(examples: list[str], count: int) -> str:
+    return ", ".join(examples) + (", ..." if count > len(examples) else "")
+
+
+def _summary(survey: Survey, by_level: dict[str, list[Group]]) -> str:
+    tasks, workflows, schedules = (
+        _counted(survey.counts[f"{noun}s"], noun) for noun in ("task", "workflow", "schedule")
+    )
+    found = _counted(len(by_level["problem"]), "problem") if by_level["problem"] else "no problems"
+    text = f"Found {found} in {tasks}, {workflows} and {schedules}."
+    if unchecked := sum(each.count for each in by_level["unchecked"]):
+        text += f" {unchecked:,} of them could not be checked."
+    if survey.counts["workflows"]:
+        text += "\nEach workflow was judged up to its first unsaved step."
+    if survey.dead_letters:
+        text += f"\nLeft out: {_counted(survey.dead_letters, 'dead letter')}. --failed checks them."
+    return text
+
+
+def _counted(count: int, noun: str) -> str:
+    return f"{count:,} {noun}" + "s" * (count != 1)

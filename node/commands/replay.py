@@ -1,0 +1,196 @@
+"""`quorate replay`: run one task in this terminal, without changing it in the cluster."""
+
+from __future__ import annotations
+
+import asyncio
+import pdb  # noqa: T100 - The user asks for it.
+import re
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+import click
+
+from quorate.cluster.errors import ConfigurationError
+from quorate.cluster.state_machine.step_values import StepKind
+from quorate.gateway.client.client import Client
+from quorate.gateway.client.defaults import adopt_cluster
+from quorate.gateway.client.read_only import read_only
+from quorate.gateway.client.urls import parse_urls
+from quorate.node.checking.exports import read_export
+from quorate.node.checking.findings import LEVELS, Finding
+from quorate.node.checking.judging import (
+    can_start,
+    judge_data,
+    judge_run,
+    listed,
+    waits_of,
+    why_unchecked,
+)
+from quorate.node.checking.local_run import LocalRun, Program
+from quorate.node.checking.programs import opened
+from quorate.node.checking.saved_tasks import SavedTask, read_task
+from quorate.node.commands.calls import confirm, yes_option
+from quorate.node.commands.check import resources_option
+from quorate.node.commands.options import patience_option, url_option
+from quorate.node.commands.output import as_json
+from quorate.node.logs import configure_logging
+from quorate.node.terminal import echo
+from quorate.node.worker.exceptions import frames_of_handler
+from quorate.node.worker.loading.handlers import load_handlers
+from quorate.node.worker.outcomes import CANCELLED, Completed, Failed, Suspended
+from quorate.node.worker.steps.errors import StepFailed
+from quorate.node.worker.tasks import Handler
+
+_ID = re.compile(r"[0-9a-fA-F-]{32,36}")
+_REAL = "for real? The effects are real, and the task in the cluster may repeat them."
+
+
+@click.command()
+@click.argument("source", metavar="FILE|ID")
+@click.argument("modules", metavar="MODULE...", nargs=-1, required=True, envvar="QUORATE_MODULES")
+@click.option("--pdb", "debugs", is_flag=True, help="Open the debugger at an exception.")
+@click.option(
+    "--from", "from_step", metavar="STEP", help="Ignore this saved step and all later ones."
+)
+@click.option("--dry-run", is_flag=True, help="Stop before the first real effect, and do not ask.")
+@yes_option
+@resources_option
+@url_option
+@patience_option
+def replay(
+    *,
+    source: str,
+    modules: tuple[str, ...],
+    debugs: bool,
+    from_step: str | None,
+    url: str,
+    patience: float,
+    **options: bool,
+) -> int:
+    """Run a task here, with the code in MODULE. Nothing changes in the cluster.
+
+    FILE is from `quorate task ID --export FILE`. Saved steps return their results. Other steps and
+    plain tasks have real effects, so they run only after a confirmation. The exit status is 1 if
+    the run fails, or if `quorate check` would report a problem.
+    """
+    if options["dry_run"] and options["yes"]:
+        raise click.UsageError("--dry-run cannot be combined with --yes")
+    adopt_cluster(parse_urls(url), {})
+    configure_logging("replay", level="info")
+    with read_only("`quorate replay` changes nothing in the cluster"):
+        is_id = _ID.fullmatch(source) and not Path(source).exists()
+        saved = asyncio.run(_fetch(source, url, patience)) if is_id else read_export(source)
+        task = saved.task
+        if from_step is not None:
+            saved = saved.before(from_step)
+        session = _Session(modules, load_handlers(modules), saved)
+        steps = f", with {len(saved.steps):,} saved steps" if saved.steps else ""
+        echo(f"Replaying the {task['status']} task {task['id']} of type {task['type']}{steps}.")
+        status = session.run(**options)
+        if debugs and session.error is not None:
+            _debug(session.error)
+        return status
+
+
+async def _fetch(task_id: str, url: str, patience: float) -> SavedTask:
+    async with Client(url, patience_seconds=patience) as client:
+        return await read_task(client, task_id)
+
+
+class _Session:
+    """A dry run, and then a real one if the user agrees."""
+
+    def __init__(
+        self, modules: tuple[str, ...], handlers: Mapping[str, Handler[..., Any]], saved: SavedTask
+    ) -> None:
+        if (type_ := saved.task["type"]) not in handlers:
+            known = listed(sorted(handlers))
+            raise ConfigurationError(f"no handler has the type {type_!r}, only {known}")
+        self.error: BaseException | None = None  # That of the last run.
+        self._modules = modules
+        self._handlers = handlers
+        self._saved = saved
+
+    def run(self, *, dry_run: bool, yes: bool, with_resources: bool) -> int:
+        """Return the exit status."""
+        task, handler = self._saved.task, self._handlers[self._saved.task["type"]]
+        findings = judge_data(Program(self._handlers), task)
+        status = _print_findings(findings)
+        if not can_start(findings):
+            return status
+        effects = "the whole handler"
+        if self._saved.is_workflow and handler.has_context:
+            run = asyncio.run(self._run(with_resources=with_resources, runs_functions=False))
+            findings = judge_run(self._saved, run)
+            if isinstance(run.outcome, Failed):  # `_print_end` shows its error.
+                findings = [each for each in findings if each.kind not in ("stops", "fails")]
+            status |= _print_findings(findings)
+            functions = [e.step.name for e in run.starts if e.step.kind == StepKind.FUNCTION]
+            if why_unchecked(run):
+                return 1
+            if not functions or isinstance(run.outcome, Failed):
+                return status | self._print_end(run)
+            effects = f"the step {listed(functions)} and the steps after it"
+        if dry_run:
+            echo(f"It would now run {effects}.")
+            return status
+        if not yes:
+            confirm(f"Run {effects} {_REAL}")
+        run = asyncio.run(self._run(with_resources=True, runs_functions=True))
+        return status | self._print_end(run)
+
+    async def _run(self, *, with_resources: bool, runs_functions: bool) -> LocalRun:
+        async with opened(self._modules, self._handlers, with_resources=with_resources) as program:
+            run = LocalRun(program, self._saved, runs_functions=runs_functions)
+            await run.run()
+        self.error = run.error
+        return run
+
+    def _print_end(self, run: LocalRun) -> int:
+        outcome = run.outcome
+        if isinstance(outcome, Completed):
+            echo(f"It returned {as_json(outcome.result)}")
+        elif isinstance(outcome, Suspended) and outcome.call == "restart":
+            echo("It would now restart.")
+        elif isinstance(outcome, Suspended):
+            echo(f"It would now wait for {listed(waits_of(run)) or 'its next run'}.")
+        elif outcome == CANCELLED:
+            echo("It ended as cancelled.")
+        elif outcome is not None:
+            echo(f"It failed: {outcome.error}")
+            if isinstance(self.error, StepFailed):
+                self._advise_on(self.error.step)
+            return 1
+        return 0
+
+    def _advise_on(self, name: str) -> None:
+        step = next((each for each in self._saved.steps if each["name"] == name), None)
+        if step is not None and step["task_id"]:
+            echo(f"That failure is saved. To run the child here, replay {step['task_id']}.")
+        elif step is not None and step["kind"] == StepKind.FUNCTION:
+            echo(f"That failure is saved. To run the step here, add --from {name!r}.")
+
+
+def _print_findings(findings: list[Finding]) -> int:
+    """Return 1 if there is a problem among them."""
+    for each in findings:
+        echo(f"{each.kind}: {each.text}")
+    return int(any(LEVELS[each.kind] == "problem" for each in findings))
+
+
+def _debug(error: BaseException) -> None:
+    """Open the debugger in the innermost frame that is not Quorate's own."""
+    while isinstance(error, BaseExceptionGroup):
+        error = error.exceptions[0]
+    frames = frames_of_handler(error)
+    each, last = frames, None
+    while each is not None:
+        if not each.tb_frame.f_globals.get("__name__", "").startswith("quorate."):
+            last = each
+        each = each.tb_next
+    if last is None:
+        echo("There is nothing to debug, because your code has not raised this error.")
+        return
+    last.tb_next = None
+    pdb.post_mortem(frames)

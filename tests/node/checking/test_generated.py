@@ -1,0 +1,90 @@
+"""Unchanged code gives no finding, at whatever moment a generated workflow is read."""
+
+import asyncio
+import logging
+from collections import Counter
+
+import pytest
+
+from quorate import TaskUnknown
+from quorate.gateway.client.read_only import read_only
+from quorate.node.checking.judging import judge_data, judge_steps
+from quorate.node.checking.local_run import Program
+from quorate.node.checking.saved_tasks import read_task
+from quorate.node.testing import MemoryCluster
+from quorate.node.worker.loading.handlers import by_type
+from tests.node.worker.steps.generated.programs import KINDS, SHUFFLES, generate
+from tests.node.worker.steps.generated.trials import Report, Settings, Trials
+from tests.node.worker.steps.generated.user import Plan, User
+from tests.seeds import SEED
+
+# The others behave differently in each run on purpose, which the check rightly reports.
+REPEATABLE = KINDS - {*SHUFFLES, "own_error", "alert"}
+
+
+class Bystander(User):
+    def signal(self, name, number):
+        """Send nothing."""
+
+
+class WatchedTrials(Trials):
+    """Keeps each state in which it finds a workflow."""
+
+    def __init__(self, settings):
+        super().__init__(settings, Report())
+        self.states = {}
+
+    async def _try(self, program, function, number, plan):
+        trying = asyncio.create_task(super()._try(program, function, number, plan))
+        task_id, is_over = self.id_of(program, number), False
+        while not is_over:
+            is_over = trying.done()
+            try:
+                saved = await read_task(self._client, task_id)
+            except TaskUnknown:
+                continue
+            if saved.is_workflow:
+                key = task_id, saved.task["status"], saved.page["next"], saved.page.get("seen")
+                self.states[key] = program.seed, saved
+        return await trying
+
+    async def judge(self):
+        """The texts of the findings, and how many functions the dry runs have called."""
+        program = Program(by_type(e for own in self._handlers.values() for e in own.values()))
+        self._users = {each: Bystander(self._client, each, Plan()) for each in self._users}
+        found, states = [], iter(self.states.values())
+
+        async def judge_some():
+            for seed, saved in states:
+                task = saved.task
+                if findings := judge_data(program, task) + (await judge_steps(program, saved))[0]:
+                    steps = [
+                        (e["name"], e["status"], e["added"], e["position"]) for e in saved.steps
+                    ]
+                    source = generate(seed, REPEATABLE).source
+                    found.append(f"seed {seed}, {task['status']}: {findings}\n{steps}\n{source}")
+
+        with read_only("this is a check"):
+            await asyncio.gather(*(judge_some() for _ in range(20)))
+        return found, sum(len(each.ledger.calls) for each in self._users.values())
+
+
+@pytest.mark.parametrize(
+    "programs",
+    [pytest.param(8, marks=pytest.mark.slow), pytest.param(100, marks=pytest.mark.search)],
+)
+@pytest.mark.filterwarnings("ignore:coroutine 'as_completed.* was never awaited")
+def test_unchanged_code_gives_no_finding(programs, caplog):
+    caplog.set_level(logging.CRITICAL)
+    settings = Settings(seed=SEED, programs=programs, points=2, kinds=REPEATABLE, at_once=4)
+    trials = WatchedTrials(settings)
+    with MemoryCluster() as cluster:
+        trials.serve(cluster)
+        asyncio.run(trials.run(cluster.url))
+
+    found, calls = asyncio.run(trials.judge())
+
+    statuses = Counter(saved.task["status"] for _seed, saved in trials.states.values())
+    assert not found, f"{len(found)} of {statuses}\n" + "\n\n".join(sorted(found, key=len)[:3])
+    assert calls == 0
+    assert statuses.keys() >= {"processing", "completed"}
