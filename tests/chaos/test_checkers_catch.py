@@ -161,6 +161,8 @@ UNSEEN = {
     "owners-dropped-by-hand": _UNOWNED,
     "owners-lost-in-snapshots": _UNOWNED,
     "statistics-lost-in-snapshots": "no client reads the statistics",
+    "refusals-not-counted": "no client reads the statistics",
+    "refusals-lost-in-snapshots": "no client reads the statistics",
     "owners-overruled": _UNOWNED,
     "workers-replace-limits": _UNOWNED,
     "batches-stored-twice": _UNREAD,

@@ -129,7 +129,7 @@ def test_retries_end_in_a_dead_letter_that_does_not_expire(run, quorate_cluster)
 @pytest.mark.parametrize(
     ("page", "given", "printed"),
     [
-        ("python", {"TOKEN": None, "RELEASE": "1", "Submission": quorate.Submission}, ""),
+        ("python", {"TOKEN": None, "RELEASE": "1", "Submission": quorate.Submission}, "pending\n"),
         ("flow-control", echoing("import_orders", "resize", "report"), "False\n"),
         ("output", {}, "one word at a time completed None\n"),
         ("topics", {}, "Message(topic='settings.changed', data={'name': 'prices'})\n"),

@@ -96,6 +96,7 @@ def compare(seed, seen):
         pytest.param(range(SEED, SEED + WORKLOADS), id="new", marks=pytest.mark.search),
     ],
 )
+@pytest.mark.timeout(3 * WORKLOADS)
 def test_the_indexes_agree_with_the_rule(seeds):
     seen = Counter()
 
