@@ -32,6 +32,7 @@ import quorate.cluster.state_machine.scheduling.queries
 import quorate.cluster.state_machine.scheduling.workers
 import quorate.cluster.state_machine.searches.failures
 import quorate.cluster.state_machine.searches.queries
+import quorate.cluster.state_machine.searches.waits
 import quorate.cluster.state_machine.statistics.queries
 import quorate.cluster.state_machine.store.queries
 import quorate.cluster.state_machine.store.writes

@@ -268,6 +268,7 @@ class BlockingClient(BlockingSchedules):
     steps_page = blocking(Client.steps_page)
     failures = blocking(Client.failures)
     retry_tasks = blocking(Client.retry_tasks)
+    waits = blocking(Client.waits)
     wake_tasks = blocking(Client.wake_tasks)
     cancel_tasks = blocking(Client.cancel_tasks)
     delete_task = blocking(Client.delete_task)

@@ -115,11 +115,17 @@ class FailureFilters(TypedDict, total=False):
 
 
 class TaskFilters(FailureFilters, total=False):
-    """Filters for a list of tasks, all optional."""
+    """The filters that lists and actions have in common."""
 
     status: types.TaskStatus
     signal: str  # The name of a signal on which the task is blocked.
     needs_limit: str  # A limit that the task lists, if it has not ended.
+
+
+class ListFilters(TaskFilters, total=False):
+    """Filters for a list of tasks, all optional."""
+
+    children: bool  # False leaves out the children of other tasks.
 
 
 class ActionFilters(TaskFilters, total=False):
@@ -177,12 +183,12 @@ class Pages(Calls):
         return await download(self._caller, task_id, "result", step)
 
     async def tasks_page(
-        self, *, limit: int = 50, cursor: str | None = None, **filters: Unpack[TaskFilters]
+        self, *, limit: int = 50, cursor: str | None = None, **filters: Unpack[ListFilters]
     ) -> types.TaskPage:
         """Return a page of tasks, newest first. Its `next` is the *cursor* for the next page."""
         return await self.call("tasks", page_body(limit, cursor, as_parameters(filters)))
 
-    async def tasks(self, **filters: Unpack[TaskFilters]) -> AsyncGenerator[types.Task, None]:
+    async def tasks(self, **filters: Unpack[ListFilters]) -> AsyncGenerator[types.Task, None]:
         """Yield every task, newest first. Each page is requested when it is needed."""
         async for task in self._all("tasks", "tasks", as_parameters(filters)):
             yield task
@@ -194,6 +200,17 @@ class Pages(Calls):
         body = {"limit": limit, **as_parameters(filters)}
         answer = await self.call("failures", body, answer_seconds=SEARCH_SECONDS)
         return answer["failures"]
+
+    async def waits(
+        self,
+        *,
+        queue: str | None = None,
+        type: str | None = None,  # noqa: A002 - The field's own name.
+        limit: int = 50,
+    ) -> types.Waits:
+        """Return how many blocked tasks wait at which step, by type, the largest group first."""
+        body = {"queue": queue, "type": type, "limit": limit}
+        return await self.call("waits", body, answer_seconds=SEARCH_SECONDS)
 
     async def task_events(self, task_id: str) -> list[types.TaskEvent]:
         """Return the task's history, one event for each change of state."""

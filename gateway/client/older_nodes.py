@@ -33,7 +33,7 @@ _NEEDED_FROM_1_2: _Members = {
     "retry": frozenset({"from"}),
 }
 _CALLS_FROM_1_2 = frozenset({"steps", "add_steps", "suspend", "restart", "signal"})
-_CALLS_FROM_1_3 = frozenset({"later_signals", "wake", "wake_tasks"})
+_CALLS_FROM_1_3 = frozenset({"later_signals", "waits", "wake", "wake_tasks"})
 _OPTIONAL_FROM_1_3: _Members = {
     "register": frozenset({"replay"}),
     "offer": frozenset({"replay"}),

@@ -19,16 +19,16 @@ export class Problem extends Error {
 }
 
 /** Read `path`. Members of `query` without a value are left out. */
-export function get(path, query = {}) {
-	return ask("GET", path, { query });
+export function get(path, query = {}, patience = PATIENCE_MS) {
+	return ask("GET", path, { query, patience });
 }
 
 /**
  * Read from the node's own state, which needs no quorum. The answer includes all changes that this
  * page has made.
  */
-export function read(path, query = {}) {
-	return get(path, { ...query, consistency: "stale", min_index: written.index || null });
+export function read(path, query = {}, patience = PATIENCE_MS) {
+	return get(path, { ...query, consistency: "stale", min_index: written.index || null }, patience);
 }
 
 /** Send a request that changes something. `body` is an object, or its text in JSON. */

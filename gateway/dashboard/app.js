@@ -28,6 +28,7 @@ import { task } from "./pages/task.js";
 import { tasks } from "./pages/tasks.js";
 import { topics } from "./pages/topics.js";
 import { workers } from "./pages/workers.js";
+import { workflows } from "./pages/workflows.js";
 import { button, empty, link, p } from "./parts.js";
 import { current, to } from "./route.js";
 import { searchField } from "./search.js";
@@ -43,6 +44,7 @@ const pageOf = ([first, second]) =>
 		undefined: overview,
 		queues: second ? queue : queues,
 		failures,
+		workflows,
 		types: second ? type : types,
 		tenants: second ? tenant : tenants,
 		topics,

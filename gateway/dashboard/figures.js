@@ -14,19 +14,21 @@ import { sum } from "./verdicts.js";
 export const tiles = (...all) =>
 	h(
 		"ul.tiles",
-		all.map(({ name, value, note, href, values, colour }) =>
-			h(
-				"li",
+		all
+			.filter(Boolean)
+			.map(({ name, value, note, href, values, colour }) =>
 				h(
-					href ? "a" : "div",
-					{ href, "data-row": Boolean(href) },
-					h("span", name),
-					h("b", value),
-					h("small", note),
-					values && spark(values, `${name} over time`, colour),
+					"li",
+					h(
+						href ? "a" : "div",
+						{ href, "data-row": Boolean(href) },
+						h("span", name),
+						h("b", value),
+						h("small", note),
+						values && spark(values, `${name} over time`, colour),
+					),
 				),
 			),
-		),
 	);
 
 /** What waits and runs in `queues` now, and what has ended in the range of `flow`, if that exists. */
@@ -63,6 +65,12 @@ export function flowTiles(queues, flow, { filter = {}, slots }) {
 			href: tasks("processing"),
 			values: flow?.steps.running,
 			colour: "busy",
+		},
+		depth("blocked") > 0 && {
+			name: "Blocked",
+			value: compact(depth("blocked")),
+			note: "wait for steps",
+			href: to(["workflows"], filter),
 		},
 		ended("Completed", "completed", "good"),
 		{ ...ended("Failed for good", "failed", "bad"), href: to(["failures"], filter) },

@@ -8,6 +8,7 @@ const PATHS = {
 	logo: `${circle(8, 4, 2)}${circle(3.5, 11.5, 2)}${circle(12.5, 11.5, 2)}M7 5.8l-2.5 4M9 5.8l2.5 4M5.5 11.5h5`,
 	overview: "M1.5 8.5h3l2-5.5 3 10 2-4.5h3",
 	tasks: "M2 4h1M6 4h8M2 8h1M6 8h8M2 12h1M6 12h8",
+	workflows: `${circle(3.5, 8, 1.8)}${circle(12.5, 3.8, 1.8)}${circle(12.5, 12.2, 1.8)}M5.3 8H8M10.7 3.8H8v8.4h2.7`,
 	types: "M5 4.5 1.5 8 5 11.5M11 4.5 14.5 8 11 11.5M9 3 7 13",
 	tenants: `${circle(8, 5, 2.6)}M2.5 14c.5-5 10.5-5 11 0`,
 	warning: "M8 2 14.5 13.5h-13zM8 6.5v3M8 11.5v.1",

@@ -18,6 +18,12 @@ const ACTIONS = {
 		past: "cancelled",
 		detail: "Workers are asked to stop the running tasks. Workflows may first undo their work.",
 	},
+	wake: {
+		verb: "Wake",
+		past: "woken",
+		detail:
+			"Each replays, so that new code can wait for something else. Otherwise it blocks again.",
+	},
 	delete: {
 		verb: "Delete",
 		request: (id) => ["POST", `tasks/${id}/delete`],
@@ -60,7 +66,7 @@ function confirmed(action, count) {
 		question: `${verb}?`,
 		detail: ACTIONS[action].detail,
 		verb,
-		isDangerous: action !== "retry",
+		isDangerous: ["cancel", "delete"].includes(action),
 	});
 }
 

@@ -9,6 +9,7 @@ import { to } from "./route.js";
 export const PAGES = [
 	{ name: "Overview", path: "", key: "o", sign: "overview" },
 	{ name: "Tasks", path: "tasks", key: "t" },
+	{ name: "Workflows", path: "workflows", key: "b" },
 	{ name: "Task types", path: "types", key: "y" },
 	{ name: "Tenants", path: "tenants", key: "e" },
 	{ name: "Failures", path: "failures", key: "f", sign: "warning" },

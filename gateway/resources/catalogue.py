@@ -23,6 +23,7 @@ from quorate.gateway.resources import (
     tasks,
     topics,
     uploads,
+    waits,
     workers,
 )
 from quorate.gateway.routing.resource import CALL, Route
@@ -33,6 +34,7 @@ RESOURCES = (
     tasks.resource,
     retries.resource,
     searches.resource,
+    waits.resource,
     attempts.resource,
     steps.resource,
     output.resource,

@@ -38,6 +38,7 @@ from quorate.gateway import time_slices, types
 from quorate.gateway.access.roles import OPERATE, READ
 from quorate.gateway.resources import workers
 from quorate.gateway.resources.operations import started
+from quorate.gateway.resources.tasks import FORCE
 from quorate.gateway.responses.steps import check_signal_name
 from quorate.gateway.responses.tasks import shown_task, tasks_fitting
 from quorate.gateway.routing.calls import BodyParser, Call
@@ -236,14 +237,20 @@ def _filter_of(members: Members) -> TaskFilter:
 # Lists.
 
 PAGING = queries.paging_by_number("t", limit=queries.LIST_LIMIT)
-_TASKS_QUERY = queries.query_shape(*PARAMETERS, *PAGING.fields)
+CHILDREN = Field(
+    "children",
+    FORCE.check,
+    "`false` leaves out the children of other tasks.",
+)
+_TASKS_QUERY = queries.query_shape(*PARAMETERS, CHILDREN, *PAGING.fields)
 _FAILURES_QUERY = queries.query_shape(*WITHOUT_STATUS, queries.LIMIT, *queries.FRESHNESS)
 
 
 def _listing_of(query: Mapping[str, object]) -> tuple[ListTasks, Reading]:
     members = problems.parse(_TASKS_QUERY, _parameters(query))
     limit, cursor, reading = PAGING.request_of(members)
-    return ListTasks(_filter_of(members), limit, cursor), reading
+    skips = members.get(CHILDREN, None) is False
+    return ListTasks(_filter_of(members), limit, cursor, skips_children=skips), reading
 
 
 LISTING = QueryParser(_TASKS_QUERY, _listing_of)
@@ -270,7 +277,7 @@ async def list_failures(call: Call, members: Members) -> Reply[types.Failures]:
     limit, reading = queries.limit_of(members), queries.reading_of(members)
     until_ms = (wall_ms() // FAILURE_STEP_MS + 1) * FAILURE_STEP_MS
     query = ListFailures(_filter_of(members)._replace(status=TaskStatus.FAILED), until_ms=until_ms)
-    until = _end_of_search()
+    until = end_of_search()
     answered = await call.service.read(query, reading)
     groups: dict[tuple[str, str], FailureGroup] = {}
     others = 0
@@ -286,7 +293,7 @@ async def list_failures(call: Call, members: Members) -> Reply[types.Failures]:
         if answered.value.next is None:
             break
         query = replace(query, cursor=answered.value.next)
-        answered = await _next(call.service, query, answered.index, until)
+        answered = await next_step(call.service, query, answered.index, until)
     failures = [_shown_group(group) for group in groups.values()]
     listed: types.Failures = {
         "failures": failures,
@@ -339,7 +346,7 @@ async def _found(service: Service, query: ListTasks, reading: Reading) -> Answer
     tasks, following = answered.value
     while following is not None and len(tasks) < query.limit and _is_before(until):
         more = replace(query, limit=query.limit - len(tasks), cursor=following)
-        answered = await _next(service, more, answered.index, until + SEARCH_SECONDS)
+        answered = await next_step(service, more, answered.index, until + SEARCH_SECONDS)
         found = answered.value.tasks
         fitting = tasks_fitting((*tasks, *found), ANSWER_BYTES_MAX) if found else len(tasks)
         if fitting < len(tasks) + len(found):
@@ -485,12 +492,12 @@ async def _act(call: Call, action: _Action) -> Reply[types.TaskActionStarted]:
 
 
 async def _count(service: Service, query: CountTasks) -> Reply[types.Matching]:
-    until = _end_of_search()
+    until = end_of_search()
     answered = await service.read(query, FRESH)
     matching = answered.value.matching
     while answered.value.next is not None:
         query = replace(query, cursor=answered.value.next)
-        answered = await _next(service, query, answered.index, until)
+        answered = await next_step(service, query, answered.index, until)
         matching += answered.value.matching
     return Reply({"matching": matching}, headers=read_headers(answered))
 
@@ -498,7 +505,7 @@ async def _count(service: Service, query: CountTasks) -> Reply[types.Matching]:
 # The steps of a search.
 
 
-async def _next(service: Service, query: Query[A], index: int, until: float) -> Answered[A]:
+async def next_step(service: Service, query: Query[A], index: int, until: float) -> Answered[A]:
     """Run the next step of a search, then pause for as long as the step took.
 
     Raises:
@@ -517,7 +524,8 @@ async def _next(service: Service, query: Query[A], index: int, until: float) -> 
     return answered
 
 
-def _end_of_search() -> float:
+def end_of_search() -> float:
+    """The loop time by which a search that begins now must have ended."""
     return asyncio.get_running_loop().time() + SEARCH_SECONDS
 
 

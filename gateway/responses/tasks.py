@@ -108,6 +108,10 @@ def _optional_fields(view: TaskView) -> types.OptionalTaskFields:
         shown["data_bytes"] = view.payload_bytes
     if view.result_bytes:
         shown["result_bytes"] = view.result_bytes
+    if view.blocked_until_ms is not None:
+        shown["blocked_until"] = timestamps.written(view.blocked_until_ms)
+    if view.children:
+        shown["children"] = view.children
     if view.has_lost_bodies:
         shown["body_unavailable"] = True
     return shown

@@ -107,6 +107,7 @@ class Service:
     measures: Measures = field(default_factory=Measures)
     notifier: Notifier = field(default_factory=Notifier)
     costly_answers: CostlyAnswers = field(default_factory=CostlyAnswers)
+    counted_waits: CostlyAnswers = field(default_factory=CostlyAnswers)  # These take longer.
     lingering: Lingering = field(default_factory=Lingering)
     readers: Readers = field(default_factory=Readers)
     peers: set[Peer] = field(default_factory=set)

@@ -49,6 +49,8 @@ from quorate.gateway.types.searches import (
     Started,
     TaskActionStarted,
     TaskPage,
+    WaitGroup,
+    Waits,
 )
 from quorate.gateway.types.settings import (
     CatchUp,
@@ -184,6 +186,6 @@ __all__ = [
     "TaskStatus", "TaskWithReceipt", "TenantFigures", "TenantStatistics", "ThroughputSeries",
     "Time", "Timeline", "TokenRole", "Totals", "Trouble", "TroubleKind", "TypeChanges",
     "TypeFigures", "TypeStatistics", "UnknownLimit", "Upload", "Verdict", "Version",
-    "VersionChange", "VersionFigures", "WaitingFor", "Window", "Worker", "WorkerPage",
-    "WorkerStatus",
+    "VersionChange", "VersionFigures", "WaitGroup", "WaitingFor", "Waits", "Window", "Worker",
+    "WorkerPage", "WorkerStatus",
 ]  # fmt: skip

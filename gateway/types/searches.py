@@ -1,4 +1,4 @@
-"""Lists of tasks, groups of failures, and operations on many tasks."""
+"""Lists of tasks, groups of failures and of waits, and operations on many tasks."""
 
 from typing import Annotated, Literal, NotRequired, TypedDict
 
@@ -34,6 +34,25 @@ class Failures(TypedDict):
     others: Annotated[Count, "Number of failed tasks in the groups cut off by `limit`."]
     until: Annotated[Time, "End of the last interval in `steps`."]
     step_seconds: Count
+
+
+class WaitGroup(TypedDict):
+    type: str
+    kind: Literal["signal", "sleep", "child", "function", "dependency"]
+    step: Annotated[str, "The name of the step or the signal, without its number."]
+    varies: Annotated[bool, "Whether the names differ. `…` then replaces words with digits."]
+    count: Count
+    first_at: Annotated[Time, "Since when the task `first_task_id` waits, which is the longest."]
+    last_at: Time
+    first_task_id: Id
+    until: Annotated[Time | None, "The earliest `blocked_until` of these tasks."]
+
+
+class Waits(TypedDict):
+    waits: list[WaitGroup]
+    count: Count
+    others: Annotated[Count, "Number of blocked tasks in the groups cut off by `limit`."]
+    counted_at: Time
 
 
 class DeadLetterPage(TypedDict):

@@ -96,6 +96,10 @@ class OptionalTaskFields(TypedDict):
     replay: NotRequired[Annotated[Count, "Only for a workflow: the version of its replays."]]
     data_bytes: NotRequired[LargeSize]
     result_bytes: NotRequired[LargeSize]
+    blocked_until: NotRequired[
+        Annotated[Time, "When a sleep, a timeout or a backoff in `blocked_on` ends the wait."]
+    ]
+    children: NotRequired[Annotated[Count, "Set if some of its steps are children: how many."]]
     body_unavailable: NotRequired[
         Annotated[Literal[True], "Only in lists: values that could not be read are shown as null."]
     ]

@@ -1,9 +1,10 @@
-"""`quorate signal`, and the steps and the tree that `quorate task` shows."""
+"""`quorate workflows` and `signal`, and the steps and the tree that `quorate task` shows."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
+from typing import Any
 
 import click
 
@@ -19,7 +20,42 @@ from quorate.node.terminal import echo
 STEP_COLUMNS = ("name", "kind", "status", "created_at", "finished_at", "task_id", "detail")
 STEP_LEAST_FIRST = ("created_at", "task_id", "kind", "finished_at")
 TREE_COLUMNS = ("step", "type", "status", "id", "detail")
+WAIT_COLUMNS = ("type", "kind", "step", "count", "first_at", "until", "first_task_id")
 DETAIL_CHARACTERS_MAX = 100
+
+
+@click.command("workflows")
+@click.option("--queue", help="Only tasks in this queue.")
+@click.option("--type", help="Only tasks of this type.")
+@click.option(
+    "--limit",
+    type=click.IntRange(1, 1_000),
+    default=100,
+    show_default=True,
+    help="List this many of the largest groups.",
+)
+@client_options
+def list_waits(*, url: str, patience: float, wants_json: bool, **selection: Any) -> int:
+    """Count the blocked tasks of each type by the step at which they wait.
+
+    The task `first_task_id` has waited longest, since `first_at`. The next of the waits ends by
+    itself at `until`.
+    """
+
+    async def work(client: Client) -> int:
+        answer = await client.waits(**selection)
+        least_first = ("first_task_id", "until")
+        if answer["waits"] or wants_json:
+            print_table(
+                answer["waits"], WAIT_COLUMNS, least_first=least_first, wants_json=wants_json
+            )
+        else:
+            echo("no workflow is blocked")
+        if answer["others"]:
+            echo(f"quorate: {answer['others']:,} more wait elsewhere; raise --limit", err=True)
+        return 0
+
+    return with_client(url, patience, work)
 
 
 @click.command("signal")

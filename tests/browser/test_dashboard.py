@@ -32,7 +32,7 @@ pytestmark = pytest.mark.skipif(
 )
 
 PAGES = (
-    *("", "queues", "failures", "tasks", "types", "tenants", "schedules"),
+    *("", "queues", "failures", "tasks", "types", "tenants", "schedules", "workflows"),
     *("workers", "cluster", "log", "chaos", "limits", "store", "topics", "maintenance"),
 )
 SCHEMES: tuple[Literal["light", "dark"], ...] = ("light", "dark")

@@ -29,7 +29,7 @@ class Guarded(NamedTuple):
 
 @pytest.fixture(scope="module")
 def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Guarded]:
-    tokens = {role: new_token() for role in ("read", "operate", "submit")}
+    tokens = {role: new_token() for role in ("read", "operate", "submit", "admin")}
     path = tmp_path_factory.mktemp("tokens") / "tokens.toml"
     path.write_text(
         "\n".join(

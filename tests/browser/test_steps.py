@@ -72,13 +72,13 @@ def test_open_steps_fit_and_stay_text(visit, quorate_cluster, order, scheme, wid
 def test_the_keyboard_signals_cancels_and_retries(visit, quorate_cluster, client, order):
     opened = visit(quorate_cluster.url)
     tab = opened.open(f"tasks/{order}")
-    expect(tab.locator(".why")).to_have_text("The task waits for the signal 'ok?/'.")
+    expect(tab.locator(".why")).to_have_text("It waits for the signal ok?/.")
 
     def press(*keys):
         for key in keys:
             tab.keyboard.press(key)
 
-    tab.get_by_role("button", name="Signal", exact=True).press("Enter")
+    tab.get_by_role("button", name="Send ok?/", exact=True).press("Enter")
     press("Tab", "y", "Enter", "Backspace")  # The dialog stays open, because y is not JSON.
     tab.keyboard.insert_text("9007199254740993")
     press("Enter")

@@ -27,6 +27,7 @@ if TYPE_CHECKING:
 _COMPLETED: Final = StepStatus.COMPLETED
 _FAILED: Final = StepStatus.FAILED
 _CANCELLED: Final = StepStatus.CANCELLED
+_TASK: Final = StepKind.TASK
 
 
 class StepOutcome(NamedTuple):
@@ -196,6 +197,7 @@ class Steps:
         "cancel_token",
         "cancelled",
         "changes",
+        "children",
         "discarded",
         "ended",
         "epoch",
@@ -229,6 +231,7 @@ class Steps:
         self.open = 0
         self.failed = 0
         self.cancelled = 0
+        self.children = 0
         self.shared = 0  # How many steps have a shared outcome.
         self.size = 0  # What `STEPS_BYTES_MAX` limits before version 5.
         self.weight = 0  # What it limits since then.
@@ -268,6 +271,8 @@ class Steps:
             weight = outcome_weight(step.outcome)
         self.size += sign * (len(step.name) + size)
         self.weight += sign * (len(step.name) + weight)
+        if step.kind is _TASK and not step.is_dependency:
+            self.children += sign
         if step.shared:
             self.shared += sign
         if step.status is OPEN:

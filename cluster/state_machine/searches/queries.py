@@ -36,7 +36,12 @@ from quorate.cluster.state_machine.scope import (
     no_queue,
     of_queue,
 )
-from quorate.cluster.state_machine.searches.waiting import blocked_on, waiting, waits_like_others
+from quorate.cluster.state_machine.searches.waiting import (
+    blocked_on,
+    blocked_until_ms,
+    waiting,
+    waits_like_others,
+)
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import StepStatus
 
@@ -85,6 +90,8 @@ class TaskView(NamedTuple):
     payload_bytes: int | None = None  # The size of a large payload, which is left out.
     result_bytes: int | None = None  # The same for the result.
     warnings: tuple[str, ...] = ()
+    blocked_until_ms: int | None = None
+    children: int = 0  # How many of its steps are children.
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,6 +151,7 @@ class ListTasks(Query[TaskPage]):
     cursor: int | None = None  # The `next` cursor of the previous page.
     namespace: str = DEFAULT_NAMESPACE
     sees: Sees | None = None
+    skips_children: bool = False  # Except those whose parent the reader may be unable to see.
 
 
 def _of_named_queue(query: ListTasks) -> Scope:
@@ -162,7 +170,7 @@ def list_tasks(state: State, query: ListTasks) -> TaskPage:
     found: list[TaskView] = []
     examined = 0
     for look in with_text(search.newest_first(bound), wanted.text, state.read):
-        if look.task is not None:
+        if look.task is not None and not _is_skipped(state, query, look.task):
             if len(found) >= query.limit:
                 return TaskPage(tuple(found), bound)
             found.append(_listed(state, look.task))
@@ -174,6 +182,13 @@ def list_tasks(state: State, query: ListTasks) -> TaskPage:
             is_more = next(rest, None) is not None
             return TaskPage(tuple(found), bound if is_more else None)
     return TaskPage(tuple(found), None)
+
+
+def _is_skipped(state: State, query: ListTasks, task: Task) -> bool:
+    if not (query.skips_children and task.spec.is_child):
+        return False
+    parent = state.task(query.namespace, (task.extras or NO_EXTRAS).parent or "")
+    return query.sees is None or (parent is not None and query.sees(parent.spec.queue))
 
 
 class TaskCount(NamedTuple):
@@ -302,6 +317,8 @@ def task_view(state: State, task: Task) -> TaskView:
         step_counts=None if run.steps is None else run.steps.counts(),
         blocked_on=() if run.steps is None else blocked_on(run.steps),
         warnings=() if run.steps is None else run.steps.warnings,
+        blocked_until_ms=None if run.steps is None else blocked_until_ms(state, run.steps),
+        children=0 if run.steps is None else run.steps.children,
         payload_bytes=payloads.large_size(task.payload),
         result_bytes=payloads.large_size(run.result),
     )

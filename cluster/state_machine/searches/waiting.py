@@ -8,7 +8,7 @@ from typing import NamedTuple
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.flow_control import savers
 from quorate.cluster.state_machine.memory import notification_room
-from quorate.cluster.state_machine.model import BLOCKED, PENDING, RETRYING, TaskStatus
+from quorate.cluster.state_machine.model import BLOCKED, PENDING, RETRYING, TaskStatus, due_ms
 from quorate.cluster.state_machine.records import keys
 from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.ready.worker_groups import WorkerGroup
@@ -78,6 +78,19 @@ def waits_like_others(state: State, task: Task) -> bool:
 def blocked_on(own: Steps) -> tuple[str, ...]:
     """The names of the first steps that a task waits for."""
     return () if own.wait is None else tuple(islice(own.wait.lists, BLOCKED_ON_MAX))
+
+
+def blocked_until_ms(state: State, own: Steps) -> int | None:
+    """The calendar time at which one of the steps in `blocked_on` ends the wait by itself."""
+    if own.wait is None:
+        return None
+    ends, missing = [], own.wait.missing
+    for name, lists in islice(own.wait.lists.items(), BLOCKED_ON_MAX):
+        step = own.by_name.get(name)
+        # A sleep or a backoff, which is the last step of a list.
+        if step is not None and step.task_id is None and missing[lists[0]] == 1:
+            ends.append(due_ms(step.order) + (0 if step.is_dated else state.calendar_offset_ms))
+    return min(ends, default=None)
 
 
 def _telling_groups(state: State, spec: SharedSpec) -> list[WorkerGroup]:

@@ -38,7 +38,7 @@ def _counts(task: Task, own: Steps) -> Iterator[str]:
     for step in own.by_name.values():
         expected.count(step, 1)
         changes[step.added] = changes[step.changed] = step
-    counted = attrgetter("open", "failed", "cancelled", "shared", "size", "weight")
+    counted = attrgetter("open", "failed", "cancelled", "children", "shared", "size", "weight")
     if counted(own) != counted(expected) or own.memory != sizes.steps_bytes(own):
         yield f"task {task.id}: the counts of its steps are wrong"
     if changes != dict(enumerate(own.changes, start=1)):

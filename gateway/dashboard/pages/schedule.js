@@ -77,7 +77,7 @@ function reasons(one) {
 	const { paused, note, next, queued, backlog, last, overlap, missed, skipped } = one;
 	return [
 		paused &&
-			`It is paused${note ? ` (${brief(note, 300)})` : ""}. It submits no tasks until you resume it.`,
+			`It is paused${note ? ` (${brief(note, 300)})` : ""}. It submits no tasks until it is resumed.`,
 		!paused && !next.length && "It has no further due times.",
 		since(next[0]) > one.jitter + LATE_SECONDS &&
 			"It is due, but gets no task: there is no leader, or the memory for tasks is full.",

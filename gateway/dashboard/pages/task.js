@@ -1,5 +1,6 @@
 // One task: why it does not run, its data, its result, its steps, and every attempt.
 
+import { may } from "../access.js";
 import { get, part, read } from "../api.js";
 import { h } from "../dom.js";
 import { brief, counted, duration, since, time } from "../format.js";
@@ -32,7 +33,7 @@ import {
 	undoingFrom,
 } from "./steps.js";
 import { actions, canRetry, retryFrom } from "./task_actions.js";
-import { dataOf, progressBar, reasonOf, took } from "./task_table.js";
+import { dataOf, progressBar, reasonOf, took, waitOf } from "./task_table.js";
 import { valueBlock } from "./values.js";
 
 const COLUMNS = {
@@ -85,10 +86,11 @@ export const task = {
 	},
 
 	view({ one, events, output, logs, queue, tree, relatives, path, workers }, _route, draw) {
-		const retry = canRetry(one) && ((name) => retryFrom(one, name, undoingFrom(tree, name)));
+		const mayRetry = canRetry(one) && may("operate");
+		const retry = mayRetry && ((name) => retryFrom(one, name, undoingFrom(tree, name)));
 		const step = one.status === "failed" && failedStep(tree);
 		const undoing = step && undoingFrom(tree, step.name);
-		const hasRetry = canRetry(one) && !(step && isOnlyStepLeft(step, tree));
+		const hasRetry = mayRetry && !(step && isOnlyStepLeft(step, tree));
 		const failing = [...tree.steps.values()].find((each) => each.until && each.failed_attempts);
 		const isLive = one.status === "processing";
 		return [
@@ -285,7 +287,7 @@ function why(one, queue, workers) {
 					`${counted(others, "other task waits", "other tasks wait")} in its queue.`,
 			];
 		case "blocked":
-			return ["T", reasonOf({ waiting_detail: one.waiting_detail.slice(1) }), "."];
+			return ["It ", waitOf(one), "."];
 		case "scheduled":
 			return ["It is not due yet. It runs at ", tried(one.run_at)];
 		case "retrying":
@@ -308,8 +310,8 @@ function why(one, queue, workers) {
 					" handles the failure, or can be retried.",
 				];
 			return hasLostWorkers(one)
-				? "It failed, because it seems to kill its workers. Look for a crash or a lack of memory in its handler before you retry it."
-				: "It failed, and is not retried unless you ask for it.";
+				? "It failed, because it seems to kill its workers. Look for a crash or a lack of memory in its handler."
+				: `It failed, and is not retried${may("operate") ? " unless you ask for it" : ""}.`;
 		case "expired":
 			return `It waited for more than ${duration(one.ttl)}, which is its limit, so it will not run.`;
 		default:

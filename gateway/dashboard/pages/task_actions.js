@@ -1,8 +1,9 @@
-// The buttons of a task's page: retry, run again, signal and cancel.
+// The buttons of a task's page: retry, run again, signal, wake and cancel.
 
 import { change, part, read, readWhole } from "../api.js";
 import { act, agreed, ask, tell } from "../ask.js";
-import { actionButton, DANGER, OPEN } from "../parts.js";
+import { brief } from "../format.js";
+import { actionButton, DANGER, OPEN, rowButton } from "../parts.js";
 import { given, go } from "../route.js";
 
 /** Only its parent can run a child again. */
@@ -20,13 +21,17 @@ export const actions = (one, { hasRetry }) => [
 ];
 
 function changes(one) {
+	const name = awaited(one);
 	return (
 		OPEN.includes(one.status) && [
 			one.step_counts &&
-				actionButton("Signal", () => signal(one), {
+				actionButton(name ? `Send ${brief(name, 24)}` : "Signal", () => signal(one, name), {
 					role: "submit",
-					class: awaited(one) && "main",
+					class: name && "main",
 				}),
+			one.status === "blocked" &&
+				!one.blocked_on[0].startsWith("dependency:") &&
+				actionButton("Wake", () => wake(one), { title: "Replay it, for example with new code" }),
 			!one.cancel_requested && actionButton("Cancel", () => cancel(one)),
 			(one.cancel_requested || isWorkflow(one)) &&
 				actionButton("Cancel by force", () => force(one), DANGER),
@@ -76,7 +81,8 @@ const path = (one) => `tasks/${part(one.id)}`;
 /** A task that has never run may have steps too: its dependencies, and early signals. */
 const isWorkflow = (one) => one.deliveries > 0 && Boolean(one.step_counts);
 
-const awaited = (one) =>
+/** The name of the first signal that the task waits for. */
+export const awaited = (one) =>
 	one.blocked_on.map((name) => /^signal:([^#]+)/.exec(name)?.[1]).find(Boolean);
 
 /** Cancelling a workflow runs its compensation, so a retry and a cancellation are no opposites. */
@@ -116,12 +122,19 @@ const force = (one) =>
 		done: "The task is cancelled.",
 	});
 
-const signal = (one) =>
+const wake = (one) => act(() => change("POST", `${path(one)}/wake`), "The task replays.");
+
+export const sendButton = (one, name) =>
+	rowButton("Send", `${brief(name, 60)} to …${one.id.slice(-6)}`, () => signal(one, name), {
+		role: "submit",
+	});
+
+const signal = (one, usual) =>
 	ask({
 		question: "Send a signal",
 		detail: "The task keeps the signal until its handler asks for it.",
 		fields: [
-			["name", "Name", "approved", true, awaited(one)],
+			["name", "Name", "approved", true, usual],
 			["data", "Data, as JSON", "null", false, null, mistakeInJson],
 		],
 		// The data is sent as it was typed, because parsing would round large numbers.

@@ -1,8 +1,21 @@
 // A table of tasks. Each row says what matters in its status: the error, the reason or the progress.
 
 import { h } from "../dom.js";
-import { age, brief, bytes, duration, number, percent, relative, since } from "../format.js";
-import { link, none, rowLink, status, table, wordFor } from "../parts.js";
+import {
+	age,
+	brief,
+	bytes,
+	counted,
+	duration,
+	number,
+	percent,
+	relative,
+	since,
+	time,
+} from "../format.js";
+import { icon } from "../icons.js";
+import { button, link, none, rowLink, status, table, wordFor } from "../parts.js";
+import { awaited, sendButton } from "./task_actions.js";
 
 const COLUMNS = {
 	Status: "state",
@@ -14,8 +27,11 @@ const COLUMNS = {
 	Submitted: "n",
 };
 
-/** With a `selection`, each row has a check box. `chosen` is the set of the selected ids. */
-export function taskTable(tasks, selection) {
+/**
+ * With a `selection`, each row has a check box. `chosen` is the set of the selected ids.
+ * With `folding`, the children of a task can be shown below it: `below` has those of the open ones.
+ */
+export function taskTable(tasks, selection, folding) {
 	const box = (label, meant) =>
 		h("input", {
 			type: "checkbox",
@@ -26,16 +42,35 @@ export function taskTable(tasks, selection) {
 				selection.draw();
 			},
 		});
-	const rows = tasks.map((task) => ({
-		key: task.id,
-		class: selection?.chosen.has(task.id) && "chosen",
-		cells: selection ? [box(`Select ${task.id}`, [task]), ...cells(task)] : cells(task),
-	}));
+	const rowsOf = (task, depth) => {
+		const children = folding?.below.get(task.id) ?? [];
+		const row = (key, first, others) => ({
+			key,
+			style: { "--depth": depth + (key !== task.id) },
+			class: selection?.chosen.has(key) && "chosen",
+			cells: selection ? [first, ...others] : others,
+		});
+		const rest = link(["tasks"], `All ${number(task.children)} children`, { parent: task.id });
+		return [
+			row(task.id, selection && box(`Select ${task.id}`, [task]), cells(task, folding)),
+			...children.flatMap((child) => rowsOf(child, depth + 1)),
+			...(children.length > 0 && children.length < task.children
+				? [row(`rest of ${task.id}`, "", ["", rest, "", "", "", "", ""])]
+				: []),
+		];
+	};
+	const rows = tasks.flatMap((task) => rowsOf(task, 0));
 	const columns = selection ? { "": "check", ...COLUMNS } : COLUMNS;
 	return table("Tasks", columns, rows, (head) => !head && box("Select all on this page", tasks));
 }
 
-const cells = (task) => [
+const toggle = ({ id, children }, { below, turn }) =>
+	button([icon("next"), counted(children, "child", "children")], () => turn(id), {
+		class: "toggle",
+		"aria-expanded": String(below.has(id)),
+	});
+
+const cells = (task, folding) => [
 	status(task.status),
 	[
 		h(
@@ -50,6 +85,7 @@ const cells = (task) => [
 			h("code.detail", task.data_bytes ? bytes(task.data_bytes) : brief(dataOf(task) ?? "", 160)),
 		),
 		h("div.detail", detail(task)),
+		folding && task.children > 0 && toggle(task, folding),
 	],
 	task.tenant ? link(["tenants", task.tenant], task.tenant) : none(),
 	link(["queues", task.queue], task.queue),
@@ -59,10 +95,23 @@ const cells = (task) => [
 ];
 
 function detail(task) {
+	if (task.status === "blocked")
+		return h("span.reason", waitOf(task), " ", awaited(task) && sendButton(task, awaited(task)));
 	if (task.waiting_detail) return h("span.reason", reasonOf(task));
 	if (task.status === "scheduled") return `due ${relative(since(task.run_at))}`;
 	if (task.error && task.status !== "completed") return h("span.bad", brief(task.error, 160));
 	return task.status === "processing" && progressBar(task.last_progress);
+}
+
+/** What a blocked task waits for, such as `waits for the signal approval until 12:00:00`. */
+export function waitOf(task) {
+	const others = task.blocked_on.filter((name) => !/^(timeout|timer):/.test(name));
+	const signal = others.length === 1 && awaited(task);
+	const text = task.waiting_detail.replace("the task ", "");
+	return [
+		signal ? ["waits for the signal ", h("b", signal)] : reasonOf({ waiting_detail: text }),
+		task.blocked_until && [" until ", time(task.blocked_until)],
+	];
 }
 
 /** Why a task waits, with a link to each task that the reason names. */

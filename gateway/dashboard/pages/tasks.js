@@ -28,6 +28,7 @@ import { canRetry } from "./task_actions.js";
 import { taskTable } from "./task_table.js";
 
 const ROWS = 50;
+const CHILDREN = 10; // For each task whose children the user has opened.
 // After this time, the page shows what was found, and a link that continues the search.
 const SEARCH_MS = 3_000;
 const SEARCH_EVERY_MS = 60_000; // A text search is expensive, because it examines all tasks.
@@ -48,17 +49,26 @@ export const tasks = {
 			matchMedia("(hover: hover)").matches && document.querySelector("td.check:hover");
 		const isHeld = () => held === before && (held.chosen.size > 0 || isAiming());
 		// Only queues know their counts. For other filters, the node would have to examine all tasks.
-		const isCounted = Object.keys(query).every((name) => /^(status|queue|cursor)$/.test(name));
+		const isCounted = Object.keys(query).every((name) =>
+			/^(status|queue|cursor|children)$/.test(name),
+		);
 		const [page, counts] = await Promise.all([
 			isHeld() ? held : find(query),
 			isCounted && read("queues"),
 		]);
 		const queues =
 			counts && !counts.next && counts.queues.filter(({ name }) => name === (query.queue ?? name));
-		return { ...(isHeld() ? held : page), address, queues, chosen: held.chosen };
+		const { opened = new Set(), chosen } = held;
+		const below = isHeld() && held.below ? held.below : await childrenOf(page.found, opened);
+		return { ...(isHeld() ? held : page), address, queues, chosen, opened, below };
 	},
 
-	view({ found, next, queues, chosen }, { query }, draw) {
+	view({ found, next, queues, chosen, opened, below }, { query }, draw) {
+		const turn = (id) => {
+			if (!opened.delete(id)) opened.add(id);
+			chosen.clear(); // The list must be updated.
+			document.dispatchEvent(new Event("changed"));
+		};
 		const isFiltered = Object.values(filters(query)).some(Boolean);
 		return [
 			titled(
@@ -68,20 +78,25 @@ export const tasks = {
 			statusTabs(filters(query), queues, query.status ?? ""),
 			form(query),
 			found.length
-				? taskTable(found, may("operate") ? { chosen, draw } : null)
+				? taskTable(
+						found,
+						may("operate") ? { chosen, draw } : null,
+						isFolded(query) ? { below, turn } : null,
+					)
 				: nothing(isFiltered, next),
 			h(
 				"p.pages",
-				query.cursor && link(["tasks"], "Newest", filters(query)),
+				query.cursor && link(["tasks"], "Newest", { ...query, cursor: null }),
 				query.cursor && previousPage(),
 				next &&
 					nextPage(
 						["tasks"],
-						{ ...filters(query), cursor: next },
+						{ ...query, cursor: next },
 						found.length ? "Older →" : "Continue the search →",
 					),
+				isFolded(query) && link(["tasks"], "List children too", { children: "true" }),
 			),
-			chosen.size > 0 && selected(found, chosen, draw),
+			chosen.size > 0 && selected([...found, ...[...below.values()].flat()], chosen, draw),
 		];
 	},
 };
@@ -91,12 +106,27 @@ async function find(query) {
 	let cursor = query.cursor;
 	const until = performance.now() + SEARCH_MS;
 	do {
-		const page = await read("tasks", { ...filters(query), cursor, limit: ROWS - found.length });
+		const wanted = isFolded(query) ? { children: "false" } : filters(query);
+		const page = await read("tasks", { ...wanted, cursor, limit: ROWS - found.length });
 		found.push(...page.tasks);
 		cursor = page.next;
 	} while (cursor && found.length < ROWS && performance.now() < until);
 	return { found, next: cursor };
 }
+
+/** The newest children of the `opened` tasks, and of their opened children, by the parent's id. */
+async function childrenOf(tasks, opened, below = new Map()) {
+	const load = async ({ id, children, created_at: created }) => {
+		const limit = Math.min(children, CHILDREN);
+		const page = await read("tasks", { parent: id, created_after: created, limit });
+		await childrenOf(page.tasks, opened, below.set(id, page.tasks));
+	};
+	await Promise.all(tasks.filter(({ id, children }) => children && opened.has(id)).map(load));
+	return below;
+}
+
+/** A filter finds children like any other task. */
+const isFolded = (query) => !query.children && !Object.values(filters(query)).some(Boolean);
 
 /** A link to the tasks of each status, with their number if the `queues` are given. */
 export function statusTabs(filter, queues, current) {
@@ -141,7 +171,7 @@ const isSearch = (query) =>
 		/^((text|error|origin|parent|signal)$|meta\.|created_|finished_|code_)/.test(name),
 	);
 
-const filters = ({ cursor, ...query }) => query;
+const filters = ({ cursor, children, ...query }) => query;
 
 /** The actions on all matching tasks, including the tasks on other pages. */
 function all(query) {
@@ -153,6 +183,7 @@ function all(query) {
 		{ role: "group", "aria-label": "All tasks that match" },
 		h("span.hint", "All that match:"),
 		(!state || (isOver && state !== "completed")) && actionButton("Retry", run("retry")),
+		state === "blocked" && actionButton("Wake", run("wake")),
 		!isOver && actionButton("Cancel", run("cancel")),
 		state !== "processing" && actionButton("Delete", run("delete"), DANGER),
 	);

@@ -78,6 +78,7 @@ async def use_a_worker(client):
     await client.worker(worker)
     await client.suspend(*run, [["signal:go#1"]])
     await client.task(task)
+    await client.waits()
     await client.signal(task, "go", id="once")
     await client.signal(task, "go", id="once")
     await client.steps(task)

@@ -187,3 +187,20 @@ def test_blocked_workflows_are_woken_by_id_and_by_filters(run, client, ids):
     run("wake", "--signal", "ok")
 
     assert client.task(ids.order)["status"] == "pending"
+
+
+@pytest.mark.usefixtures("ids")
+def test_blocked_workflows_are_counted_by_type_and_step(run):
+    assert sorted(row[:4] for row in cells(run("workflows"))) == [
+        ["order", "signal", "ok", "1"],
+        ["ship", "child", "label", "1"],
+    ]
+    assert "1 more wait elsewhere" in run("workflows", "--limit", "1").stderr
+    assert run("workflows", "--type", "none").stdout == "no workflow is blocked\n"
+
+
+@pytest.mark.usefixtures("ids")
+def test_a_list_can_leave_out_children(client):
+    listed = [(each["type"], each.get("children")) for each in client.tasks(children=False)]
+
+    assert listed == [("order", 2), ("quote", None)]

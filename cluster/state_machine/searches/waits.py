@@ -1,0 +1,171 @@
+"""The query that groups blocked tasks by their type and the step at which they wait.
+
+Like the queries in `queries.py`, it examines a limited number of tasks and returns a cursor. The
+state keeps no index for it.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Mapping
+from dataclasses import dataclass
+from itertools import islice
+from types import MappingProxyType
+from typing import Final, Literal, NamedTuple
+
+from quorate.cluster.state_machine import calendar
+from quorate.cluster.state_machine.model import BLOCKED
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
+from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query, Sees
+from quorate.cluster.state_machine.records.error_patterns import pattern_of
+from quorate.cluster.state_machine.records.steps import SUPERSEDED, Steps
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.registry import answers
+from quorate.cluster.state_machine.scope import Hides, Scope, UsesQueue
+from quorate.cluster.state_machine.searches.waiting import blocked_on, blocked_until_ms
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.step_values import (
+    DEPENDENCY_PREFIX,
+    PATCH_PREFIX,
+    SIGNAL_PREFIX,
+    TIMER_PREFIX,
+    StepKind,
+)
+
+WaitKind = Literal["signal", "sleep", "child", "function", "dependency"]
+
+_WORK: Final = 10  # For each blocked task, relative to checking one task against a simple filter.
+_CHANGES_MAX: Final = 20  # How many of a task's newest steps may tell since when it waits.
+_DEADLINES: Final = ("timeout:", TIMER_PREFIX)
+_SIGNAL: Final = StepKind.SIGNAL  # Looking up an enum member is slow in Python 3.11.
+_KINDS: Final[Mapping[StepKind, WaitKind]] = MappingProxyType(
+    {
+        _SIGNAL: "signal",
+        StepKind.SLEEP: "sleep",
+        StepKind.TASK: "child",
+        StepKind.FUNCTION: "function",
+    }
+)
+
+_Key = tuple[str, StepKind, str]  # A type, and the kind and the name of a step, without its number.
+_Found = tuple[int, str, int | None]  # Since when a task waits, its id, and until when.
+
+
+class WaitGroup(NamedTuple):
+    """Blocked tasks of one type whose steps have similar names. Times are calendar time."""
+
+    type: str
+    kind: WaitKind
+    pattern: str  # Of the step's name: see `error_patterns.py`.
+    step: str | None  # Its name without the number, if that is the same for all these tasks.
+    tasks: int
+    first_ms: int  # Since when the task `task_id` waits, which is the longest.
+    last_ms: int
+    task_id: str
+    until_ms: int | None  # When the next of these waits ends by itself.
+
+
+class Waits(NamedTuple):
+    """The examined tasks in groups, and the cursor to continue from."""
+
+    groups: tuple[WaitGroup, ...]
+    next: int | None
+
+
+@dataclass(frozen=True, slots=True)
+class ListWaits(Query[Waits]):
+    """The blocked tasks in groups. Each task is in one, that of the first step that it awaits."""
+
+    queue: str | None = None
+    type: str | None = None
+    cursor: int | None = None  # The `next` cursor of the previous answer.
+    namespace: str = DEFAULT_NAMESPACE
+    sees: Sees | None = None
+
+
+def _scope(query: ListWaits) -> Scope:
+    return () if query.queue is None else (UsesQueue(query.queue),)
+
+
+@answers(ListWaits, scope=_scope, hides=Hides.RECORDS)
+def list_waits(state: State, query: ListWaits) -> Waits:
+    """Group some blocked tasks, newest first. The cursor is a task number."""
+    bound = state.newest_number + 1 if query.cursor is None else query.cursor
+    listing = state.namespace(query.namespace).listing
+    tasks: list[Task] = []
+    examined, following = 0, None
+    for look in listing.search(bound, TaskFilter(BLOCKED, query.queue, query.type), query.sees):
+        examined += look.examined
+        if look.task is not None:
+            examined += _WORK
+            tasks.append(look.task)
+        if examined >= EXAMINED_MAX:
+            following = look.cursor
+            break
+    groups: dict[tuple[str, ...], WaitGroup] = {}
+    for key, found in _by_step(state, tasks).items():
+        add(groups, _group_of(state, key, found))
+    return Waits(tuple(groups.values()), following)
+
+
+def add(groups: dict[tuple[str, ...], WaitGroup], new: WaitGroup) -> None:
+    """Add *new* to the group with its type, kind and pattern, which are the key."""
+    key = new[:3]
+    old = groups.get(key)
+    if old is not None:
+        longer = new if new.first_ms <= old.first_ms else old
+        new = WaitGroup(
+            *key,
+            old.step if old.step == new.step else None,
+            old.tasks + new.tasks,
+            longer.first_ms,
+            max(old.last_ms, new.last_ms),
+            longer.task_id,
+            min(filter(None, (old.until_ms, new.until_ms)), default=None),
+        )
+    groups[key] = new
+
+
+def _by_step(state: State, tasks: list[Task]) -> dict[_Key, list[_Found]]:
+    """This runs for each blocked task, so it leaves as much as it can to `_group_of`."""
+    found: dict[_Key, list[_Found]] = defaultdict(list)
+    for task in tasks:
+        run = task.run
+        assert run is not None, "a blocked task must have a Run record"
+        own = run.steps
+        assert own is not None, "a blocked task must have steps"
+        names = blocked_on(own)
+        name = names[0]
+        if name.startswith(_DEADLINES):
+            name = next((each for each in names if not each.startswith(_DEADLINES)), name)
+        if (step := own.by_name.get(name)) is not None:
+            kind, since_ms = step.kind, step.created_ms
+        else:  # A wait for a signal is not saved.
+            began_ms = run.started_at_ms if own.restarts else task.run_at_ms
+            kind = _SIGNAL
+            since_ms = _last_progress_ms(own) or max(task.created.wall_ms, began_ms or 0)
+        base = "" if name.startswith(DEPENDENCY_PREFIX) else name.rpartition("#")[0] or name
+        found[task.spec.type, kind, base].append((since_ms, task.id, blocked_until_ms(state, own)))
+    return found
+
+
+def _group_of(state: State, key: _Key, found: list[_Found]) -> WaitGroup:
+    type_, step_kind, base = key
+    kind = _KINDS[step_kind] if base else "dependency"
+    name = base.removeprefix(SIGNAL_PREFIX)
+    (first_ms, task_id, _), last_ms = min(found), max(found)[0]
+    until_ms = min([each[2] for each in found if each[2] is not None], default=None)
+    first_ms, last_ms = calendar.date_ms(state, first_ms), calendar.date_ms(state, last_ms)
+    return WaitGroup(
+        type_, kind, pattern_of(name), name, len(found), first_ms, last_ms, task_id, until_ms
+    )
+
+
+def _last_progress_ms(own: Steps) -> int | None:
+    """When the handler last came further. Being woken for nothing does not count."""
+    for step in islice(reversed(own.changes), _CHANGES_MAX):
+        is_unread = step.kind is _SIGNAL and step.position > (own.seen or 0)
+        if not (is_unread or step is SUPERSEDED or step.name.startswith(PATCH_PREFIX)):
+            return step.finished_ms or step.created_ms
+    return None

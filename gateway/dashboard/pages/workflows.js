@@ -1,0 +1,115 @@
+// Blocked workflows: for each type, how many wait at which step, and for how long.
+
+import { read } from "../api.js";
+import { h } from "../dom.js";
+import { age, brief, counted, number, rough, since, time } from "../format.js";
+import { changeAll } from "../many.js";
+import { empty, link, none, p, removable, rowButton, rowLink, table, titled } from "../parts.js";
+import { given } from "../route.js";
+import { sum } from "../verdicts.js";
+import { sendButton } from "./task_actions.js";
+
+const GROUPS = 500;
+const EVERY_MS = 3_000;
+const PATIENCE_MS = 70_000; // The node gives up a count after a minute.
+const OLD_SECONDS = 5; // From this age on, the page says when the tasks were counted.
+const COLUMNS = {
+	"Type and step": "grow lead",
+	Blocked: "n state",
+	Longest: "n",
+	Shortest: "n wide",
+	"Next deadline": "n",
+	"": "actions",
+};
+const WORDS = {
+	signal: "the signal",
+	sleep: "the sleep",
+	child: "the child",
+	function: "the next attempt of",
+	dependency: "the dependencies",
+};
+
+export const workflows = {
+	title: () => "Workflows",
+	events: () => null,
+	every: () => EVERY_MS,
+	pauseMax: 30_000, // The node examines all blocked tasks.
+	load: ({ query }) =>
+		read("tasks/waits", { queue: query.queue, type: query.type, limit: GROUPS }, PATIENCE_MS),
+
+	view({ waits, others, counted_at: countedAt }, { query }) {
+		const filter = given({ queue: query.queue, type: query.type });
+		const filters = Object.keys(filter).length > 0 && p(removable(["workflows"], filter));
+		if (!waits.length)
+			return [
+				titled("Workflows"),
+				filters,
+				empty(
+					"No workflow is blocked",
+					p("A task is listed here while it waits for a signal, a sleep or other tasks."),
+				),
+			];
+		const byType = [...Map.groupBy(waits, ({ type }) => type).values()];
+		const rows = byType
+			.toSorted((one, other) => tasksIn(other) - tasksIn(one))
+			.flatMap((groups) => [ofType(groups, filter), ...groups.map((one) => ofStep(one, filter))]);
+		return [
+			titled(["Workflows", h("small", `${number(tasksIn(waits) + others)} blocked`)]),
+			filters,
+			table("Workflows", COLUMNS, rows),
+			h(
+				"p.hint",
+				"A workflow counts at the first step that it waits for. ",
+				others > 0 && `${counted(others, "further one waits", "further ones wait")} elsewhere. `,
+				since(countedAt) > OLD_SECONDS && ["They were counted ", age(countedAt), "."],
+			),
+		];
+	},
+};
+
+const tasksIn = (groups) => sum(groups, ({ count }) => count);
+const waited = (began) => rough(Math.max(1, Math.round(since(began))));
+
+function ofType(groups, filter) {
+	const [{ type }] = groups;
+	const blocked = { ...filter, type, status: "blocked" };
+	return {
+		key: type,
+		class: "heading",
+		cells: [
+			h("div.named", rowLink(["tasks"], type, blocked)),
+			number(tasksIn(groups)),
+			"",
+			"",
+			"",
+			groups.some(({ kind }) => kind !== "dependency") &&
+				rowButton("Wake", brief(type, 60), () => changeAll("wake", blocked)),
+		],
+	};
+}
+
+function ofStep(group, filter) {
+	const { type, kind, step, count, first_task_id: id } = group;
+	const signal = kind === "signal" && !group.varies ? step : null;
+	const what = [none(WORDS[kind]), " ", brief(step, 80)];
+	const all = { ...filter, type, status: "blocked", signal };
+	return {
+		key: `${type}\n${kind}\n${step}`,
+		cells: [
+			h(
+				"div.indented",
+				{ style: { "--depth": 1 } },
+				count === 1
+					? rowLink(["tasks", id], what)
+					: signal
+						? rowLink(["tasks"], what, all)
+						: p(what),
+			),
+			number(count),
+			link(["tasks", id], waited(group.first_at)),
+			waited(group.last_at),
+			group.until ? time(group.until) : none(),
+			count === 1 && signal && sendButton({ id }, signal),
+		],
+	};
+}

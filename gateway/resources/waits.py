@@ -1,0 +1,83 @@
+"""`/tasks/waits`: how many blocked tasks wait at which step."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from quorate.cluster.results import Consistency
+from quorate.cluster.state_machine.searches.waits import ListWaits, WaitGroup, add
+from quorate.gateway import types
+from quorate.gateway.access.permits import renewed_caller
+from quorate.gateway.access.roles import READ
+from quorate.gateway.resources.searches import QUEUE, TYPE, end_of_search, next_step
+from quorate.gateway.routing.calls import Call
+from quorate.gateway.routing.resource import OWN_QUEUES, Resource
+from quorate.gateway.schema import queries
+from quorate.gateway.schema.outcomes import read_headers
+from quorate.gateway.schema.queries import Reading
+from quorate.gateway.schema.responses import Reply
+from quorate.gateway.server.service import Service
+from quorate.gateway.validation.fields import Members
+from quorate.gateway.wire import timestamps
+from quorate.gateway.wire.ids import wall_ms
+
+resource = Resource("/tasks")
+
+GROUPS_MAX = 10_000  # While it counts. The tasks of further groups are only summed.
+_QUERY = queries.query_of(lambda members: members, QUEUE, TYPE, queries.LIMIT, *queries.FRESHNESS)
+
+
+@resource.get("/waits", roles=READ, scope=OWN_QUEUES, query=_QUERY)
+async def list_waits(call: Call, members: Members) -> Reply[types.Waits]:
+    """Group blocked tasks by their type and the step at which they wait, largest group first.
+
+    The node examines all blocked tasks. With `consistency=stale`, it reuses a count that took long
+    for up to 30 seconds.
+    """
+    query = ListWaits(members.get(QUEUE, None), members.get(TYPE, None))
+    limit, reading = queries.limit_of(members), queries.reading_of(members)
+    return await call.service.counted_waits.get(
+        (query, limit, reading, renewed_caller()),
+        lambda: _count(call.service, query, limit, reading),
+        may_reuse=reading.consistency is Consistency.STALE,
+    )
+
+
+async def _count(
+    service: Service, query: ListWaits, limit: int, reading: Reading
+) -> Reply[types.Waits]:
+    until, counted_ms = end_of_search(), wall_ms()
+    first = answered = await service.read(query, reading)
+    groups: dict[tuple[str, ...], WaitGroup] = {}
+    blocked = 0
+    while True:
+        for group in answered.value.groups:
+            blocked += group.tasks
+            if len(groups) < GROUPS_MAX or group[:3] in groups:
+                add(groups, group)
+        if answered.value.next is None:
+            break
+        query = replace(query, cursor=answered.value.next)
+        answered = await next_step(service, query, answered.index, until)
+    largest = sorted(groups.values(), key=lambda each: (-each.tasks, each.first_ms))[:limit]
+    listed: types.Waits = {
+        "waits": [_shown(each) for each in largest],
+        "count": len(largest),
+        "others": blocked - sum(each.tasks for each in largest),
+        "counted_at": timestamps.written(counted_ms),
+    }
+    return Reply(listed, headers=read_headers(first, reading))
+
+
+def _shown(group: WaitGroup) -> types.WaitGroup:
+    return {
+        "type": group.type,
+        "kind": group.kind,
+        "step": group.pattern if group.step is None else group.step,
+        "varies": group.step is None,
+        "count": group.tasks,
+        "first_at": timestamps.written(group.first_ms),
+        "last_at": timestamps.written(group.last_ms),
+        "first_task_id": group.task_id,
+        "until": timestamps.written(group.until_ms),
+    }

@@ -1,0 +1,128 @@
+"""Where workflows wait, in a real browser. `QUORATE_TEST_BROWSER=1` runs these tests."""
+
+import itertools
+import os
+from datetime import timedelta
+
+import pytest
+from axe_playwright_python.sync_playwright import Axe
+from playwright.sync_api import expect
+
+from quorate import BlockingClient, task
+from tests.browser.test_login import guarded, log_in
+from tests.browser.visits import HOSTILE, take_picture
+from tests.runs_by_hand import child, run_next
+
+__all__ = ["guarded"]
+
+pytestmark = pytest.mark.skipif(
+    not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
+)
+
+
+@task("expenses.review")
+async def review(context):
+    await context.step("ask", int)
+    return await context.signal("approval", timeout=timedelta(days=2))
+
+
+@pytest.fixture
+def reviews(client, quorate_cluster):
+    """Workflows that wait at steps of several kinds. Returns those that wait for an approval."""
+    for type_, name in ("orders.fulfil", "cool-off"), ("w" * 120, f"{HOSTILE}{'w' * 90}"):
+        client.submit(type_)
+        run_next(client, type_, {"name": f"{name}#1", "sleep": 3_600}, until=[f"{name}#1"])
+    client.submit(HOSTILE)
+    run_next(client, HOSTILE, until=[f"signal:{HOSTILE}#1"])
+    album = client.submit("albums.publish")
+    children = [child(f"resize#{number}", "resize") for number in range(1, 61)]
+    run_next(client, "albums.publish", *children, until=[each["name"] for each in children])
+    client.submit("albums.announce", depends_on=[album])
+    quorate_cluster.serve(review)
+    handles = [review.submit() for _ in range(3)]
+    quorate_cluster.run_until_idle()
+    return handles
+
+
+@pytest.mark.parametrize(
+    ("scheme", "width"),
+    [
+        pytest.param(*look, marks=() if look == ("light", 360) else pytest.mark.integration)
+        for look in itertools.product(("light", "dark"), (360, 1280))
+    ],
+)
+@pytest.mark.usefixtures("reviews")
+def test_waits_and_children_fit_and_stay_text(visit, quorate_cluster, scheme, width):
+    size = {"width": width, "height": 900}
+    opened = visit(quorate_cluster.url, viewport=size, color_scheme=scheme)
+
+    for page, shown in ("", "Blocked"), ("workflows", "the signal <img"), ("tasks", "All 60"):
+        tab = opened.open(page)
+        if page == "tasks":
+            tab.get_by_role("button", name="60 children").click()
+
+        expect(tab.locator("#main")).to_contain_text(shown)
+        take_picture(tab, f"waits-{page}-{width}-{scheme}")
+        assert tab.evaluate("document.documentElement.scrollWidth") <= width
+        assert tab.locator("#main img, #main script").count() == 0
+        assert [(each["id"], each["nodes"]) for each in Axe().run(tab).response["violations"]] == []
+    assert opened.errors == []
+
+
+def test_the_overview_leads_to_an_approval_that_a_button_sends(visit, quorate_cluster, reviews):
+    tab = visit(quorate_cluster.url).open("")
+
+    tab.get_by_role("link", name="Blocked 8").click()
+    deadline = tab.get_by_role("row", name="the signal approval").locator("time")
+    expect(deadline).to_have_attribute("datetime", reviews[0].task()["blocked_until"])
+    tab.get_by_role("link", name="the signal approval").click()
+    expect(tab.locator(".reason").first).to_contain_text("waits for the signal approval until ")
+    tab.get_by_role("button", name=f"Send approval to …{reviews[0].id[-6:]}").click()
+    tab.get_by_label("Data, as JSON").fill("true")
+    tab.get_by_role("dialog").get_by_role("button", name="Send").click()
+
+    assert reviews[0].result(timeout=30) is True
+
+
+@pytest.mark.usefixtures("reviews")
+def test_the_workflows_of_a_type_are_woken(visit, quorate_cluster, client):
+    tab = visit(quorate_cluster.url).open("workflows")
+
+    tab.get_by_role("button", name="Wake orders.fulfil").click()
+    tab.get_by_role("button", name="Wake 1 task").click()
+
+    expect(tab.get_by_role("link", name="orders.fulfil")).to_have_count(0)
+    assert next(client.tasks(type="orders.fulfil"))["status"] == "pending"
+
+
+@pytest.mark.usefixtures("reviews")
+def test_children_are_folded_unless_the_user_asks_for_them(visit, quorate_cluster):
+    tab = visit(quorate_cluster.url).open("tasks")
+    children = tab.get_by_role("link", name="resize")
+    expect(tab.locator(".tasks tbody tr")).to_have_count(8)
+
+    tab.get_by_role("button", name="60 children").click()
+    expect(children).to_have_count(10)
+    tab.get_by_role("link", name="List children too").click()
+    expect(children).to_have_count(46)
+
+
+def test_a_reader_gets_neither_buttons_nor_advice_about_them(visit, guarded):
+    tokens = guarded.tokens
+    with BlockingClient(guarded.url, token=tokens["admin"]) as client:
+        failed, blocked = client.submit("failed").id, client.submit("blocked").id
+        steps = {"name": "a#1", "error": "no"}, {"name": "b#1", "result": 1}
+        run_next(client, "failed", *steps, error="step 'a#1' failed")
+        run_next(client, "blocked", until=["signal:go#1"])
+    opened = visit(guarded.url)
+    log_in(opened.open("workflows"), tokens["read"])
+
+    for page, shown in (
+        ("workflows", "the signal go"),
+        (f"tasks/{blocked}", "waits for the signal go"),
+        (f"tasks/{failed}", "It failed at the step"),
+    ):
+        main = opened.open(page).locator("#main")
+        expect(main).to_contain_text(shown)
+        for word in ("Retry", "Send", "Wake"):
+            expect(main).not_to_contain_text(word)
