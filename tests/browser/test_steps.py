@@ -37,6 +37,7 @@ def order(client, quorate_cluster):
     run_next(client, "label", error="out of paper")
     run_next(client, "label", child("print#1", "print"), until=["print#1"])
     client.signal(task_id, "note", HOSTILE)
+    run_next(client, "order", until=["signal:ok?/#1"])  # That signal has woken it.
     quorate_cluster.advance(60)
     return task_id
 
