@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator
 from functools import lru_cache
 from itertools import repeat
-from typing import Any
+from typing import Annotated, Any, get_args, get_origin, is_typeddict
 
 from quorate.gateway.conversion.annotations import Annotation
 from quorate.gateway.conversion.shapes.base import Shape, Validated
 from quorate.gateway.conversion.shapes.containers import Entries, Items
-from quorate.gateway.conversion.shapes.members import config_of
+from quorate.gateway.conversion.shapes.members import Member, alias_paths, config_of, members_of
 from quorate.gateway.conversion.shapes.records import Record
 from quorate.gateway.conversion.shapes.unions import Choice
 
@@ -35,6 +36,8 @@ def _dropped(shape: Shape, value: Any) -> Iterator[str]:
     elif isinstance(shape, Entries) and isinstance(value, dict):
         for each in value.values():
             yield from _dropped(shape.parts[1], each)
+    elif isinstance(shape, Items) and isinstance(value, dict) and hasattr(shape.kind, "_fields"):
+        yield from _of_object(shape, value)  # Pydantic reads an object as a NamedTuple too.
     elif isinstance(shape, Items) and isinstance(value, list):
         parts = shape.parts if len(shape.parts) > 1 else repeat(shape.parts[0])
         for part, each in zip(parts, value, strict=False):
@@ -46,7 +49,7 @@ def _may_take(shape: Shape, value: Any) -> bool:
         return False
     if not isinstance(shape, Record) or _is_root(shape) or _decides_itself(shape):
         return True
-    required = (member for member, _ in shape.members if member.is_required)
+    required = (member for member, _ in _members(shape) if member.is_required)
     return all(
         each.written_as in value or any(path[0] in value for path in each.read_from)
         for each in required
@@ -59,12 +62,16 @@ def _of_record(record: Record, value: Any) -> Iterator[str]:
     if _is_root(record):
         yield from _dropped(record.members[0][1], value)
     elif isinstance(value, dict):
-        shapes = _shapes_by_key(record)
-        for key, each in value.items():
-            if key not in shapes:
-                yield f"{record.kind.__name__}.{key}"
-            elif (shape := shapes[key]) is not None:
-                yield from _dropped(shape, each)
+        yield from _of_object(record, value)
+
+
+def _of_object(record: Record | Items, value: dict[Any, Any]) -> Iterator[str]:
+    shapes = _shapes_by_key(record)
+    for key, each in value.items():
+        if key not in shapes:
+            yield f"{record.kind.__name__}.{key}"
+        elif (shape := shapes[key]) is not None:
+            yield from _dropped(shape, each)
 
 
 def _is_root(record: Record) -> bool:
@@ -76,23 +83,67 @@ def _decides_itself(record: Record) -> bool:
     """Whether the class keeps unknown fields, or has code that may read or write them."""
     if config_of(record.kind).get("extra") == "allow":
         return True
-    own = getattr(record.kind, "__pydantic_decorators__", None)
-    return own is not None and (
-        bool(own.model_serializers)
-        or any(each.info.mode != "after" for each in own.model_validators.values())
+    return any(
+        type(each).__name__ == "ModelSerializerDecoratorInfo"
+        or (type(each).__name__ == "ModelValidatorDecoratorInfo" and each.mode != "after")
+        for each in _decorators(record.kind)
     )
 
 
+def _decorators(kind: type) -> list[Any]:
+    """What pydantic knows about the validators and serializers of a class, also of a plain one."""
+    if (own := getattr(kind, "__pydantic_decorators__", None)) is not None:
+        groups = own.model_serializers, own.model_validators, own.field_validators
+        return [each.info for group in groups for each in group.values()]
+    attributes = (each for base in kind.__mro__ for each in vars(base).values())
+    return [e.decorator_info for e in attributes if type(e).__name__ == "PydanticDescriptorProxy"]
+
+
 @lru_cache(maxsize=4_096)
-def _shapes_by_key(record: Record) -> dict[str, Shape | None]:
+def _members(record: Record | Items) -> list[tuple[Member, Shape]]:
+    """The fields with their shapes. Pydantic obeys a `Field` in a class that is not its own too."""
+    if isinstance(record, Items):
+        members = list(zip(members_of(record.hint), record.parts, strict=True))
+    elif record.is_pydantic or (is_typeddict(record.kind) and sys.version_info < (3, 12)):
+        return record.members  # Such a TypedDict is converted without its `Annotated` notes.
+    else:
+        members = record.members
+    return [(_with_own_alias(member, record.kind), shape) for member, shape in members]
+
+
+def _with_own_alias(member: Member, kind: type) -> Member:
+    notes = get_args(member.hint)[1:] if get_origin(member.hint) is Annotated else ()
+    defaults = getattr(kind, "_field_defaults", {})
+    default: Any = getattr(member.field, "default", defaults.get(member.name))
+    options = getattr(member.field, "metadata", {})
+    aliases = [
+        *(each.validation_alias for each in (*notes, default) if _is_field(each)),
+        options.get("validation_alias") or options.get("alias"),
+    ]
+    paths = alias_paths(next(filter(None, reversed(aliases)), None))
+    if not paths:
+        return member
+    config = config_of(kind)
+    if config.get("populate_by_name") or config.get("validate_by_name"):
+        paths.append((member.name,))
+    return member._replace(written_as="", read_from=tuple(paths))  # Its name is no longer read.
+
+
+def _is_field(note: object) -> bool:
+    return hasattr(type(note), "from_annotated_attribute")  # Pydantic's `FieldInfo`.
+
+
+@lru_cache(maxsize=4_096)
+def _shapes_by_key(record: Record | Items) -> dict[str, Shape | None]:
     """The shape under each key that the class reads. It is None where the class looks inside."""
-    own = getattr(record.kind, "__pydantic_decorators__", None)
-    validators = () if own is None else own.field_validators.values()
     changed = {
-        name for each in validators if each.info.mode != "after" for name in each.info.fields
+        name
+        for each in _decorators(record.kind)
+        if type(each).__name__ == "FieldValidatorDecoratorInfo" and each.mode != "after"
+        for name in each.fields
     }
     shapes: dict[str, Shape | None] = {}
-    for member, shape in record.members:
+    for member, shape in _members(record):
         notes = getattr(member.field, "metadata", ())
         is_changed = {member.name, "*"} & changed or any(hasattr(each, "func") for each in notes)
         shapes |= dict.fromkeys(path[0] for path in member.read_from)

@@ -95,11 +95,11 @@ def _with_aliases(member: Member, generator: Any) -> Member:
         both, read, written = generator(member.name), None, None
     else:
         both, read, written = generator.generate_aliases(member.name)
-    paths = tuple(_paths(read or both or member.name))
+    paths = tuple(alias_paths(read or both or member.name))
     return member._replace(written_as=written or both or member.name, read_from=paths)
 
 
-def _paths(alias: Any) -> list[Path]:
+def alias_paths(alias: Any) -> list[Path]:
     """The places that a string, an `AliasPath` or an `AliasChoices` names."""
     choices = [] if alias is None else getattr(alias, "choices", [alias])
     return [(each,) if isinstance(each, str) else tuple(each.path) for each in choices]
@@ -143,7 +143,7 @@ def _of_pydantic(kind: Any) -> list[Member]:
     members = []
     for name, field in fields.items():
         alias = field.validation_alias if config.get("validate_by_alias", True) else None
-        paths = _paths(alias)
+        paths = alias_paths(alias)
         if reads_names or not paths:
             paths.append((name,))
         written_as = field.serialization_alias or name

@@ -1,9 +1,10 @@
 """A saved field counts as dropped only if no part of the annotated type reads it."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Annotated, Any, Literal, NamedTuple, TypedDict
 
 import pytest
+import typing_extensions
 from pydantic import (
     AliasChoices,
     AliasPath,
@@ -87,6 +88,55 @@ class Named:
     old: int = 0
 
 
+BOTH = AliasChoices("new", "old")
+Renamed = Annotated[int, Field(validation_alias=BOTH)]
+
+
+@dataclass
+class InNote:
+    new: Renamed = 0
+
+
+@dataclass
+class InDefault:
+    new: int = Field(0, validation_alias=BOTH)
+
+
+@dataclass
+class InMetadata:
+    new: int = field(default=0, metadata={"validation_alias": BOTH})
+
+
+@dataclass
+class OnlyOld:
+    new: Annotated[int, Field(alias="old")] = 0
+
+
+@dataclass
+class MigratingItem(Item):
+    @model_validator(mode="before")
+    @classmethod
+    def migrate(cls, data):
+        return {"new": data.get("old", data.get("new"))}
+
+
+class RenamedTyped(TypedDict, total=False):  # Its alias has an effect only from Python 3.12 on.
+    new: Renamed
+
+
+class RenamedExtended(typing_extensions.TypedDict, total=False):
+    new: Renamed
+
+
+class RenamedTuple(NamedTuple):
+    new: Renamed = 0
+
+
+@dataclass
+class Outer:
+    new: Annotated[Item, Field(validation_alias=BOTH)]
+
+
 OLD = {"old": 1}
 
 
@@ -101,6 +151,9 @@ OLD = {"old": 1}
         (list[Item], [OLD, OLD], ["Item.old"]),
         (dict[str, Item], {"key": OLD}, ["Item.old"]),
         (Pair, [1, OLD], ["Item.old"]),
+        (Pair, {"number": 1, "item": OLD}, ["Item.old"]),
+        (Outer, {"old": OLD}, ["Item.old"]),
+        (Outer | Named, {"old": {}}, []),
         (Root, [OLD], ["Item.old"]),
         (Card | Cash, {"kind": "card", **OLD}, ["Card.old"]),
         (Card | Cash, {"kind": "cash", **OLD}, []),
@@ -120,3 +173,19 @@ def test_the_fields_that_no_class_reads_are_named(hint, value, dropped):
     annotation.read(value)
 
     assert dropped_fields(annotation, value) == dropped
+
+
+@pytest.mark.parametrize("key", ["old", "new"])
+@pytest.mark.parametrize(
+    "hint",
+    [
+        *(InNote, InDefault, InMetadata, OnlyOld, MigratingItem),
+        *(RenamedTyped, RenamedExtended, RenamedTuple),
+    ],
+)
+def test_a_renamed_field_counts_as_dropped_exactly_if_its_value_is_lost(hint, key):
+    annotation = Annotation(hint, owner="a test")
+    read = annotation.read({key: 5})
+    is_kept = (read.get("new") if isinstance(read, dict) else read.new) == 5
+
+    assert dropped_fields(annotation, {key: 5}) == ([] if is_kept else [f"{hint.__name__}.{key}"])
