@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 from collections.abc import AsyncIterator, Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.client.client import Client
@@ -102,6 +102,17 @@ async def apply_type_options(client: Client, modules: Modules, *, dry_run: bool)
             log.warning("the options of @task were not applied: %s", error)
         return []
     return [Change("type", name, "updated") for name in answer["changed"]]
+
+
+def renamed_schedules(
+    schedules: Iterable[Mapping[str, Any]], modules: Modules, options: ApplyOptions
+) -> set[str]:
+    """The names of those *schedules* that `applied` would replace by one with another name."""
+    existing = {Key("schedule", each["name"]): {**each} for each in schedules}
+    plan = _Plan(existing, options, options.owners(modules) | {*options.taken_over})
+    for key, each in declared_in(modules).items():
+        plan.declare(key, each, is_change=key not in existing)
+    return {step.key.name for step in plan.finish() if step.change == "renamed"}
 
 
 def is_too_new(error: RequestRefused, name: str) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
 
@@ -13,6 +13,7 @@ GROUPS_MAX = 20  # For each kind and task type. Further findings share one more 
 TEXT_CHARACTERS_MAX = 600
 
 Level = Literal["problem", "unchecked", "note"]
+Subject = Literal["task", "schedule", "queue"]
 Kind = Literal[
     "no_handler",
     "misfit",
@@ -21,6 +22,7 @@ Kind = Literal[
     "repeats",
     "late_step",
     "other_wait",
+    "unknown_queue",
     "unchecked",
     "fails",
     "skips",
@@ -36,6 +38,7 @@ LEVELS: dict[Kind, Level] = {
     "repeats": "problem",
     "late_step": "problem",
     "other_wait": "problem",
+    "unknown_queue": "problem",
     "unchecked": "unchecked",
     "fails": "note",
     "skips": "note",
@@ -59,11 +62,16 @@ class Group:
     """The findings of one kind and task type whose texts differ only in values and numbers."""
 
     kind: Kind
-    type: str
-    of: Literal["task", "schedule"]
+    type: str  # For a queue, its name.
+    of: Subject
     text: str  # That of the first example.
     count: int = 0
     examples: list[str] = field(default_factory=list)  # Ids of tasks, or names of schedules.
+
+
+def is_accepted(kind: Kind, type_: str, accepted: Collection[str]) -> bool:
+    """Whether *accepted*, which has entries of the form `KIND[:TYPE]`, covers a finding."""
+    return kind in accepted or f"{kind}:{type_}" in accepted
 
 
 class Findings:
@@ -73,10 +81,8 @@ class Findings:
         self._groups: dict[tuple[Kind, str, str, str], Group] = {}
         self._sizes: Counter[tuple[Kind, str]] = Counter()
 
-    def add(
-        self, findings: Iterable[Finding], type_: str, of: Literal["task", "schedule"], name: str
-    ) -> None:
-        """Count the task or the schedule *name* once in the group of each of its findings."""
+    def add(self, findings: Iterable[Finding], type_: str, of: Subject, name: str) -> None:
+        """Count the task, schedule or queue *name* once in the group of each of its findings."""
         groups = {id(group): group for group in (self._group(e, type_, of) for e in findings)}
         for group in groups.values():
             group.count += 1
@@ -91,7 +97,7 @@ class Findings:
             key=lambda each: (levels.index(LEVELS[each.kind]), each.type, -each.count, each.text),
         )
 
-    def _group(self, finding: Finding, type_: str, of: Literal["task", "schedule"]) -> Group:
+    def _group(self, finding: Finding, type_: str, of: Subject) -> Group:
         kind, text = finding
         if len(text) > TEXT_CHARACTERS_MAX:
             text = f"{text[:TEXT_CHARACTERS_MAX]}…"

@@ -10,7 +10,9 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 
 from quorate.cluster.state_machine.step_values import (
+    BEGUN_PREFIX,
     DEPENDENCY_PREFIX,
+    PATCH_PREFIX,
     SIGNAL_PREFIX,
     TIMER_PREFIX,
     StepKind,
@@ -31,6 +33,7 @@ from quorate.node.worker.steps.matching import base_of
 RUN_SECONDS_MAX = 30.0
 _NAMES_MAX = 3
 _TIMEOUT_PREFIX = "timeout:"  # Of the sleep that limits a wait for a signal.
+_NOT_RENAMED = (_TIMEOUT_PREFIX, PATCH_PREFIX, BEGUN_PREFIX)
 _KINDS = {"function": "step", "task": "child", "sleep": "sleep"}
 
 
@@ -144,7 +147,8 @@ class _Comparison:
         yield from starts
         if self._left and not starts:
             names = listed(dict.fromkeys(base_of(each["name"]) for each in self._left))
-            yield Finding("skips", f"would ignore the saved step {names}")
+            warning = next(filter(None, map(self._if_renamed, self._new)), "")
+            yield Finding("skips", f"would ignore the saved step {names}{warning}")
         for text in self._run.steps.warnings:
             yield Finding("warning", f"would get the warning: {text}")
 
@@ -183,25 +187,45 @@ class _Comparison:
         return next((each for each in self._left if each["added"] > latest), None)
 
     def _misplaced(self, start: Start) -> Finding | None:
-        """The finding if earlier code has passed the place of a new step."""
+        """The finding if earlier code has done the work of a new step, or has passed its place."""
         step = start.step
         new = f"{_KINDS[step.kind]} {base_of(step.name)!r}"
+        same = (each for each in self._left if each.get("inputs") == (step.inputs or ""))
+        if (former := next(filter(_has_effect, same), None)) is not None:
+            name = base_of(former["name"])
+            text = f"would repeat the saved step {name!r} as the {new}: add it to renamed_steps"
+            return Finding("repeats", text)
         if (ahead := self._ahead_of(start.shown)) is not None:
-            same = (each for each in self._left if each.get("inputs") == (step.inputs or ""))
-            if (former := next(same, None)) is not None and _has_effect(former):
-                name = base_of(former["name"])
-                return Finding("repeats", f"would repeat the saved step {name!r} as the {new}")
-            text = (
-                f"would start the new {new} where earlier code came to {base_of(ahead['name'])!r}"
-            )
-            if ahead["kind"] == step.kind and None in (step.inputs, ahead.get("inputs")):
-                text += ". If that is its former name, it runs twice"
-            return Finding("late_step", text)
-        if not self._was_at_rest:
+            place = f" where earlier code came to {base_of(ahead['name'])!r}"
+        elif not self._was_at_rest:
             return None
-        waits = listed(dict.fromkeys(map(base_of, self._task["blocked_on"])))
-        after = f"only after the wait for {waits}" if waits else "which the saved run did not have"
-        return Finding("late_step", f"would start the new {new}, {after}")
+        elif waits := listed(dict.fromkeys(map(base_of, self._task["blocked_on"]))):
+            place = f", only after the wait for {waits}"
+        else:
+            place = ", which the saved run did not have"
+        return Finding("late_step", f"would start the new {new}{place}{self._if_renamed(start)}")
+
+    def _if_renamed(self, start: Start) -> str:
+        """The warning for a new step that may be an unused one with another name and other inputs.
+
+        A dry run ends at the new step, so it cannot tell whether the code asks for the other later.
+        """
+        step = start.step
+        alike = [
+            each
+            for each in self._left
+            if each["kind"] == step.kind
+            and each["status"] in (StepStatus.COMPLETED, StepStatus.OPEN)
+            and not each["name"].startswith(_NOT_RENAMED)
+        ]
+        if not alike or step.name.startswith(_NOT_RENAMED):
+            return ""
+        ahead = self._ahead_of(start.shown)
+        former = base_of((ahead if ahead is not None and ahead in alike else alike[0])["name"])
+        return (
+            f". If {base_of(step.name)!r} is a new name for {former!r}, it would run twice:"
+            " add that to renamed_steps"
+        )
 
     def _other_waits(self) -> Iterator[Finding]:
         """A sleep or a child that the code merely no longer waits for ends by itself."""

@@ -10,6 +10,7 @@ from quorate.cluster.state_machine.step_values import BEGUN_PREFIX, PATCH_PREFIX
 from quorate.node.checking.findings import EXAMPLES_MAX, LEVELS, Finding
 from quorate.node.checking.local_run import LocalRun
 from quorate.node.checking.saved_tasks import SavedTask
+from quorate.node.worker.session.actions import Object
 from quorate.node.worker.steps.matching import base_of
 from quorate.node.worker.tasks import Handler
 
@@ -26,6 +27,7 @@ class Leftover:
     count: int = 0  # How many tasks and schedules need it.
     examples: list[str] = field(default_factory=list)
     removable: bool = False
+    unknown_because: list[str] = field(default_factory=list)  # Why the count may be too low.
 
 
 class Leftovers:
@@ -34,24 +36,32 @@ class Leftovers:
     def __init__(self, handlers: Mapping[str, Handler[..., Any]]) -> None:
         self._handlers = handlers
         self._found: dict[tuple[Means, str, str], Leftover] = {}
-        self._unclear: set[str] = set()  # The handlers with a workflow that may need anything.
+        self._unseen: list[str] = []  # Why there may be tasks that the check has not seen.
+        self._unjudged: set[str] = set()  # The types with a workflow that may need anything.
         for handler in handlers.values():
             for name in handler.former_names:
                 self._get("former_name", handler, name)
             for name in handler.renamed_steps:
                 self._get("renamed_step", handler, name)
 
-    def add_type(self, type_: str, example: str) -> None:
-        """Note a task or a schedule of this type."""
-        handler = self._handlers.get(type_)
-        if handler is not None and type_ != handler.name:
-            self._need("former_name", handler, type_, example)
+    def add_unseen(self, reason: str) -> None:
+        """Note that the check leaves out tasks or schedules. They may need anything."""
+        if reason not in self._unseen:
+            self._unseen.append(reason)
+
+    def add_task(self, task: Object, example: str) -> None:
+        """Note the type of a task or of a schedule's task, and the type that it will notify."""
+        notify = task.get("notify") or ""
+        notified = notify if isinstance(notify, str) else notify["type"]
+        for type_ in dict.fromkeys((task["type"], notified)):
+            handler = self._handlers.get(type_)
+            if handler is not None and type_ != handler.name:
+                self._need("former_name", handler, type_, example)
 
     def add_findings(self, type_: str, findings: Iterable[Finding]) -> None:
         """Note the findings of a workflow. With some, its replay may have ended early."""
-        is_unclear = any(LEVELS[e.kind] != "note" and e.kind != "dropped_field" for e in findings)
-        if is_unclear and type_ in self._handlers:
-            self._unclear.add(self._handlers[type_].name)
+        if any(LEVELS[each.kind] != "note" and each.kind != "dropped_field" for each in findings):
+            self._unjudged.add(self._handlers[type_].name if type_ in self._handlers else type_)
 
     def add_run(self, saved: SavedTask, run: LocalRun) -> None:
         """Note the dry run of a workflow."""
@@ -75,9 +85,19 @@ class Leftovers:
     def all(self) -> list[Leftover]:
         """All of them, by type."""
         for each in self._found.values():
-            is_clear = each.kind == "former_name" or each.type not in self._unclear
-            each.removable = is_clear and not each.count
+            each.unknown_because = self._unseen + self._doubts_about(each)
+            each.removable = not (each.count or each.unknown_because)
         return sorted(self._found.values(), key=lambda each: (each.type, each.kind, each.name))
+
+    def _doubts_about(self, leftover: Leftover) -> list[str]:
+        if leftover.kind == "former_name":  # The type of a task is known without a replay.
+            return []
+        doubts = []
+        if leftover.type in self._unjudged:
+            doubts.append("some of its workflows have problems or could not be checked")
+        if self._unjudged - self._handlers.keys():
+            doubts.append("some workflows have no handler, and may belong to this one")
+        return doubts
 
     def _get(self, kind: Means, handler: Handler[..., Any], name: str) -> Leftover:
         return self._found.setdefault(

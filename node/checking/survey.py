@@ -9,19 +9,22 @@ import asyncio
 import contextlib
 from collections import Counter
 from collections.abc import Collection
-from itertools import product
+from itertools import chain, product
 
 from quorate.cluster.constants import DEFAULT_QUEUE
 from quorate.gateway import types
 from quorate.gateway.client.calls import TaskFilters
 from quorate.gateway.client.client import Client
-from quorate.gateway.client.declarations import name_of
+from quorate.gateway.client.declarations import Queue, name_of
 from quorate.gateway.client.errors import RequestRefused, TaskUnknown
+from quorate.gateway.client.mistakes import suggestion
+from quorate.node.applying import ApplyOptions, renamed_schedules
 from quorate.node.checking.findings import Finding, Findings
 from quorate.node.checking.judging import can_start, judge_data, judge_steps
 from quorate.node.checking.leftovers import Leftovers
 from quorate.node.checking.local_run import Program
 from quorate.node.checking.saved_tasks import is_large, may_be_workflow, read_rest
+from quorate.node.worker.loading.declared import Modules, declarations_in
 from quorate.node.worker.schedules import schedules_of
 from quorate.node.worker.session.actions import Object
 from quorate.node.worker.tasks import queues_of
@@ -31,6 +34,7 @@ WORKFLOWS_MAX = 100  # At a time, each with up to one page of steps. Larger ones
 UNFINISHED: tuple[types.TaskStatus, ...] = (
     "scheduled", "blocked", "retrying", "pending", "processing",
 )  # fmt: skip
+_OTHER_QUEUES = "--queue leaves out other queues"
 
 
 class Survey:
@@ -41,17 +45,21 @@ class Survey:
         client: Client,
         program: Program,
         *,
+        modules: Modules,
+        application: str | None = None,
         queues: Collection[str] = (),
         with_failed: bool = False,
     ) -> None:
+        """*modules* and *application* are those that `quorate apply` would get."""
         self.findings = Findings()
         self.leftovers = Leftovers(program.handlers)
         self.counts: Counter[str] = Counter(tasks=0, workflows=0, schedules=0)
         self.dead_letters = 0  # Those that were left out.
-        self.unknown_queues: list[str] = []
         self.total = 0  # How many tasks and workflows there were at the start.
         self._client = client
         self._program = program
+        self._modules = modules
+        self._application = application
         self._queues = queues
         self._statuses = (*UNFINISHED, "failed") if with_failed else UNFINISHED
         self._served = queues_of(program.handlers)
@@ -65,8 +73,13 @@ class Survey:
 
     async def run(self) -> None:
         """Look at everything. The caller must have made the process `read_only`."""
-        await self._count()
-        await self._check_schedules()
+        if (await self._client.call("access", {}))["queues"] is not None:
+            self.leftovers.add_unseen("the token is not valid for all queues")
+        queues = await self._client.queues()
+        schedules: list[Object] = [{**each} for each in await self._client.schedules()]
+        self._count(queues)
+        self._check_queue_names(queues, schedules)
+        self._check_schedules(schedules)
         try:
             async with asyncio.TaskGroup() as group:
                 for status, queue in product(self._statuses, dict.fromkeys(self._queues or [""])):
@@ -82,30 +95,56 @@ class Survey:
         except ExceptionGroup as errors:
             raise errors.exceptions[0] from None
 
-    async def _count(self) -> None:
-        queues = await self._client.queues()
-        self.unknown_queues = sorted(set(self._queues) - {each["name"] for each in queues})
+    def _count(self, queues: list[types.Queue]) -> None:
         for queue in queues:
-            if not self._queues or queue["name"] in self._queues:
-                depth: Object = queue["depth"]
-                self.total += sum(depth.get(status, 0) for status in self._statuses)
-                self.dead_letters += 0 if "failed" in self._statuses else queue["dead_letters"]
+            depth: Object = queue["depth"]
+            has_failed = bool(depth.get("failed") or queue["dead_letters"])
+            if self._queues and queue["name"] not in self._queues:
+                if has_failed or any(depth.get(status) for status in UNFINISHED):
+                    self.leftovers.add_unseen(_OTHER_QUEUES)
+                continue
+            self.total += sum(depth.get(status, 0) for status in self._statuses)
+            if has_failed and "failed" not in self._statuses:
+                self.dead_letters += queue["dead_letters"]
+                self.leftovers.add_unseen("failed tasks are checked only with --failed")
 
-    async def _check_schedules(self) -> None:
-        declared = schedules_of(self._program.handlers.values())
-        for schedule in await self._client.schedules():
+    def _check_queue_names(self, queues: list[types.Queue], schedules: list[Object]) -> None:
+        """The cluster does not list an empty queue, so the program may vouch for its name."""
+        declared = declarations_in(list(chain.from_iterable(self._modules.values())))
+        known = {
+            *self._served,
+            *(each["name"] for each in queues),
+            *(each.name for each in declared if isinstance(each, Queue)),
+            *(self._queue_of(each["task"]) for each in schedules),
+        }
+        for name in sorted(set(self._queues) - known):
+            meant = suggestion([name], sorted(known))
+            text = f"neither the cluster nor the program has the queue of this --queue{meant}"
+            self.findings.add([Finding("unknown_queue", text)], name, "queue", name)
+            self.leftovers.add_unseen("a --queue is unknown")
+
+    def _check_schedules(self, schedules: list[Object]) -> None:
+        options = ApplyOptions(application=self._application)
+        replaced = renamed_schedules(schedules, self._modules, options)
+        replaced |= schedules_of(self._program.handlers.values()).keys()
+        for schedule in schedules:
             name, task = schedule["name"], schedule["task"]
-            handler = self._program.handlers.get(task["type"])
-            queue = task.get("queue") or (handler and handler.options.get("queue")) or DEFAULT_QUEUE
-            if self._queues and name_of(queue) not in self._queues:
+            if self._queues and self._queue_of(task) not in self._queues:
+                self.leftovers.add_unseen(_OTHER_QUEUES)
                 continue
             findings = judge_data(self._program, task)
-            if findings and name in declared:
+            if findings and name in replaced:
                 text = f"`quorate apply` must replace it before its next run: {findings[0].text}"
                 findings = [Finding("needs_apply", text)]
             self.findings.add(findings, task["type"], "schedule", name)
-            self.leftovers.add_type(task["type"], name)
+            self.leftovers.add_task(task, name)
             self.counts["schedules"] += 1
+
+    def _queue_of(self, task: Object) -> str:
+        """The queue of a schedule's next task."""
+        handler = self._program.handlers.get(task["type"])
+        of_handler = None if handler is None else handler.options.get("queue")
+        return name_of(task.get("queue") or of_handler or DEFAULT_QUEUE)
 
     def _judge_data(self, task: Object) -> list[Finding]:
         if task.get("body_unavailable"):
@@ -148,8 +187,8 @@ class Survey:
     def _add(self, task: Object, findings: list[Finding], *, is_workflow: bool = False) -> None:
         is_workflow |= "replay" in task
         self.counts["workflows" if is_workflow else "tasks"] += 1
-        self.leftovers.add_type(task["type"], task["id"])
-        if is_workflow:
+        self.leftovers.add_task(task, task["id"])
+        if is_workflow or may_be_workflow(task):
             self.leftovers.add_findings(task["type"], findings)
         if findings:
             self.findings.add(findings, task["type"], "task", task["id"])

@@ -14,17 +14,19 @@ from quorate.node.commands.output import print_table
 from quorate.node.terminal import echo
 from quorate.node.worker.loading.declared import Modules, load_objects
 
-
-@click.command()
-@click.argument("modules", metavar="MODULE...", nargs=-1, required=True, envvar="QUORATE_MODULES")
-@click.option("--prune", is_flag=True, help="Delete what MODULE owns, but no longer declares.")
-@click.option("--dry-run", is_flag=True, help="Only show what would change.")
-@option(
+application_option = option(
     "--application",
     variable="QUORATE_APPLICATION",
     metavar="NAME",
     help="Name of your application; needed if another one has a module of the same name.",
 )
+
+
+@click.command()
+@click.argument("modules", metavar="MODULE...", nargs=-1, required=True, envvar="QUORATE_MODULES")
+@click.option("--prune", is_flag=True, help="Delete what MODULE owns, but no longer declares.")
+@click.option("--dry-run", is_flag=True, help="Only show what would change.")
+@application_option
 @click.option(
     "--take-over",
     "taken_over",

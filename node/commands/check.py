@@ -18,14 +18,16 @@ from quorate.gateway.client.client import Client
 from quorate.gateway.client.defaults import adopt_cluster
 from quorate.gateway.client.read_only import read_only
 from quorate.gateway.client.urls import parse_urls
-from quorate.node.checking.findings import LEVELS, Group
+from quorate.node.checking.findings import LEVELS, Group, is_accepted
 from quorate.node.checking.leftovers import Leftover
 from quorate.node.checking.programs import opened
 from quorate.node.checking.survey import Survey
+from quorate.node.commands.apply import application_option
 from quorate.node.commands.calls import with_client
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import as_json
 from quorate.node.terminal import echo, echo_heading, echo_progress
+from quorate.node.worker.loading.declared import load_objects
 from quorate.node.worker.loading.handlers import load_handlers
 
 PROBLEMS = 1
@@ -74,6 +76,7 @@ def _acceptable(written: str) -> str:
     help="Leave findings of this kind, and task type, out of the exit status; repeatable.",
 )
 @resources_option
+@application_option
 @client_options
 def check(
     *,
@@ -95,7 +98,7 @@ def check(
     async def work(client: Client) -> int:
         with _silence():
             async with opened(modules, handlers, with_resources=with_resources) as program:
-                survey = Survey(client, program, **scope)
+                survey = Survey(client, program, modules=load_objects(modules), **scope)
                 with _progress_bar(survey):
                     await survey.run()
         return _report(survey, accepted, wants_json=wants_json)
@@ -145,11 +148,9 @@ def _show_progress(survey: Survey, *, is_last: bool) -> None:
 def _report(survey: Survey, accepted: Collection[str], *, wants_json: bool) -> int:
     by_level: dict[str, list[Group]] = {level: [] for level in _HEADINGS}
     for group in survey.findings.groups():
-        is_accepted = group.kind in accepted or f"{group.kind}:{group.type}" in accepted
-        by_level["accepted" if is_accepted else LEVELS[group.kind]].append(group)
+        is_known = is_accepted(group.kind, group.type, accepted)
+        by_level["accepted" if is_known else LEVELS[group.kind]].append(group)
     leftovers = survey.leftovers.all()
-    for name in survey.unknown_queues:  # It may be a typo, but an empty queue is not listed either.
-        echo(f"quorate: warning: the token sees no queue {name!r}", err=True)
     if wants_json:
         findings = [{"level": level, **asdict(e)} for level, each in by_level.items() for e in each]
         report = {
@@ -186,7 +187,7 @@ def _advice_on(leftover: Leftover) -> str:
         return f"{what} is still needed, by {leftover.count:,}\n    {examples}"
     if leftover.removable:
         return f"{what} can be removed"
-    return f"{what} may still be needed, by the workflows above"
+    return f"{what} may still be needed: {'; '.join(leftover.unknown_because)}"
 
 
 def _examples(examples: list[str], count: int) -> str:

@@ -30,7 +30,8 @@ def loaded(source, monkeypatch):
 
 
 async def checked(client, module, **scope):
-    survey = Survey(client, Program(handlers_in([module])), **scope)
+    modules = {module.__name__: list(vars(module).values())}
+    survey = Survey(client, Program(handlers_in([module])), modules=modules, **scope)
     with read_only("this is a check"):
         await survey.run()
     return survey

@@ -37,4 +37,6 @@ async def test_changed_code_gives_its_findings(tmp_path, monkeypatch):
         ("open_branches", "other_wait"),
         ("sleeping", "stops"),
     ]
-    assert groups[0].text.endswith("came to 'ask'. If that is its former name, it runs twice")
+    assert groups[0].text.endswith(
+        "If 'request' is a new name for 'ask', it would run twice: add that to renamed_steps"
+    )

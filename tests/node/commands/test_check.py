@@ -11,6 +11,7 @@ import pytest
 
 from quorate import BlockingClient, task
 from quorate.cluster.errors import ConfigurationError
+from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
 from quorate.node.testing import MemoryCluster, assert_replays
 from tests.node.checking.checks import SOURCE, edited, loaded
 from tests.runs_by_hand import run_next
@@ -26,6 +27,7 @@ RESOURCE = (
     BEGIN,
     f"{BEGIN}    context.get(rates)\n",
 )
+FORMER = '@task("order", ', '@task("order", former_names=["sale"], renamed_steps={"bill": "ship"}, '
 RESERVED = {"name": "reserve#1", "result": None}
 CHARGED = {"name": "charge#1", "result": {"number": 7, "is_paid": True}}
 SLEEPING = {"name": "cool-off#1", "sleep": 3_600}
@@ -41,6 +43,9 @@ def old_pack(width: int, height: int):
 def shop(tmp_path, command_line):
     """Commands get a token that can only read. `order` makes a workflow with the given steps."""
     tokens = write_tokens(tmp_path / "tokens.toml")
+    tokens["limited"] = new_token()
+    with (tmp_path / "tokens.toml").open("a") as file:
+        file.write(described(token_of("eu", digest_of(tokens["limited"]), ["read"], ["default"])))
     with (
         MemoryCluster(tokens_file=tmp_path / "tokens.toml") as cluster,
         BlockingClient(cluster.url, token=tokens["admin"]) as client,
@@ -102,10 +107,24 @@ def test_accepted_findings_and_other_queues_do_not_fail_the_check(shop):
     assert (done.returncode, report["checked"]["tasks"]) == (0, 1)
 
 
-def test_a_queue_that_does_not_exist_is_no_silent_success(shop):
-    done = shop.run("check", "shop", "--queue", "defualt")
+def test_a_queue_that_nobody_knows_fails_the_check(shop):
+    done = shop.run("check", "shop", "--queue", "defualt", edits=FORMER)
 
-    assert "defualt" in done.stderr
+    assert "defualt: unknown_queue, 1 queue" in done.stdout
+    assert "Did you mean 'default'?" in done.stdout
+    assert ("can be removed" in done.stdout, done.returncode) == (False, 1)
+
+
+def test_an_empty_queue_that_the_program_names_or_the_user_accepts_is_no_typo(shop):
+    edits = (
+        '@task("mail")',
+        'from quorate import Queue\nq = Queue("eu")\n@task("mail", queue="mail")',
+    )
+    queues = "--queue", "mail", "--queue", "eu", "--queue", "rare"
+
+    done = shop.run("check", "shop", *queues, "--accept", "unknown_queue:rare", edits=edits)
+
+    assert (done.stdout.count("unknown_queue"), done.returncode) == (1, 0)
 
 
 def test_nothing_leaves_a_dry_replay_even_with_a_token_that_may_write(shop):
@@ -184,6 +203,82 @@ def test_the_check_says_which_patches_and_former_names_can_go(shop):
     assert done.returncode == 0
 
 
+def doubts(shop, *flags, **options):
+    """Why each of the former names in `FORMER` is not removable."""
+    done = shop.run("check", "shop", "--json", *flags, **{"edits": FORMER, **options})
+    leftovers = json.loads(done.stdout)["leftovers"]
+    assert all(e["removable"] == (not e["unknown_because"] and not e["count"]) for e in leftovers)
+    return {each["name"]: each["unknown_because"] for each in leftovers}
+
+
+def test_a_workflow_without_a_handler_may_need_any_former_step_name(shop):
+    shop.order(RESERVED, CHARGED, SLEEPING)
+
+    done = shop.run("check", "shop", edits=(*FORMER, '"order"', '"purchase"'))
+
+    assert "the former name 'sale' can be removed" in done.stdout
+    assert "'bill' may still be needed: some workflows have no handler" in done.stdout
+
+
+def test_a_refused_workflow_may_need_a_former_step_name(shop):
+    shop.order(RESERVED, CHARGED, SLEEPING)
+
+    found = doubts(shop, edits=(*FORMER, "    needs_review", "    cents: int\n    needs_review"))
+
+    assert found["bill"] == ["some of its workflows have problems or could not be checked"]
+
+
+def test_nothing_is_removable_while_failed_tasks_are_left_out(shop):
+    shop.order(RESERVED, error="a bug")
+
+    assert doubts(shop)["sale"] == ["failed tasks are checked only with --failed"]
+    assert doubts(shop, "--failed") == {"sale": [], "bill": []}
+
+
+def test_nothing_is_removable_while_other_queues_are_left_out(shop):
+    shop.client.submit("sale", queue="other")
+
+    assert doubts(shop, "--queue", "default")["sale"] == ["--queue leaves out other queues"]
+
+
+def test_nothing_is_removable_with_a_token_for_some_queues(shop):
+    assert doubts(shop, role="limited")["sale"] == ["the token is not valid for all queues"]
+
+
+def test_a_task_that_will_notify_a_former_type_needs_that_name(shop):
+    shop.client.submit("pack", "x", notify="sale")
+
+    done = shop.run("check", "shop", edits=FORMER)
+
+    assert "the former name 'sale' is still needed, by 1" in done.stdout
+
+
+PAY = '        receipt = await context.step("pay", charge, stage + "!")\n'
+CHARGE = '        receipt = await context.step("charge", charge, stage)\n'
+RESERVE = '        await context.step("reserve", cause, stage, "reserve")\n'
+
+
+@pytest.mark.parametrize(
+    ("edits", "ending", "finding"),
+    [
+        ((CHARGE, PAY), {}, "late_step: would start the new step 'pay' where"),
+        ((CHARGE, "", RESERVE, PAY + RESERVE), {}, "late_step: would start the new step 'pay'"),
+        ((CHARGE, PAY.replace("await ", 'await context.sleep("nap", 1) or await ')),
+         {"error": "a bug"}, "skips: would ignore the saved step 'charge'"),
+    ],
+)  # fmt: skip
+def test_a_step_with_a_new_name_and_new_inputs_warns_of_the_repetition(
+    shop, edits, ending, finding
+):
+    saved = [RESERVED, {**CHARGED, "inputs": "0123456789ab"}]
+    task_id = shop.order(*saved, {"name": "nap#1", "sleep": 0} if ending else SLEEPING, **ending)
+
+    done = shop.run("replay", task_id, "shop", "--dry-run", edits=edits)
+
+    assert finding in done.stdout
+    assert "it would run twice: add that to renamed_steps" in done.stdout
+
+
 def test_a_patch_can_go_when_all_workflows_take_the_new_path(shop):
     shop.order({"name": "patch:first", "result": True}, RESERVED, CHARGED, SLEEPING)
 
@@ -202,6 +297,20 @@ def test_a_schedule_that_the_code_declares_anew_only_needs_apply(shop):
     assert "pack: misfit, 1 schedule" in kept.stdout
     assert "pack: needs_apply, 1 schedule" in replaced.stdout
     assert (kept.returncode, replaced.returncode) == (1, 0)
+
+
+def test_a_schedule_that_apply_renames_only_needs_apply(shop):
+    declared = 'from quorate import schedule\n@schedule(every=60, arguments={"stage": "x"})\n'
+    old, new = (('@task("pack")', f'{declared}@task("{name}")') for name in ("pack", "wrap"))
+    shop.run("apply", "shop", "--application", "eu", edits=old, role="admin")
+
+    ours = shop.run("check", "shop", "--application", "eu", edits=new)
+    foreign = shop.run("check", "shop", edits=new)
+    applied = shop.run("apply", "shop", "--application", "eu", edits=new, role="admin")
+
+    assert "pack: needs_apply, 1 schedule" in ours.stdout
+    assert "pack: no_handler, 1 schedule" in foreign.stdout
+    assert (ours.returncode, foreign.returncode, "renamed" in applied.stdout) == (0, 1, True)
 
 
 def test_a_terminal_gets_a_progress_bar(shop, command_line):
