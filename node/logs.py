@@ -97,16 +97,18 @@ class JsonFormatter(logging.Formatter):
         return escaped(json.dumps(row, ensure_ascii=False))
 
 
-def configure_logging(process_name: str, *, level: str = "info") -> None:
+def configure_logging(process_name: str, *, level: str = "info", for_people: bool = False) -> None:
     """Send every log record of this process to standard error, unless a module says otherwise.
 
     Lines that the process prints also appear at once, even if the output is not a terminal.
+    With *for_people*, text has the terminal's format in a pipe too.
     """
     # A program may have replaced `stdout` with another kind of object.
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(line_buffering=True)
     handler = logging.StreamHandler(sys.stderr)
-    handler.setFormatter(formatter_for(process_name))
+    is_readable = for_people and not _wants_json()
+    handler.setFormatter(TerminalFormatter() if is_readable else formatter_for(process_name))
     handler.addFilter(partial(_is_not_printed, handler))
     _basic_config(handlers=[handler], level=level.upper(), force=True)
     # Python's function does nothing once the root logger has a handler, such as this one.

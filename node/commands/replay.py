@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import pdb  # noqa: T100 - The user asks for it.
 import re
 from collections.abc import Mapping
-from pathlib import Path
 from typing import Any
 
 import click
@@ -15,6 +15,7 @@ from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.state_machine.step_values import StepKind
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.defaults import adopt_cluster
+from quorate.gateway.client.errors import TaskUnknown
 from quorate.gateway.client.read_only import read_only
 from quorate.gateway.client.urls import parse_urls
 from quorate.node.checking.exports import read_export
@@ -77,10 +78,10 @@ def replay(
     if options["dry_run"] and options["yes"]:
         raise click.UsageError("--dry-run cannot be combined with --yes")
     adopt_cluster(parse_urls(url), {})
-    configure_logging("replay", level="info")
+    configure_logging("replay", for_people=True)
     with read_only("`quorate replay` changes nothing in the cluster"):
-        is_id = _ID.fullmatch(source) and not Path(source).exists()
-        saved = asyncio.run(_fetch(source, url, patience)) if is_id else read_export(source)
+        is_file = os.path.lexists(source)
+        saved = read_export(source) if is_file else asyncio.run(_fetch(source, url, patience))
         task = saved.task
         if from_step is not None:
             saved = saved.before(from_step)
@@ -94,8 +95,14 @@ def replay(
 
 
 async def _fetch(task_id: str, url: str, patience: float) -> SavedTask:
+    neither = f"{task_id!r} is neither a file nor"
+    if not _ID.fullmatch(task_id):
+        raise ConfigurationError(f"{neither} the whole id of a task, which has 36 characters")
     async with Client(url, patience_seconds=patience) as client:
-        return await read_task(client, task_id)
+        try:
+            return await read_task(client, task_id)
+        except TaskUnknown:
+            raise ConfigurationError(f"{neither} a task in the cluster") from None
 
 
 class _Session:

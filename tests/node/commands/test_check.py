@@ -394,6 +394,21 @@ def test_a_saved_failure_is_shown_with_the_way_to_its_function(shop):
     assert '-> receipt = await context.step("charge", charge, stage)' in done.stdout
 
 
+def test_a_piped_traceback_has_its_own_lines(shop):
+    task_id = shop.order(RESERVED, DECLINED, error="declined")
+
+    done = shop.run("replay", task_id, "shop", edits=("except StepFailed", "except KeyError"))
+
+    assert "Traceback (most recent call last):" in done.stderr.splitlines()
+
+
+@pytest.mark.parametrize("source", ["01a2bfd9", "01a2bfdb-14d4-7bf1-8135-92f380e8999f"])
+def test_a_source_that_is_neither_a_file_nor_a_task_is_refused(shop, source):
+    done = shop.run("replay", source, "shop")
+
+    assert done.stderr.startswith(f"quorate: {source!r} is neither a file nor ")
+
+
 def test_an_unknown_step_is_refused_with_the_known_ones(shop):
     done = shop.run("replay", shop.order(RESERVED, error="a bug"), "shop", "--from", "pay")
 
@@ -446,6 +461,46 @@ async def test_an_export_is_a_regression_test(export, monkeypatch):
 
     with pytest.raises(AssertionError, match=r"dropped_field: the saved field Receipt\.is_paid"):
         assert_replays(export, loaded(edited("is_paid", "paid"), monkeypatch).fulfil)
+
+
+def test_a_regression_test_can_accept_findings(export, monkeypatch):
+    changed = loaded(edited("is_paid", "paid"), monkeypatch)
+
+    assert_replays(export, changed, accept=["dropped_field:order"])
+
+    with pytest.raises(AssertionError, match="dropped_field"):
+        assert_replays(export, changed, accept=["dropped_field:mail", "late_step"])
+    with pytest.raises(ConfigurationError, match="'droped' must begin with one of"):
+        assert_replays(export, changed, accept=["droped"])
+
+
+def test_a_run_from_a_failed_step_tells_the_bug_from_its_fix(
+    shop, command_line, monkeypatch, caplog
+):
+    task_id = shop.order(RESERVED, DECLINED, stage="compensating", error="declined")
+    shop.run("task", task_id, "--export", "failed.json")
+    file = command_line.directory / "failed.json"
+    short = (
+        "except StepFailed",
+        "except KeyError",
+        CHARGE,
+        f"{CHARGE}        return receipt.number\n",
+    )
+    buggy = loaded(edited(*short), monkeypatch)
+
+    assert_replays(file, buggy)
+    assert "Traceback" not in caplog.text
+    with pytest.raises(AssertionError, match=r"fails when it runs from 'charge': .*declined"):
+        assert_replays(file, buggy, run_from="charge")
+
+    mended = loaded(edited(*short, 'raise GiveUp("declined")', "pass"), monkeypatch)
+    assert assert_replays(file, mended, run_from="charge") == 7
+    assert mended.world.effects == [("compensating", "charge")]
+
+
+def test_a_run_from_a_step_that_runs_no_function_is_refused(export, monkeypatch):
+    with pytest.raises(ConfigurationError, match="would run no function"):
+        assert_replays(export, loaded(SOURCE, monkeypatch), run_from="cool-off")
 
 
 def test_a_file_that_is_no_whole_export_gets_a_clear_error(export):
