@@ -27,7 +27,7 @@ COLUMNS = ("id", "type", "queue", "priority", "status", "attempts", "created_at"
 LEAST_FIRST = ("error", "attempts", "queue", "priority", "created_at")
 FAILURE_COLUMNS = ("count", "type", "error", "first_at", "last_at", "last_task_id")
 FAILURE_LEAST_FIRST = ("first_at", "last_task_id")
-EVENT_COLUMNS = ("time", "kind", "status", "worker_id", "lease_token", "attempt", "error")
+EVENT_COLUMNS = ("cluster_time", "kind", "status", "worker_id", "lease_token", "attempt", "error")
 
 
 @click.command("task")
@@ -94,7 +94,9 @@ async def _show(
     wants_json: bool,
 ) -> None:
     if wants_events:
-        events = await client.task_events(task["id"])
+        events: list[Row] = [*await client.task_events(task["id"])]
+        if not wants_json:
+            events = [{**each, "cluster_time": f"{each['time'] / 1000:.3f}s"} for each in events]
         least = ("lease_token", "worker_id", "error")
         print_table(events, EVENT_COLUMNS, least_first=least, wants_json=wants_json)
     elif wants_data or wants_result:
