@@ -3,6 +3,8 @@
 The usual digest leaves out what often differs between the runs of a correct handler: times, floats
 and objects without a plain value. It reads only the start of large inputs, because each replay
 computes it again. The exact one reads everything that has a plain value.
+
+Either can also be computed as earlier code did, whose classes lacked some fields with defaults.
 """
 
 from __future__ import annotations
@@ -17,7 +19,7 @@ from decimal import Decimal
 from enum import Enum
 from functools import partial
 from hashlib import blake2b
-from itertools import islice
+from itertools import chain, combinations, islice
 from pathlib import PurePath
 from types import FunctionType, MethodType, NoneType
 from typing import Any
@@ -30,17 +32,22 @@ from quorate.node.worker.tasks import Handler
 
 VALUES_MAX = 128  # For each argument.
 CHARACTERS_MAX = 16_384  # From each end of a text.
+GUESSES_MAX = 64  # Of the fields that were added, for each step.
 _DEPTH_MAX = 8
 _SHORT = 100
 _LEFT_OUT = "?"
 _NAMED = (UUID, Decimal, PurePath, date)
 _CHANGING = (float, datetime, time, timedelta)
 
+Fields = frozenset[tuple[type, str]]  # Each is a class and the name of its field.
+NO_FIELDS: Fields = frozenset()
 
-def digest(salt: str, call: Call) -> str:
-    """The usual digest. It includes the name of a function."""
+
+def digest(salt: str, call: Call, added: Fields = NO_FIELDS) -> str:
+    """The usual digest, without the *added* fields. It includes the name of a function."""
+    reader = _Reader(is_exact=False, added=added) if added else _USUAL
     texts = [
-        str(each) if type(each) is int and each.bit_length() < 64 else _USUAL.text(each)
+        str(each) if type(each) is int and each.bit_length() < 64 else reader.text(each)
         for each in values_of(call)
     ]
     work = call[0].func if type(call[0]) is partial else call[0]
@@ -48,13 +55,24 @@ def digest(salt: str, call: Call) -> str:
     return _hashed(f"{salt} {name}({','.join(texts)})", 6)
 
 
-def exact_digest(salt: str, call: Call) -> tuple[str, bool]:
-    """The exact digest, and whether it has had to leave out an object."""
-    reader = _Reader(is_exact=True)
+def exact_digest(salt: str, call: Call, added: Fields = NO_FIELDS) -> tuple[str, bool]:
+    """The exact digest without the *added* fields, and whether it has left out an object."""
+    reader = _Reader(is_exact=True, added=added)
     texts = ",".join(map(reader.text, values_of(call, is_exact=True)))
     hidden = (each for each in _captured(call[0]) if not _is_unchangeable(each))
     has_hidden = any(each is not None and not issubclass(type(each), Context) for each in hidden)
     return _hashed(f"{salt} {texts}", 10), reader.has_left_out or has_hidden
+
+
+def guess_added(call: Call, *, is_exact: bool) -> Iterator[Fields]:
+    """Sets of fields that earlier code may have lacked, the likely ones first."""
+    reader = _Surveyor(is_exact=is_exact)
+    for each in values_of(call, is_exact=is_exact):
+        reader.text(each)
+    fields = list(reversed(reader.optional))  # A new field is usually the last of its class.
+    last = (fields[:count] for count in range(2, len(fields) + 1))
+    others = (each for count in range(2, len(fields)) for each in combinations(fields, count))
+    return map(frozenset, islice(chain(combinations(fields, 1), last, others), GUESSES_MAX))
 
 
 def values_of(call: Call, *, is_exact: bool = False) -> list[Any]:
@@ -114,8 +132,9 @@ class _Reader:
 
     has_left_out = False
 
-    def __init__(self, *, is_exact: bool) -> None:
+    def __init__(self, *, is_exact: bool, added: Fields = NO_FIELDS) -> None:
         self._is_exact = is_exact
+        self._added = added
 
     def text(self, value: Any) -> str:
         try:
@@ -156,12 +175,19 @@ class _Reader:
         if issubclass(kind, set | frozenset):
             count = len(value) if len(value) <= budget else 0  # No part of it is the first.
             return f"{len(value)}{{{','.join(sorted(self._each(value, count, budget, depth)))}}}"
-        fields = value if issubclass(kind, dict) else _fields_of(value)
+        fields = value if issubclass(kind, dict) else self._fields(value)
         if fields is None:
             return self._leave_out()
         count = len(fields) if len(fields) <= budget else 0
         keys, items = (self._each(part, count, budget, depth) for part in (fields, fields.values()))
         return f"{len(fields)}{{{','.join(sorted(map('{}:{}'.format, keys, items)))}}}"
+
+    def _fields(self, value: Any) -> dict[str, Any] | None:
+        fields, kind = _fields_of(value), type(value)
+        for owner, name in self._added:
+            if owner is kind and fields is not None and _is_default(kind, name, fields[name]):
+                del fields[name]
+        return fields
 
     def _each(self, values: Iterable[Any], count: int, budget: float, depth: int) -> list[str]:
         return [self._text(each, budget / count, depth) for each in islice(values, count)]
@@ -169,6 +195,31 @@ class _Reader:
     def _leave_out(self) -> str:
         self.has_left_out = True
         return _LEFT_OUT
+
+
+class _Surveyor(_Reader):
+    """Notes the fields that have their default."""
+
+    def __init__(self, *, is_exact: bool) -> None:
+        super().__init__(is_exact=is_exact)
+        self.optional: dict[tuple[type, str], None] = {}
+
+    def _fields(self, value: Any) -> dict[str, Any] | None:
+        fields, kind = _fields_of(value), type(value)
+        for name, each in (fields or {}).items():
+            if (kind, name) not in self.optional and _is_default(kind, name, each):
+                self.optional[kind, name] = None
+        return fields
+
+
+def _is_default(kind: Any, name: str, value: Any) -> bool:
+    """Whether saved data without this field may have given it *value*. No factory is called."""
+    is_dataclass = dataclasses.is_dataclass(kind)
+    field = (kind.__dataclass_fields__ if is_dataclass else kind.model_fields)[name]
+    if callable(field.default_factory):
+        return True
+    reader = _Reader(is_exact=True)
+    return type(value) is type(field.default) and reader.text(value) == reader.text(field.default)
 
 
 def _fields_of(value: Any) -> dict[str, Any] | None:

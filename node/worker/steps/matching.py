@@ -11,6 +11,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping, Sequence, Set
 from copy import copy
 from functools import cached_property
+from itertools import chain
 
 from quorate.cluster.state_machine.step_values import (
     AFTER_EXCEPTION,
@@ -21,7 +22,7 @@ from quorate.cluster.state_machine.step_values import (
 from quorate.node.worker.context import GiveUp
 from quorate.node.worker.steps import inputs
 from quorate.node.worker.steps.journal import Journal, is_asked_for
-from quorate.node.worker.steps.kinds import Single, StepsChanged
+from quorate.node.worker.steps.kinds import Call, Single, StepsChanged
 from quorate.node.worker.tasks import Handler
 
 REMEDIES = (
@@ -59,6 +60,7 @@ class Matching:
         self._warn = warn
         self._early: list[Single] = []  # Made before the journal was complete.
         self._unreached: dict[str, None] = {}  # Compensations of earlier runs.
+        self._former: dict[str, str] = {}  # From digests with added fields to the saved ones.
         self._odd: list[tuple[Single, bool]] = []  # Unsaved steps, and saved ones that differ.
 
     def load(self) -> None:
@@ -156,6 +158,8 @@ class Matching:
     def _match(self, step: Single) -> None:
         if step.kind == "task" and step.inputs is not None:
             self._use_former_type(step)
+        if step.inputs is not None and self._journal.newest is not None:
+            self._use_former_fields(step, step.inputs)
         if self.mode == "inputs" and step.kind != "sleep":
             step.name = self._name_by_inputs(step)
         elif self.renamed:
@@ -171,8 +175,9 @@ class Matching:
             self._has_differences = True
             self._warn(
                 f"a replay gave the step {base_of(step.name)!r} other inputs than it was saved"
-                " with. If it is in a loop, make sure that the order is the same in each run. If"
-                ' only a fresh id or the like differs, @task(match_steps="number") ends the check'
+                " with. That is harmless if new code has changed its arguments or their fields. If"
+                " it is in a loop, make sure that the order is the same in each run. If only a"
+                ' fresh id or the like differs, @task(match_steps="number") ends the check'
             )
         if step.compensates or step.is_awaited:
             self.reach(step)
@@ -196,10 +201,45 @@ class Matching:
         for name in handler.former_names if isinstance(handler, Handler) else ():
             former = copy(handler)
             former.name = name
-            digest = inputs.digest(self._salt, (former, args, kwargs))
-            if digest in self._saved_inputs:
-                child.call, child.inputs = (former, args, kwargs), digest
+            if self._find_saved(child, (former, args, kwargs)):
                 return
+
+    def _use_former_fields(self, step: Single, digest: str) -> None:
+        """If *step* was saved before its arguments got further fields, compare it without them."""
+        if digest in self._former:  # Equal calls must keep equal digests, also new ones.
+            step.inputs = self._former[digest]
+            return
+        if not self._has_unasked() or digest in self._saved_inputs:
+            return
+        if (base := base_of(step.name)) in self._unexplained:
+            return
+        # A fresh id would cost each step all guesses. Matching by inputs cannot afford a miss.
+        if not self._find_saved(step, step.call) and self.mode != "inputs":
+            self._unexplained.add(base)
+
+    def _find_saved(self, step: Single, call: Call) -> bool:
+        """Give *step* this *call* and its saved digest, if it has one with or without fields."""
+        for added in chain([inputs.NO_FIELDS], inputs.guess_added(call, is_exact=False)):
+            if (digest := inputs.digest(self._salt, call, added)) in self._saved_inputs:
+                step.call, step.inputs = call, digest
+                self._former[inputs.digest(self._salt, call)] = digest
+                return True
+        return False
+
+    def _saved_exact(self, call: Call, exact: str) -> str:
+        """The exact digest under which earlier code has saved *call*, or else *exact*."""
+        known = self._exact_digests
+        if exact not in known and self._journal.is_by_inputs and self._has_unasked():
+            guesses = inputs.guess_added(call, is_exact=True)
+            former = (inputs.exact_digest(self._salt, call, added)[0] for added in guesses)
+            known[exact] = next((each for each in former if known.get(each) == each), exact)
+        return known.get(exact, exact)
+
+    def _has_unasked(self) -> bool:
+        unasked = self._unasked
+        while unasked and unasked[-1] in self.asked:
+            unasked.pop()
+        return bool(unasked)
 
     def _has_taken(self, step: Single, name: str, *, is_saved: bool) -> bool:
         """Whether *step* is the call that was saved as *name*, and not just an equal one."""
@@ -217,11 +257,13 @@ class Matching:
         return not any(e is not other and _family_of(e.name) == _family_of(name) for e in alike)
 
     def _has_changed(self, step: Single) -> bool:
-        return inputs.digest(self._salt, step.call) != step.inputs
+        digest = inputs.digest(self._salt, step.call)
+        return self._former.get(digest, digest) != step.inputs
 
     def _name_by_inputs(self, step: Single) -> str:
         base = base_of(step.name)
         exact, has_left_out = inputs.exact_digest(self._salt, step.call)
+        exact = self._saved_exact(step.call, exact)
         self._uses[base, exact] += 1
         if has_left_out and self._uses[base, exact] > 1:
             self._warn(
@@ -240,6 +282,21 @@ class Matching:
     @cached_property
     def _saved_inputs(self) -> set[str | None]:
         return {each.inputs for each in self._saved.values()}
+
+    @cached_property
+    def _exact_digests(self) -> dict[str, str]:
+        """From each exact digest to the one in the names of its steps."""
+        parts = (name.rpartition("#")[2].partition("-") for name in self._saved)
+        return {exact: exact for exact, dash, _ in parts if dash}
+
+    @cached_property
+    def _unasked(self) -> list[str]:
+        return [name for name, each in self._saved.items() if each.inputs is not None]
+
+    @cached_property
+    def _unexplained(self) -> set[str]:
+        """The names of steps whose inputs no added field has explained."""
+        return set()
 
     @cached_property
     def _uses(self) -> Counter[tuple[str, str]]:
