@@ -405,13 +405,16 @@ class HandlerRun:
         Data from other sources, such as `curl`, is unchecked. A task with such data gets a few
         tries, because workers with another version may be connected. If all tries fail, the data is
         probably wrong, and the task fails without another retry, so that the sender soon notices
-        the mistake.
+        the mistake. But the data of a workflow that has begun has already fitted a handler.
         """
         if failed.started or failed.is_returned or self._lease.get("argument") is not None:
             return failed
-        if self._lease.get("failed_starts", 0) + 1 < UNCHECKED_STARTS_MAX:
+        times = self._lease.get("failed_starts", 0) + 1
+        if times < UNCHECKED_STARTS_MAX or is_resumed(self._lease.get("steps")):
             return failed
-        return replace(failed, started=True, retry=False)
+        # Operators search for these words, which the cluster uses too.
+        error = f"{failed.error} (workers have tried {times} times to start the task)"
+        return replace(failed, error=error, started=True, retry=False)
 
     def _log_stop(self, reason: StopReason) -> None:
         task = f"task {self.context.task_id} of type {self.context.type}"
