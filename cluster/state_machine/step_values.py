@@ -106,7 +106,7 @@ class StepPage(NamedTuple):
     discarded: tuple[tuple[str, int], ...]
     emitted: int = 0  # How many values the handler has emitted outside its steps since then.
     warnings: tuple[str, ...] = ()  # Only on the first page.
-    seen: int | None = None  # The last position that the handler knew at its latest suspension.
+    seen: int | None = None  # The last position that any run is known to have reacted to.
     has_lost_worker: bool = False  # Whether that happened since the task last came further.
 
 

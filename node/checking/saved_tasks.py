@@ -70,14 +70,15 @@ class SavedTask(NamedTuple):
             or each["kind"] == StepKind.SIGNAL
             or each["name"].startswith(DEPENDENCY_PREFIX)
         ]
-        page = {key: value for key, value in self.page.items() if key != "seen"}
+        # As after a retry from that step, the places before it count as passed.
+        seen = max((e["position"] or 0 for e in steps if e["added"] < start["added"]), default=0)
         task = {
             **self.task,
             "replay": self.lease()["replay"],
             "status": "pending",
             "blocked_on": [],
         }
-        return SavedTask(task, {**page, "steps": steps})
+        return SavedTask(task, {**self.page, "steps": steps, "seen": seen})
 
 
 def may_be_workflow(task: Object) -> bool:

@@ -40,11 +40,12 @@ def discard(state: State, task: Task, own: Steps, start: Step | None) -> dict[st
     if start is not None:
         begun = own.beginning_of(start.name)
         lost += [begun] if begun is not None and begun not in lost else []
+    if task.spec.plain.replay != FIRST_REPLAY:
+        own.seen = _seen_after(own, lost, start)
     if lost:
         steps.discard(state, task, lost)
         step_output.retried(transitions.run_of(state, task), lost)
     own.has_restarted_cancelled = own.was_cut_off = False
-    own.seen = None
     names = [step.name for step in lost if _needs_new_key(task, step)]
     if start is not None and task.spec.plain.replay != FIRST_REPLAY:
         names.append(RETRIES_FROM)  # Also a function that was never saved may have been undone.
@@ -79,6 +80,21 @@ def discard_timers(state: State, task: Task, run: Run, counts: bool) -> None:
         # A dead letter that is retried gets all its attempts again.
         run.attempts = max(run.attempts, times % task.spec.policy.max_attempts)
         _remember(state, task, own, fired)
+
+
+def _seen_after(own: Steps, lost: list[Step], start: Step | None) -> int | None:
+    """How far the handler has come, up to *start*. The *lost* steps will no longer show that."""
+    seen = own.seen
+    made = [each.added for each in lost if not (each.kind is StepKind.CANCEL or each.is_dependency)]
+    if made:
+        seen = max(seen or 0, _last_position(own, before=max(made)))
+    if seen is None or start is None:
+        return seen
+    return min(seen, _last_position(own, before=start.added))
+
+
+def _last_position(own: Steps, *, before: int) -> int:
+    return max([0, *[step.position for step in own.by_name.values() if step.added < before]])
 
 
 def _needs_new_key(task: Task, step: Step) -> bool:

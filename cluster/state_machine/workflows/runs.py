@@ -108,7 +108,9 @@ def suspend(state: State, command: Suspend) -> Accepted | Refused:
 
     own = begin(state, task, run, command.replay)
     advance(state, task, run)
-    own.seen, own.was_cut_off = command.seen, False
+    if command.seen is not None:  # Other code, or a worker that stops, may not come as far.
+        own.seen = max(own.seen or 0, command.seen)
+    own.was_cut_off = False
     steps.compact(state, task)
     worker_id = outcomes.end_run(state, task, run)
     run.worker_id = None

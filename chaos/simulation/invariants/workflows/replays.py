@@ -51,7 +51,8 @@ class ReplayPromises:
                 yield from _cancelled(old, new, is_by_timer=command is None)
         if isinstance(done := change.accepted, Suspend):
             seen = change.after[done.task_id].seen
-            if seen != done.seen:
+            known = (change.before[done.task_id].seen, done.seen)
+            if seen != max((each for each in known if each is not None), default=None):
                 yield "a task keeps what its handler has seen", f"{seen} after {done}"
 
     def _check_versions(self, change: Change) -> Iterator[Finding]:

@@ -208,15 +208,15 @@ def test_what_the_handler_has_emitted_after_a_lost_timer_is_replaced(driver):
 # What a handler has seen, and warnings.
 
 
-@pytest.mark.parametrize("forget", [retry, lambda driver: driver.restart("a")])
-def test_what_the_handler_has_seen_is_kept_until_a_retry_or_a_restart(driver, forget):
+@pytest.mark.parametrize(("event", "seen"), [(retry, 0), (lambda each: each.restart("a"), None)])
+def test_what_the_handler_has_seen_is_kept_until_a_restart(driver, event, seen):
     driver.do(Suspend("a", driver.start("a").token, ((),), replay=2, seen=0))
     driver.reload()
     before = driver.start("a").steps.seen
 
-    forget(driver)
+    event(driver)
 
-    assert (before, driver.page("a").seen) == (0, None)
+    assert (before, driver.page("a").seen) == (0, seen)
 
 
 def test_a_task_keeps_its_first_warnings_once(driver):
