@@ -4,6 +4,7 @@ import json
 import os
 import pickle
 import pty
+import shutil
 import subprocess
 from types import SimpleNamespace
 
@@ -52,6 +53,8 @@ def shop(tmp_path, command_line):
     ):
 
         def run(*arguments, edits=(), given="", role="read"):
+            # Python takes a file of the same size and second for the one that it has compiled.
+            shutil.rmtree(command_line.directory / "__pycache__", ignore_errors=True)
             (command_line.directory / "shop.py").write_text(edited(*PRINTING, *edits))
             variables = {"QUORATE_URL": cluster.url, "QUORATE_TOKEN": tokens[role]}
             return command_line.run(
