@@ -4,6 +4,7 @@ import pytest
 
 from quorate.cluster.state_machine.archive.commands import WithRows
 from quorate.cluster.state_machine.archiving.removals import BlockChange, RemoveArchived
+from quorate.cluster.state_machine.archiving.repairs import RebuildPage
 from quorate.cluster.state_machine.commands import Signed
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.new_task import Idempotency, NewTask, TypeOptions
@@ -80,3 +81,9 @@ def test_commands_for_the_archive_are_shown_with_counts_instead_of_rows():
         "op": "cancel",
         "archived_rows": 0,
     }
+
+
+def test_a_rebuilt_page_is_shown_without_its_postings():
+    shown = described(RebuildPage(1, 2, 3, 4, 5, 6, b"secret"))
+
+    assert list(shown) == ["page", "first_block", "last_block"]

@@ -181,7 +181,7 @@ def test_units_are_saved_for_a_task_whose_worker_was_lost(driver):
     driver.limit("disk", concurrency=1)
 
     driver.submit("other", limits=DISK)
-    driver.submit("third", limits=BOTH)
+    driver.submit("third", limits=(*ONE, ("unknown", 1)))
 
     assert (driver.status("other"), driver.status("third")) == ("processing", "pending")
     assert ends_until_start(driver, "big") == 3
@@ -318,10 +318,11 @@ def test_a_saver_is_found_behind_many_tasks_that_wait_for_something_else(driver,
     driver.worker(slots=9)
     driver.submit("running", tenant="a", limits=ONE)
     for number in range(30):
-        driver.submit(f"unserved{number}", tenant="a", requires=(f"tag{number}",))
+        driver.submit(f"unserved{number}", tenant="a", limits=ONE, requires=(f"tag{number}",))
     driver.submit("both", tenant="a", limits=BOTH)
     driver.submit("overtaking", tenant="a", limits=DISK)
     driver.submit("small", tenant="a", limits=ONE)
+    driver.submit("last", type="other", tenant="a", limits=ONE)
 
     driver.complete("running")
 
