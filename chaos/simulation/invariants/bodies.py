@@ -81,6 +81,7 @@ class BodyPromises:
         self._holdings: dict[str, _Holdings] = {}
         self._disks: dict[str, Disk] = {}
         self.deprived: set[str] = set()  # The nodes that have lacked a body because of a fault.
+        self._given_up: set[tuple[str, Stored]] = set()  # What nodes have deleted to make room.
         self._blocks: dict[Stored, list[Stored]] = {}  # Each block ever, and its rows' bodies.
         self._manifests: dict[Stored, list[Stored]] = {}  # The same, by the block's manifest.
         # Since when each process has had too many unwritten bodies, and no hope to write them.
@@ -102,12 +103,15 @@ class BodyPromises:
     def disk_changed(self, node: SimulatedNode) -> None:
         """Check that the node would lose no body if it lost its power now.
 
-        It may lack one that a fault has damaged, also on the node that sent it a snapshot.
+        It may lack one that a fault has damaged, also on the node that sent it a snapshot. To make
+        room for a newer snapshot, a node with a full disk may also delete those that are dead.
         """
         self._disks[node.name] = node.host.disk
         for stored in self._lacking(node.name, node.host.disk):
             self.deprived.add(node.name)
-            if not self._was_damaged(stored):
+            if node.host.disk.is_full and self._is_dead_elsewhere(stored, node.host.disk):
+                self._given_up.add((node.name, stored))
+            if (node.name, stored) not in self._given_up and not self._was_damaged(stored):
                 self._judge.broken(DURABLE, f"{node.name} lacks {stored}")
                 return
 
@@ -175,6 +179,15 @@ class BodyPromises:
                 if self._bodies.contents[stored] in file.content:
                     yield ERASED, f"{name} of {node.name} still has {stored}"
 
+    def _is_dead_elsewhere(self, stored: Stored, disk: Disk) -> bool:
+        """Whether another node has a newer snapshot than *disk*, which does not list the body."""
+        own = _newest_snapshot(disk) or ""
+        return any(
+            (_newest_snapshot(other) or "") > own and stored not in self._holdings[host].files
+            for host, other in self._disks.items()
+            if host in self._holdings
+        )
+
     def _was_damaged(self, stored: Stored) -> bool:
         """Whether a fault has damaged a file with this body, or with a manifest that lists it."""
         manifests = (each for each, listed in self._manifests.items() if stored in listed)
@@ -211,7 +224,7 @@ class BodyPromises:
 
     def _lacking(self, host: str, disk: Disk) -> Iterator[Stored]:
         """The bodies of the newest snapshot that are neither in it nor in a pack."""
-        newest = max((name for name in disk.files if name.endswith(".snapshot")), default=None)
+        newest = _newest_snapshot(disk)
         if newest is None:
             return
         self._catch_up()
@@ -239,6 +252,10 @@ class BodyPromises:
                 self._note_blocks()
                 if self._bodies.was_read:
                     self._judge.broken(NOT_READ, f"entry {index} has read one")
+
+
+def _newest_snapshot(disk: Disk) -> str | None:
+    return max((name for name in disk.files if name.endswith(".snapshot")), default=None)
 
 
 def judge_reads(attempts: Sequence[Attempt], *, intact: Container[str]) -> Iterator[Finding]:
