@@ -27,7 +27,7 @@ _NOT_IN_NAMES = re.compile(r"[\s_-]+")
 
 
 class Column(NamedTuple):
-    """A parameter of the handler, or a field of its only parameter."""
+    """A parameter of the handler, or a field of the parameter that gets the whole row."""
 
     key: str  # Its name in the task's data.
     names: tuple[str, ...]  # What a header may call it.
@@ -48,8 +48,8 @@ class Rows:
         ]
         self._fields: list[Column] | None = None  # The columns, if one parameter gets the row.
         self._takes_any = False  # Whether that parameter also takes other columns.
-        if len(shapes) == 1:
-            self._take_whole(*shapes.values())
+        if handler.object_parameter is not None:
+            self._take_whole(shapes[handler.object_parameter])
 
     def data_of(self, row: Mapping[str, str]) -> dict[str, Any]:
         """Return the task's data.
@@ -58,8 +58,8 @@ class Rows:
             ValueError: a column is unknown, or a cell is not clear. The message names the column.
         """
         columns, takes_any = self._parameters, False
-        # As in a worker, the only parameter gets the whole row, unless a column has its name.
-        if self._fields is not None and self._parameters[0].key not in row:
+        # As in a worker, one parameter gets the whole row, unless a column names a parameter.
+        if self._fields is not None and not self._names_parameter(row):
             columns, takes_any = self._fields, self._takes_any
         data: dict[str, Any] = {}
         headers: dict[str, str] = {}
@@ -76,6 +76,11 @@ class Rows:
             elif text.strip():
                 data[key] = self._cell(header, text.strip(), column.options)
         return dict.fromkeys(each.key for each in columns if each.needs_none) | data
+
+    def _names_parameter(self, row: Mapping[str, str]) -> bool:
+        if len(self._parameters) == 1:
+            return self._parameters[0].key in row
+        return any(_found(header, self._parameters) for header in row)
 
     def _take_whole(self, shape: Shape) -> None:
         options = _options(shape)

@@ -64,6 +64,12 @@ def data_parameters(
     return parameters
 
 
+def main_parameter(parameters: tuple[inspect.Parameter, ...]) -> str | None:
+    """The name of the only required parameter, or of the first one if all have defaults."""
+    required = [each for each in parameters if each.default is each.empty] or parameters[:1]
+    return required[0].name if len(required) == 1 else None
+
+
 def _text_of(annotation: object) -> str:
     if isinstance(annotation, ForwardRef):
         annotation = annotation.__forward_arg__

@@ -46,7 +46,12 @@ from quorate.gateway.conversion.values import plain, simplified
 from quorate.gateway.wire.encoding import INTEGER_MAX, INTEGER_MIN, Format, Undecodable, decode
 from quorate.node.worker.context import Context, NotStarted
 from quorate.node.worker.former_names import checked_steps, checked_types
-from quorate.node.worker.signatures import data_parameters, default_name, takes_context
+from quorate.node.worker.signatures import (
+    data_parameters,
+    default_name,
+    main_parameter,
+    takes_context,
+)
 
 if TYPE_CHECKING:
     from quorate.gateway.client.blocking import BlockingHandle
@@ -96,13 +101,15 @@ Result = TypeVar("Result", bound="Sendable")
 MatchSteps = Literal["inputs", "number"]
 
 _NO_OBJECTS = (NoneType, str, bytes, int, float, list, tuple, set, frozenset)
+_OPEN = (Any, object, inspect.Parameter.empty)
 
 
 class Handler(Generic[P, R]):
     """A function that runs tasks of one type. Calling the handler only calls the function.
 
     If the function has one parameter besides the context, that parameter gets the task's data
-    unchanged. If it has several, the data must be an object, whose members are passed by name.
+    unchanged. If it has several, the members of an object are passed by name. Other data goes to
+    the *main* parameter, so that a new parameter with a default does not change its meaning.
     """
 
     def __init__(
@@ -139,6 +146,7 @@ class Handler(Generic[P, R]):
         self._names = {each.name for each in self.parameters}
         self._positional = [each.name for each in self.parameters if each.kind != each.KEYWORD_ONLY]
         self._required = {each.name for each in self.parameters if each.default is each.empty}
+        self._main = main_parameter(self.parameters)
         update_wrapper(self, function)
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
@@ -180,7 +188,7 @@ class Handler(Generic[P, R]):
         """Return the submission of a task that calls the handler with these arguments."""
         submission: Submission[R] = Submission(self.name, self.encode(*args, **kwargs))
         submission.options = self.options.copy()  # `using` has warned of unknown ones.
-        is_single = len(self.parameters) == 1
+        is_single = len(self.parameters) == 1 and (args or kwargs or self._sends_default)
         submission.argument = self.parameters[0].name if is_single else ALL_ARGUMENTS
         submission.returns = self.returns
         return submission
@@ -217,10 +225,10 @@ class Handler(Generic[P, R]):
             bound = self._signature.bind(*args, **kwargs)
         except TypeError as error:
             raise TypeError(f"{self.name}: {error}{self._hint_at_mistake(args, kwargs)}") from None
-        if is_single:
+        if is_single and not bound.arguments and self._sends_default:
             bound.apply_defaults()
         data = {name: self._written(name, value) for name, value in bound.arguments.items()}
-        return data[self.parameters[0].name] if is_single else data or None
+        return data[self.parameters[0].name] if is_single and data else data or None
 
     def bind(self, payload: Any, argument: str | None = None) -> dict[str, Any]:
         """Convert a task's data to the handler's arguments, by name.
@@ -239,7 +247,17 @@ class Handler(Generic[P, R]):
             return {self.parameters[0].name: payload}
         if argument in self._names:
             return self._bind_members({argument: payload})
+        if self._main is not None and self._is_for_main(self._main, payload, argument):
+            return {self._main: payload}
         return self._bind_members(payload)
+
+    @cached_property
+    def object_parameter(self) -> str | None:
+        """The parameter that may get a whole object whose members name no parameter."""
+        if self._main is None or len(self.parameters) == 1:
+            return self._main
+        hint = self.annotations[self._main].hint
+        return self._main if self._required and hint not in _OPEN and may_be_object(hint) else None
 
     def read(self, arguments: dict[str, Any]) -> dict[str, Any]:
         """Convert the arguments that `bind` returned to their annotated types.
@@ -326,6 +344,35 @@ class Handler(Generic[P, R]):
         # Members are passed by name, never by position, because their order has no meaning.
         self.check(members)
         return dict(members)
+
+    @cached_property
+    def _sends_default(self) -> bool:
+        """Whether the only parameter's default is data, and no marker that the worker replaces.
+
+        Data is sent, because idempotency keys and `unique` compare it with that of earlier tasks.
+        """
+        (parameter,) = self.parameters
+        try:
+            kept(self._written(parameter.name, parameter.default))
+        except (TypeError, ValueError, OverflowError):
+            return False
+        return True
+
+    def _is_for_main(self, main: str, payload: Any, argument: str | None) -> bool:
+        """Whether the data is one value, although the handler has several parameters."""
+        if isinstance(payload, dict):
+            # An object that only wraps another one is probably for a parameter that was renamed.
+            is_wrapper = len(payload) == 1 and isinstance(next(iter(payload.values())), dict)
+            return (
+                self._names.isdisjoint(payload) and not is_wrapper and bool(self.object_parameter)
+            )
+        if argument == ALL_ARGUMENTS:
+            return False
+        hint = self.annotations[main].hint
+        if payload is None:
+            return bool(self._required) and NoneType in get_args(hint)
+        # Such a list is meant as arguments by position, and `read` would let it pass.
+        return not (isinstance(payload, list) and hint in (str, int, float, bool))
 
     def _takes_whole(self, payload: Any) -> bool:
         """Whether to pass the whole data object to the handler's single parameter.

@@ -21,6 +21,7 @@ from quorate.django.interface import Task
 from quorate.django.results import as_call
 from quorate.django.runs import Run
 from quorate.django.task import options_of
+from quorate.gateway.client.submissions import ALL_ARGUMENTS
 from quorate.node.worker.context import Context
 from quorate.node.worker.loading.handlers import handlers_in
 from quorate.node.worker.middleware import middleware
@@ -35,7 +36,8 @@ class _TaskHandler(Handler[..., Any]):
     """Also takes the data that `notify` submits, which becomes the task's only argument."""
 
     def bind(self, payload: Any, argument: str | None = None) -> dict[str, Any]:
-        return super().bind(as_call(payload), argument)
+        # Data that is no object must not become `args`.
+        return super().bind(as_call(payload), argument or ALL_ARGUMENTS)
 
 
 @middleware

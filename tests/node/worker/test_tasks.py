@@ -53,9 +53,7 @@ def test_a_parameter_with_a_default_may_be_left_out() -> None:
     assert resize.bind({"url": "http://a"}) == {"url": "http://a"}
 
 
-@pytest.mark.parametrize(
-    "payload", ["http://a", None, {}, {"url": "a", "hieght": 1}, {"width_px": 1}, [1, 2]]
-)
+@pytest.mark.parametrize("payload", [None, {}, {"url": "a", "hieght": 1}, {"width_px": 1}, [1, 2]])
 def test_data_that_does_not_fit_the_parameters_is_given_up(payload: Any) -> None:
     with pytest.raises(GiveUp, match=r"images\.resize"):
         resize.bind(payload)
