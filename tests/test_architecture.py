@@ -436,7 +436,7 @@ def test_only_one_module_reads_stored_payloads() -> None:
 
 
 def test_no_http_client_of_ours_repeats_a_request_by_itself() -> None:
-    """aiohttp repeats requests unless the session has the middleware `send_once`."""
+    """aiohttp repeats requests unless the session has the response class `SentOnce`."""
     wrong = [
         f"{module.path}:{node.lineno}"
         for module in source()
@@ -444,7 +444,7 @@ def test_no_http_client_of_ours_repeats_a_request_by_itself() -> None:
         if isinstance(node, ast.Call)
         and ast.unparse(node.func).endswith("ClientSession")
         and not any(
-            keyword.arg == "middlewares" and "send_once" in ast.unparse(keyword.value)
+            keyword.arg == "response_class" and "SentOnce" in ast.unparse(keyword.value)
             for keyword in node.keywords
         )
     ]

@@ -28,7 +28,7 @@ from quorate.cluster.state_machine.events import Event
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import EventsGone
 from quorate.gateway.client.events import EventSource
-from quorate.gateway.client.send_once import send_once
+from quorate.gateway.client.send_once import SentOnce
 from quorate.gateway.schema import positions
 
 EVENTS_PATIENCE_SECONDS = 300.0  # How long the event stream keeps reconnecting while no node is up.
@@ -89,7 +89,7 @@ class TestCluster:
             # The number of connections is unlimited, so that no client waits for a free one.
             connector = aiohttp.TCPConnector(limit=0)
             self._session = await self._stack.enter_async_context(
-                aiohttp.ClientSession(connector=connector, middlewares=(send_once,))
+                aiohttp.ClientSession(connector=connector, response_class=SentOnce)
             )
             self.client = self.client_of(dict(self.target.urls))
             self.observer = await self._stack.enter_async_context(

@@ -18,7 +18,7 @@ import aiohttp
 
 from quorate.chaos.checkers.evidence import Sight
 from quorate.chaos.lab.history import Row, Type
-from quorate.gateway.client.send_once import send_once
+from quorate.gateway.client.send_once import SentOnce
 
 Views = Mapping[str, Sight | None]  # The latest answer of each node, None if it does not answer.
 
@@ -116,7 +116,7 @@ class Observer:
         self.silences: Counter[str] = Counter()  # How often each node did not answer.
 
     async def __aenter__(self) -> Self:
-        self._session = aiohttp.ClientSession(middlewares=(send_once,))
+        self._session = aiohttp.ClientSession(response_class=SentOnce)
         self._watching = [asyncio.create_task(self._watch(*each)) for each in self._urls.items()]
         return self
 

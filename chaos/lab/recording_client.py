@@ -17,7 +17,6 @@ from urllib.parse import quote
 import aiohttp
 
 from quorate.chaos.lab.history import Recorder, Row, Type, successor
-from quorate.gateway.client.send_once import send_once
 
 # A node replies within 5 s, so the client's timeout must be longer than that.
 ANSWER_SECONDS = 8.0
@@ -93,7 +92,6 @@ class RecordingClient:
                 json=request.body,
                 params=query,
                 timeout=aiohttp.ClientTimeout(total=ANSWER_SECONDS, sock_connect=CONNECT_SECONDS),
-                middlewares=(send_once,),  # Never retry, even if the HTTP session would.
             ) as answer:
                 status, headers = answer.status, answer.headers
                 body = json.loads(await answer.read())

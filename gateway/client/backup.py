@@ -18,7 +18,7 @@ from quorate.cluster.snapshots.targets import Target, opened
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.errors import refusal
 from quorate.gateway.client.rotation import Rotation
-from quorate.gateway.client.send_once import send_once, why_not
+from quorate.gateway.client.send_once import SentOnce, why_not
 from quorate.gateway.client.urls import without_password
 
 PATH = "/cluster/backup"
@@ -64,7 +64,7 @@ async def save_backup(
     )
     async with (
         opened(target) as output,
-        aiohttp.ClientSession(timeout=timeout, middlewares=(send_once,)) as session,
+        aiohttp.ClientSession(timeout=timeout, response_class=SentOnce) as session,
     ):
         until = clock.time() + patience_seconds
         for tries in itertools.count(1):

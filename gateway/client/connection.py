@@ -18,9 +18,10 @@ import msgpack
 
 from quorate.cluster.errors import NotCommitted, OutcomeUnknown
 from quorate.gateway.client import open_connections
+from quorate.gateway.client.client_socket import ClientSocket
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.older_nodes import UPGRADE_PENDING, for_older_node
-from quorate.gateway.client.send_once import AnswerNotReceived, is_unauthorized, send_once, why_not
+from quorate.gateway.client.send_once import AnswerNotReceived, SentOnce, is_unauthorized, why_not
 from quorate.gateway.client.urls import without_password
 from quorate.gateway.conversion.values import simplified
 from quorate.gateway.wire import frames
@@ -82,25 +83,6 @@ class Answer(NamedTuple):
     status: int
     value: Any
     index: int  # type: ignore[assignment]  # Log index of the state shown; use it as `min_index`.
-
-
-class ClientSocket(aiohttp.ClientWebSocketResponse):
-    """A WebSocket that calls `on_data` whenever data arrives, even part of a message.
-
-    Open it with aiohttp's `heartbeat` option set.
-    """
-
-    on_data: Callable[[], None] | None = None
-
-    @property
-    def transport(self) -> Any:
-        """The socket's transport, or None if aiohttp no longer keeps it in these private names."""
-        return getattr(getattr(self, "_writer", None), "transport", None)
-
-    def _on_data_received(self) -> None:  # aiohttp calls this to reset its ping timer.
-        super()._on_data_received()
-        if self.on_data is not None:
-            self.on_data()
 
 
 class Transfers:
@@ -193,7 +175,7 @@ class Connection:
         """
         credentials = credentials or Credentials.given()
         watching = {frames.WATCH_LEADER: "true"} if watches_leader else {}
-        session = aiohttp.ClientSession(middlewares=(send_once,), ws_response_class=ClientSocket)
+        session = aiohttp.ClientSession(response_class=SentOnce, ws_response_class=ClientSocket)
         try:
             async with asyncio.timeout(OPEN_SECONDS):
                 socket = await session.ws_connect(

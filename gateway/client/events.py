@@ -18,7 +18,7 @@ from quorate.gateway import types
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.errors import refusal
 from quorate.gateway.client.rotation import Rotation
-from quorate.gateway.client.send_once import send_once, why_not
+from quorate.gateway.client.send_once import SentOnce, why_not
 from quorate.gateway.client.urls import without_password
 
 Object = dict[str, Any]
@@ -93,7 +93,7 @@ class EventSource:
         timeout = aiohttp.ClientTimeout(
             total=None, sock_connect=CONNECT_SECONDS, sock_read=SILENCE_SECONDS
         )
-        async with aiohttp.ClientSession(timeout=timeout, middlewares=(send_once,)) as session:
+        async with aiohttp.ClientSession(timeout=timeout, response_class=SentOnce) as session:
             failures = 0  # Consecutive attempts in which the node sent nothing.
             for tries in itertools.count(1):
                 url = self._nodes.first

@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 
 import aiohttp
+from aiohttp.connector import Connection
 
 from quorate.gateway.client.credentials import CA_FILE, TOKEN
 
@@ -23,22 +24,24 @@ class AnswerNotReceived(aiohttp.ClientConnectionError):
     """The connection closed before a response arrived. The server may have executed the request."""
 
 
-async def send_once(
-    request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType
-) -> aiohttp.ClientResponse:
-    """Send *request* once. Every `ClientSession` in Quorate has this among its `middlewares`.
+class SentOnce(aiohttp.ClientResponse):
+    """The `response_class` of every `ClientSession` in Quorate. Middleware needs aiohttp 3.12.
 
-    Raises:
-        aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError: the request was not sent.
-        AnswerNotReceived: the request may have been sent. aiohttp does not retry after this error.
+    After `aiohttp.ClientConnectorError` or `aiohttp.ConnectionTimeoutError`, the request of such a
+    session was not sent.
     """
-    try:
-        return await send(request)
-    except aiohttp.ClientConnectorError:
-        raise
-    except (aiohttp.ClientOSError, aiohttp.ServerDisconnectedError) as error:
-        reason = getattr(error, "strerror", None) or str(error) or type(error).__name__
-        raise AnswerNotReceived(reason) from error
+
+    async def start(self, connection: Connection) -> aiohttp.ClientResponse:
+        """Wait for the head of the response.
+
+        Raises:
+            AnswerNotReceived: the request may have been sent. aiohttp does not retry after this.
+        """
+        try:
+            return await super().start(connection)
+        except (aiohttp.ClientOSError, aiohttp.ServerDisconnectedError) as error:
+            reason = getattr(error, "strerror", None) or str(error) or type(error).__name__
+            raise AnswerNotReceived(reason) from error
 
 
 def is_unauthorized(error: BaseException) -> bool:

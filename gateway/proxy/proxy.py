@@ -19,9 +19,9 @@ from aiohttp import web
 from multidict import CIMultiDict
 from yarl import URL
 
-from quorate.gateway.client.connection import ClientSocket
+from quorate.gateway.client.client_socket import ClientSocket
 from quorate.gateway.client.credentials import Credentials
-from quorate.gateway.client.send_once import send_once
+from quorate.gateway.client.send_once import SentOnce
 from quorate.gateway.pages import reports
 from quorate.gateway.pages.dashboard import add_dashboard
 from quorate.gateway.proxy.repeatable_requests import is_request_repeatable
@@ -106,7 +106,7 @@ class Proxy:
             timeout=aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_SECONDS),
             auto_decompress=False,
             cookie_jar=aiohttp.DummyCookieJar(),
-            middlewares=(send_once,),
+            response_class=SentOnce,
             ws_response_class=ClientSocket,
         )
         watching = asyncio.create_task(self._upstreams.watch(self._session))

@@ -13,7 +13,8 @@ import aiohttp
 from aiohttp import WSCloseCode, WSMsgType, web
 from yarl import URL
 
-from quorate.gateway.client.connection import ClientSocket, Transfers
+from quorate.gateway.client.client_socket import ClientSocket
+from quorate.gateway.client.connection import Transfers
 from quorate.gateway.proxy.upstreams import Upstream, Upstreams, target_of
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server.bodies import PONG_SECONDS, Arriving

@@ -17,7 +17,7 @@ import aiohttp
 from quorate.cluster.replica import Replica
 from quorate.cluster.replication.status import MemberStatus
 from quorate.gateway.access.peers import Peers
-from quorate.gateway.client.send_once import send_once, why_untrusted
+from quorate.gateway.client.send_once import SentOnce, why_untrusted
 
 ANSWER_SECONDS = 1.0  # How long a node may take to answer.
 _ANY_HOST = ("0.0.0.0", "::")  # noqa: S104 - Nodes that listen on all addresses announce these.
@@ -73,7 +73,7 @@ class MemberViews:
         if self._http is None:
             self._http = aiohttp.ClientSession(
                 timeout=aiohttp.ClientTimeout(total=ANSWER_SECONDS),
-                middlewares=(send_once,),
+                response_class=SentOnce,
                 cookie_jar=aiohttp.DummyCookieJar(),
             )
         members = self._replica.status().members

@@ -121,7 +121,8 @@ class ShortcutConnection(web.RequestHandler):
     def _is_supported(self, request: web.Request) -> bool:
         """Whether aiohttp has the private parts that this class uses. 3.14.0 lacks the first."""
         return (
-            hasattr(self._parser, "message_consumed")  # A lost connection has no parser.
+            # A lost connection has no parser.
+            hasattr(getattr(self, "_parser", None), "message_consumed")
             and hasattr(request.content, "_buffer")
             and all(hasattr(self, name) for name in _PRIVATE)
         )

@@ -21,7 +21,7 @@ from prometheus_client.samples import Sample
 
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.failover import Object
-from quorate.gateway.client.send_once import send_once, why_not
+from quorate.gateway.client.send_once import SentOnce, why_not
 from quorate.gateway.wire.ids import wall_ms
 
 HASH_ROUNDS = 5  # How often the nodes are asked in order to find them at the same index.
@@ -84,7 +84,7 @@ async def survey(urls: Sequence[str], *, timeout_seconds: float, with_log: bool)
     """
     credentials = Credentials.given()
     async with aiohttp.ClientSession(
-        timeout=aiohttp.ClientTimeout(total=timeout_seconds), middlewares=(send_once,)
+        timeout=aiohttp.ClientTimeout(total=timeout_seconds), response_class=SentOnce
     ) as http:
         return await _Surveyor(http, credentials, timeout_seconds, with_log=with_log).run(urls)
 

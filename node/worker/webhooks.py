@@ -18,7 +18,7 @@ from urllib.parse import urlsplit
 
 import aiohttp
 
-from quorate.gateway.client.send_once import send_once
+from quorate.gateway.client.send_once import SentOnce
 from quorate.gateway.client.submissions import TaskOptions
 from quorate.gateway.wire import timestamps
 from quorate.gateway.wire.encoding import Format, encode
@@ -93,7 +93,7 @@ class _Receiver:
             async with (
                 asyncio.timeout(ANSWER_SECONDS),
                 aiohttp.ClientSession(
-                    cookie_jar=aiohttp.DummyCookieJar(), middlewares=[send_once], trust_env=True
+                    cookie_jar=aiohttp.DummyCookieJar(), response_class=SentOnce, trust_env=True
                 ) as http,
                 http.post(self._url, data=body, headers=headers, allow_redirects=False) as response,
             ):

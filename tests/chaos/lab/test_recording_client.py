@@ -14,6 +14,7 @@ from quorate.chaos.checkers.tasks import monotonic
 from quorate.chaos.checkers.verdicts import Status
 from quorate.chaos.lab.history import Recorder, Type
 from quorate.chaos.lab.recording_client import UNREACHED, Process, RecordingClient
+from quorate.gateway.client.send_once import SentOnce
 from quorate.gateway.wire.ids import new_id
 from quorate.node.testing.cluster import MemoryCluster
 from tests.ports import next_port
@@ -31,7 +32,7 @@ async def client(
 ) -> AsyncIterator[RecordingClient]:
     """A client of a real node, and of an address without a server."""
     nowhere = f"http://127.0.0.1:{next_port()}"
-    async with aiohttp.ClientSession() as session:
+    async with aiohttp.ClientSession(response_class=SentOnce) as session:
         yield RecordingClient(recorder, {"here": quorate_cluster.url, "nowhere": nowhere}, session)
 
 
@@ -79,7 +80,7 @@ async def test_a_write_that_is_not_answered_may_have_happened(recorder: Recorder
     server = await asyncio.start_server(hang_up, "127.0.0.1", 0)
     url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
     process = Process("a", index=7)
-    async with server, aiohttp.ClientSession() as session:
+    async with server, aiohttp.ClientSession(response_class=SentOnce) as session:
         client = RecordingClient(recorder, {"deaf": url}, session)
         write = await client.ask(process, "submit", submission(), node="deaf")
         read = await client.ask(process, "task", {"id": new_id()}, node="deaf")
@@ -100,7 +101,7 @@ async def test_a_cancellation_that_a_node_took_before_it_died_may_have_happened(
 
     server = await asyncio.start_server(take_it_and_die, "127.0.0.1", 0)
     url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
-    async with server, aiohttp.ClientSession() as session:
+    async with server, aiohttp.ClientSession(response_class=SentOnce) as session:
         client = RecordingClient(recorder, {"dying": url}, session)
         row = await client.ask(Process("a"), "cancel", {"id": new_id()}, node="dying")
 
