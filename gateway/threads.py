@@ -19,6 +19,8 @@ from concurrent.futures import Future
 from types import SimpleNamespace
 from typing import Any, TypeVar
 
+from quorate.gateway import forks
+
 T = TypeVar("T")
 
 
@@ -27,6 +29,8 @@ class _Loop(asyncio.SelectorEventLoop):
 
     async def getaddrinfo(self, *args: Any, **options: Any) -> list[Any]:
         """Resolve a host name."""
+        if not forks.allows_threads():
+            return socket.getaddrinfo(*args, **options)
         try:
             return await super().getaddrinfo(*args, **options)
         except RuntimeError:  # The program is exiting, so the thread pool accepts no more work.

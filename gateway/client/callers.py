@@ -7,12 +7,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
-import sys
 import weakref
 from contextvars import Context
 from functools import partial
 
+from quorate.gateway import forks
 from quorate.gateway.client import open_connections
 from quorate.gateway.client.before_submit import before_submit
 from quorate.gateway.client.defaults import ClientOptions, ClientSettings, default_settings
@@ -51,11 +50,13 @@ class Callers:
 
     def of_running_loop(self) -> Caller:
         """Return the caller for the running event loop."""
+        forks.notice()
         loop = asyncio.get_running_loop()
         return self._by_loop.get(loop) or self._add(loop)
 
     async def close(self) -> None:
         """Close this loop's connections. Other loops close theirs when their calls have ended."""
+        forks.notice()
         others = self._by_loop.copy()
         own = others.pop(asyncio.get_running_loop(), None)
         _retire(others)
@@ -93,6 +94,7 @@ class DefaultCallers:
 
 def _retire(callers: _ByLoop) -> None:
     """Let each loop close its connections. This can be called from any thread."""
+    forks.notice()
     for loop, caller in callers.copy().items():
         with contextlib.suppress(RuntimeError):  # The loop is closed.
             loop.call_soon_threadsafe(caller.retire, context=Context())
@@ -101,10 +103,7 @@ def _retire(callers: _ByLoop) -> None:
 _all: weakref.WeakSet[Callers] = weakref.WeakSet()
 
 
+@forks.in_child
 def _forget_in_fork() -> None:
     for callers in _all:
         callers._by_loop.clear()
-
-
-if sys.platform != "win32":
-    os.register_at_fork(after_in_child=_forget_in_fork)

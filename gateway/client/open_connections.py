@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import asyncio
 import atexit
-import os
 import sys
 import threading
 from typing import TYPE_CHECKING
+
+from quorate.gateway import forks
 
 if TYPE_CHECKING:
     from quorate.gateway.client.connection import Connection
@@ -23,6 +24,7 @@ _of_parent: list[object] = []  # What was open when this process was forked.
 
 def add(loop: asyncio.AbstractEventLoop, connection: Connection) -> None:
     """Record that *connection* was opened on *loop*."""
+    forks.notice()
     _open.setdefault(loop, {})[connection] = threading.get_ident()
 
 
@@ -54,6 +56,7 @@ def abandon_orphans() -> None:
 
 @atexit.register
 def _at_exit() -> None:
+    forks.notice()
     for loop, connections in _open.copy().items():
         for connection in connections.copy():
             if not loop.is_running() and remove(loop, connection):
@@ -66,10 +69,7 @@ def _at_exit() -> None:
         ctypes.pythonapi.Py_IncRef(ctypes.py_object(_of_parent))
 
 
+@forks.in_child
 def _leave_to_parent() -> None:
     _of_parent.extend(_open.values())
     _open.clear()
-
-
-if sys.platform != "win32":
-    os.register_at_fork(after_in_child=_leave_to_parent)

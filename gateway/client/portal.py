@@ -1,14 +1,12 @@
 """An event loop in a background thread, on which other threads run coroutines.
 
 The thread starts with the first coroutine. A forked process does not inherit the thread, so it
-starts a new one.
+starts a new one. While threads are not allowed (`forks.py`), the caller runs the loop itself.
 """
 
 from __future__ import annotations
 
 import asyncio
-import os
-import sys
 import threading
 import weakref
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator
@@ -16,6 +14,7 @@ from concurrent.futures import CancelledError
 from functools import partial
 from typing import Any, TypeVar
 
+from quorate.gateway import forks
 from quorate.gateway.threads import new_event_loop, result_of, start_thread
 
 T = TypeVar("T")
@@ -37,7 +36,15 @@ class Portal:
         # thread.
         self._lock = threading.RLock()
         self._loop: asyncio.AbstractEventLoop | None = None
-        self._join: Callable[[], None] = _nothing_to_join
+        self._join: Callable[[], None] | None = None
+
+    def start(self) -> Callable[[], None]:
+        """Keep the loop running between calls. Returns a function that waits for its end."""
+        forks.notice()
+        with self._lock:
+            self._loop = self._loop or new_event_loop()
+            self._join = self._join or start_thread(partial(_serve, self._loop), self._name)
+            return self._join
 
     def run(self, work: Coroutine[Any, Any, T]) -> T:
         """Run *work* on the loop, wait for it, and return its result or raise its exception.
@@ -45,13 +52,16 @@ class Portal:
         Raises:
             RuntimeError: the loop cannot finish *work*, so waiting for it would never end.
         """
+        forks.notice()
         with self._lock:
             if reason := self._why_unusable():
                 work.close()
                 raise RuntimeError(reason)
-            if self._loop is None:
-                self._loop = new_event_loop()
-                self._join = start_thread(partial(_serve, self._loop), self._name)
+            self._loop = self._loop or new_event_loop()
+            if self._join is None:
+                if not forks.allows_threads() and asyncio._get_running_loop() is None:
+                    return self._loop.run_until_complete(work)
+                self.start()
             future = asyncio.run_coroutine_threadsafe(work, self._loop)
         try:
             return result_of(future)
@@ -79,6 +89,7 @@ class Portal:
 
     def close(self, cleanup: Coroutine[Any, Any, None]) -> None:
         """Run *cleanup*, cancel everything else, and stop the loop and its thread."""
+        forks.notice()
         with self._lock:
             if self._is_closed or self._loop is None:
                 self._is_closed = True
@@ -87,7 +98,8 @@ class Portal:
             self._is_closed = True
             asyncio.run_coroutine_threadsafe(_shut_down(self._loop, cleanup), self._loop)
         if not self._is_on_loop():
-            self._join()
+            join = self.start()
+            join()
 
     def _why_unusable(self) -> str | None:
         if self._is_closed:
@@ -119,17 +131,10 @@ def _serve(loop: asyncio.AbstractEventLoop) -> None:
         runner.get_loop().run_forever()
 
 
-def _nothing_to_join() -> None:
-    """Do nothing: no thread was started."""
-
-
 _portals: weakref.WeakSet[Portal] = weakref.WeakSet()
 
 
+@forks.in_child
 def _begin_in_fork() -> None:
     for portal in _portals:
         portal._begin()
-
-
-if sys.platform != "win32":
-    os.register_at_fork(after_in_child=_begin_in_fork)

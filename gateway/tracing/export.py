@@ -9,7 +9,6 @@ to the parent.
 from __future__ import annotations
 
 import logging
-import os
 import threading
 import weakref
 from _queue import Empty, SimpleQueue  # gevent replaces `queue.SimpleQueue`.
@@ -21,6 +20,7 @@ from opentelemetry import context
 from opentelemetry.sdk.trace import ReadableSpan, SpanProcessor
 from opentelemetry.sdk.trace.export import SpanExporter, SpanExportResult
 
+from quorate.gateway import forks
 from quorate.gateway.threads import start_thread
 
 END_SECONDS = 2.0  # The longest time to spend sending the remaining spans at process exit.
@@ -70,6 +70,7 @@ class Export(SpanProcessor):
 
     def on_end(self, span: ReadableSpan) -> None:
         """Queue a finished span for export."""
+        forks.notice()
         if span.context is None or not span.context.trace_flags.sampled:
             return
         if self._is_closing and not self._sending.locked():  # Deferred spans end under this lock.
@@ -84,6 +85,7 @@ class Export(SpanProcessor):
 
     def defer(self, record: Callable[[], None]) -> None:
         """Call *record* before the next batch is sent (`deferred.py`)."""
+        forks.notice()
         if self._is_closing or len(self._deferred) >= DEFERRED_MAX:
             record()
             return
@@ -92,9 +94,13 @@ class Export(SpanProcessor):
 
     def shutdown(self) -> None:
         """Send the remaining spans. Give up after `END_SECONDS`, or if the collector fails."""
+        forks.notice()
         self._is_closing = True
         self._is_due.set()
         self._has_spans.set()
+        if self._waiting or self._deferred:
+            with suppress(RuntimeError):  # Since Python 3.12, no thread starts at exit.
+                self._start()
         if self._has_thread and not self._may_end.wait(END_SECONDS):
             self._failed(f"no answer within {END_SECONDS:g} s")
         if self._exporter is not None:
@@ -102,12 +108,13 @@ class Export(SpanProcessor):
 
     def force_flush(self, timeout_millis: int = 30_000) -> bool:
         """Send all spans that have ended. Returns whether the exporter accepted them."""
+        forks.notice()
         del timeout_millis  # Exporters have their own time limit.
         self._send_all()
         return not self._is_failing
 
     def _wake(self) -> None:
-        if not self._has_thread:
+        if not self._has_thread and forks.allows_threads():
             self._start()
         self._has_spans.set()
 
@@ -248,10 +255,7 @@ def _unobserved() -> Iterator[None]:
 _exports: weakref.WeakSet[Export] = weakref.WeakSet()
 
 
+@forks.in_child
 def _begin_in_fork() -> None:
     for export in _exports:
         export.begin()
-
-
-if hasattr(os, "register_at_fork"):  # Windows has no fork.
-    os.register_at_fork(after_in_child=_begin_in_fork)

@@ -14,6 +14,8 @@ import threading
 import time
 from array import array
 
+from quorate.gateway import forks
+
 _RANDOM_BITS = 74  # The RFC's fields rand_a (12 bits) and rand_b (62 bits).
 _TAIL_BITS = 48  # The tail is the last of a UUID's five groups of hexadecimal digits.
 _TAIL_MASK = (1 << _TAIL_BITS) - 1
@@ -33,6 +35,7 @@ def random_bits(count: int) -> int:
 
 def new_id() -> str:
     """A new UUIDv7, greater than all earlier ones of this process."""
+    forks.notice()
     return _sequence.next(time.time_ns() // 1_000_000)
 
 
@@ -89,6 +92,7 @@ class Sequence:
         del self._steps[:]
 
 
+@forks.in_child
 def _start_again() -> None:
     """Give a forked process its own sequence. Otherwise it could repeat the ids of its parent."""
     global _sequence
@@ -96,5 +100,3 @@ def _start_again() -> None:
 
 
 _sequence = Sequence()
-if hasattr(os, "register_at_fork"):  # Windows has no fork.
-    os.register_at_fork(after_in_child=_start_again)

@@ -50,6 +50,10 @@ class Link:
     def bucket(self, name: str) -> Bucket:
         return self.client.bucket(self.address.bucket(name))
 
+    def keep_running(self) -> None:
+        """Call it before work is started that goes on in the background."""
+        _portal.start()
+
     def run(
         self, work: Callable[P, Coroutine[Any, Any, T]], *args: P.args, **kwargs: P.kwargs
     ) -> T:

@@ -16,6 +16,7 @@ from quorate.celery.link import Link
 from quorate.celery.messages import RUNS_AS, SENT, Envelope, Object, own_id, submission_of
 from quorate.celery.revocations import Revocations, revoked_by
 from quorate.cluster.errors import OutcomeUnknown, QuorateError
+from quorate.gateway import forks
 from quorate.gateway.client.errors import RequestRefused
 from quorate.gateway.wire.preferences import MINIMAL
 from quorate.node.logs import Rarely
@@ -43,7 +44,7 @@ class Publisher:
         elif envelope.exchange.endswith(CONTROL):
             link.run(self._control, envelope)
         elif envelope.headers.keys() == {"hostname"}:
-            link.run(self._start_event, envelope)
+            link.run(self._start_event if forks.allows_threads() else self._send_event, envelope)
         else:
             self._route(envelope)
 

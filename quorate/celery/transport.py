@@ -169,6 +169,7 @@ class Transport(base.Transport):
 
     @cached_property
     def inbox(self) -> Inbox:
+        self.link.keep_running()
         return Inbox()
 
     def as_uri(self, uri: str, include_password: bool = False, mask: str = "**") -> str:

@@ -9,13 +9,12 @@ from __future__ import annotations
 import atexit
 import contextlib
 import logging
-import os
-import sys
 import threading
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from quorate.cluster.errors import QuorateError
+from quorate.gateway import forks
 from quorate.gateway.client.outbox.courier import Courier, batches
 from quorate.gateway.client.outbox.rows import Store
 from quorate.gateway.wire.ids import random_bits
@@ -91,7 +90,7 @@ class Relay:
         Returns whether all are submitted or refused. It does not wait for their deletion, which an
         open transaction of the caller might block.
         """
-        if self.store.is_private:
+        if self.store.is_private or not forks.allows_threads():
             if self._has_leftovers:
                 self._sweep_once()
             self._round()
@@ -135,7 +134,7 @@ class Relay:
                 thread.join(STOP_SECONDS)
 
     def _start(self, work: Callable[[], None]) -> threading.Thread | None:
-        if self.store.is_private or self._stopped.is_set():
+        if self.store.is_private or self._stopped.is_set() or not forks.allows_threads():
             return None
 
         def run() -> None:
@@ -282,16 +281,24 @@ class _Sweeps:
 
 _relays: dict[Hashable, Relay] = {}
 # The relays of the parent process. They are kept, because freeing them might close its connections.
-_inherited: list[Relay] = []
+_inherited: list[tuple[Hashable, Relay]] = []
 
 
 def relay_of(key: Hashable, create: Callable[[], Relay]) -> Relay:
     """Return this process's relay for *key*. The first call creates it."""
-    return _relays.get(key) or _relays.setdefault(key, create())
+    forks.notice()
+    if (relay := _relays.get(key)) is None:
+        relay = _relays.setdefault(key, create())
+        for of_key, parent in _inherited:
+            if of_key == key and parent._follower is None:  # It was not allowed a thread.
+                for row_id in parent._expected:
+                    relay.expect(row_id)
+    return relay
 
 
 def flush_relays() -> None:
     """Wait until the rows that this process has committed have been tried."""
+    forks.notice()
     for relay in list(_relays.values()):
         relay.flush()
 
@@ -299,14 +306,12 @@ def flush_relays() -> None:
 @atexit.register
 def stop_relays() -> None:
     """Stop all relays. An outbox that is used again gets a new one."""
+    forks.notice()
     for key in list(_relays):
         _relays.pop(key).stop()
 
 
+@forks.in_child
 def _forget_in_fork() -> None:
-    _inherited.extend(_relays.values())
+    _inherited.extend(_relays.items())
     _relays.clear()
-
-
-if sys.platform != "win32":
-    os.register_at_fork(after_in_child=_forget_in_fork)
