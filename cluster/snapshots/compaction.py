@@ -12,7 +12,7 @@ import logging
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
 from concurrent.futures import Executor
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, contextmanager, suppress
 from typing import Any
 
 from quorate.cluster import codec
@@ -100,7 +100,7 @@ class Snapshots:
         self._pace = Pace()
         self._turns = SnapshotTurns(driver)
         self._tasks: dict[asyncio.Task[None], None] = {}
-        # For each file, how many callers of `kept` are still reading it.
+        # For each file, how many are still writing or reading it.
         self._kept: Counter[str] = Counter()
         self._error: StorageError | None = None  # Why the last snapshot could not be taken.
         self._damaged: str | None = None  # The name of a snapshot that could not be read.
@@ -275,7 +275,8 @@ class Snapshots:
         if name not in file.names(self._storage) or name == self._damaged:
             started = self._loop.time()
             try:
-                await self._host.save(self._storage, name, lambda: self._frames(place))
+                with self._in_use(name):  # A newer snapshot may arrive from the leader meanwhile.
+                    await self._host.save(self._storage, name, lambda: self._frames(place))
             except StorageError as error:
                 # Nothing is lost: log entries are deleted only after a snapshot has succeeded.
                 logger.warning("cannot take a snapshot: %s", error)
@@ -322,9 +323,9 @@ class Snapshots:
             StorageError: no snapshot could be taken.
         """
         name = await self._name_since(index)
-        self._kept[name] += 1
         try:
-            yield SnapshotCopy(self.bodies, name, self._thread)
+            with self._in_use(name):
+                yield SnapshotCopy(self.bodies, name, self._thread)
         except StorageDamaged as error:
             if name != self._damaged and name in file.names(self._storage)[-1:]:
                 self._damaged = name
@@ -332,10 +333,18 @@ class Snapshots:
                 self.scrubber.hurry()
             raise
         finally:
+            self._has_leftovers |= name not in self._kept
+
+    @contextmanager
+    def _in_use(self, name: str) -> Iterator[None]:
+        """Keep the snapshot *name* from being deleted."""
+        self._kept[name] += 1
+        try:
+            yield
+        finally:
             self._kept[name] -= 1
             if not self._kept[name]:
                 del self._kept[name]
-                self._has_leftovers = True
 
     async def _name_since(self, index: int) -> str:
         """Return the newest snapshot's name, first taking one if none covers entry *index*."""
@@ -394,7 +403,7 @@ class Snapshots:
         await self._drop_older()
 
     async def _drop_older(self) -> None:
-        """Delete all snapshots except the newest and those that are being read, then bodies."""
+        """Delete all snapshots except the newest and those that are in use, then bodies."""
         for name in file.names(self._storage)[:-1]:
             if name not in self._kept:
                 reach("snapshot.before_older_removed")

@@ -367,3 +367,40 @@ async def test_writes_go_on_while_a_snapshot_is_taken(cluster: MakeCluster) -> N
 
     await taking
     assert snapshot_files(nodes, "node1")
+
+
+class SlowToReport(RealHost):
+    """A host on which a snapshot's file exists long before its process has ended."""
+
+    def __init__(self):
+        super().__init__()
+        self.has_written, self.may_end = asyncio.Event(), asyncio.Event()
+
+    async def save(self, storage, name, frames):
+        await super().save(storage, name, frames)
+        self.has_written.set()
+        await self.may_end.wait()
+
+
+async def test_a_node_survives_receiving_a_snapshot_while_it_takes_its_own(cluster):
+    nodes, host = await cluster(3, tail_entries=0, segment_bytes=1), SlowToReport()
+    name = nodes.follower().node_id
+    await nodes.stop(name)
+    for _ in range(10):
+        (task_id,) = await submit(nodes.leader(), 1)
+    await take_everywhere(nodes)
+    others = list(nodes.replicas)
+    await nodes.close()
+    node = await nodes.start(name, host=host)
+    taking = node._snapshots.take()
+    await host.has_written.wait()
+
+    for other in others:
+        await nodes.start(other)
+    assert (await node.read(GetTask(task_id), timeout_seconds=30)).value is not None
+    await node._snapshots._live_lists()  # It waits for the thread that deletes older snapshots.
+    host.may_end.set()
+    await taking
+
+    assert not node._failed.done()
+    assert len(snapshot_files(nodes, name)) == 1

@@ -359,7 +359,12 @@ class Nodes:
     async def until(
         self, holds: Callable[[], Awaitable[T | None]], what: str, *, seconds: float = READY_SECONDS
     ) -> T:
-        return await wait_until(holds, what=what, timeout_seconds=seconds)
+        try:
+            return await wait_until(holds, what=what, timeout_seconds=seconds)
+        except TimeoutError as error:
+            for name, process in self.newest.items():
+                error.add_note(f"{name} (exit status {process.status}): {process.last_words}")
+            raise
 
 
 def _state(stat: Path) -> str:

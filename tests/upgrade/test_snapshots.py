@@ -22,7 +22,8 @@ INSTALLED = r" installed a snapshot at "
 async def test_each_program_installs_the_snapshots_of_the_other(
     release: str, released_root: Path, make_nodes: MakeNodes, seed: int, report: Report
 ) -> None:
-    nodes = make_nodes(**SNAPSHOTS_OFTEN, **SMALL_PACKS)
+    # A new node syncs each pack that it fetches, so tiny ones barely keep up with the load.
+    nodes = make_nodes(**SNAPSHOTS_OFTEN, **SMALL_PACKS | {"pack_bytes": 128 * 1024})
     nodes.roots = dict.fromkeys(nodes.names, released_root)
     ledger = Ledger(nodes, seed=seed, has_large_bodies=True)
     await nodes.start()
