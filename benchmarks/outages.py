@@ -89,6 +89,29 @@ async def measure_frozen_leader(effort: Effort) -> Results:
     return {"frozen_leader_s": _worst_of(took, bar=1.5)}
 
 
+async def measure_frozen_follower(effort: Effort) -> Results:
+    """Measure how long calls take if the first of a client's nodes has just got SIGSTOP."""
+
+    async def seconds_of(call: Awaitable[object]) -> float:
+        await call
+        return time.monotonic() - start
+
+    took = []
+    async with _cluster() as cluster:
+        for _ in range(effort.repeats):
+            leader, follower = await _leader_and_follower(cluster)
+            urls = list(dict.fromkeys([cluster.places[follower].url, *cluster.urls]))
+            async with Client(urls) as old, Client(urls) as new, cluster.client(leader) as other:
+                handle = await old.submit(WAITING, DATA)
+                start = time.monotonic()
+                cluster.freeze(follower)
+                await other.cancel(handle.id)
+                calls = handle.ended(), old.submit(WAITING, DATA), new.submit(WAITING, DATA)
+                took.append(max(await asyncio.gather(*map(seconds_of, calls))))
+                cluster.thaw(follower)
+    return {"frozen_follower_s": _worst_of(took, bar=2.0)}
+
+
 async def measure_isolated_leader(effort: Effort) -> Results:
     """Measure the time from cutting the leader off from the other nodes until it steps down."""
 
@@ -287,6 +310,7 @@ def _worst_of(took: list[float], *, bar: float) -> Result:
 MEASUREMENTS = (
     Measurement(("failover_median_s", "failover_worst_s"), measure_failover),
     Measurement(("frozen_leader_s",), measure_frozen_leader),
+    Measurement(("frozen_follower_s",), measure_frozen_follower),
     Measurement(("isolated_leader_s",), measure_isolated_leader),
     Measurement(("catch_up_s",), measure_catch_up),
     Measurement(("livez_s", "restart_s"), measure_restart),

@@ -9,12 +9,13 @@ from __future__ import annotations
 import asyncio
 import itertools
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Coroutine, Mapping
 from contextlib import suppress
 from typing import Any, NamedTuple, Self
 
 import aiohttp
 import msgpack
+from msgspec import Struct
 
 from quorate.cluster.errors import NotCommitted, OutcomeUnknown
 from quorate.gateway.client import open_connections
@@ -85,6 +86,17 @@ class Answer(NamedTuple):
     index: int  # type: ignore[assignment]  # Log index of the state shown; use it as `min_index`.
 
 
+class _Timed(Struct):
+    """A call with a timeout."""
+
+    name: str
+    body: Mapping[str, object] | None
+    size: int
+    timeout_seconds: float
+    deadline: float
+    transfer_seconds: float  # The value of `Transfers.seconds` when the deadline was set.
+
+
 class Transfers:
     """Measures the time that a connection spends on transferring large messages.
 
@@ -97,16 +109,19 @@ class Transfers:
         self._continued_at: float | None = None
         # The total transfer time. It grows only when data arrives, not during silence.
         self.seconds = 0.0
+        self.heard_at = self._loop.time()  # When data last arrived.
 
     def go_on(self) -> None:
         """Record that data has arrived."""
         now = self._loop.time()
         if self._continued_at is not None:
             self.seconds += now - self._continued_at
-        self._continued_at = now
+        self._continued_at = self.heard_at = now
 
     def end(self) -> None:
         """Record that the message is complete."""
+        if self._continued_at is None:  # `go_on` depends on a private method of aiohttp.
+            self.heard_at = self._loop.time()
         self._continued_at = None
 
 
@@ -137,9 +152,8 @@ class Connection:
         self._loop = asyncio.get_running_loop()
         self._numbers = itertools.count(1)
         self._calls: dict[int, asyncio.Future[Answer]] = {}
-        # For each call with a timeout: its deadline, its name, its timeout, and the value of
-        # `transfers.seconds` when the deadline was set. One timer serves all calls.
-        self._deadlines: dict[int, tuple[float, str, float, float]] = {}
+        self._timed: dict[int, _Timed] = {}  # One timer serves them all.
+        self._called = asyncio.Event()
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = math.inf
         self._packer = msgpack.Packer(default=simplified)
@@ -148,7 +162,7 @@ class Connection:
         if hasattr(transport := socket.transport, "max_size"):
             transport.max_size = READ_BYTES_MAX
         socket.on_data = self.transfers.go_on
-        self._senders: tuple[asyncio.Task[None], ...] = ()
+        self._senders: list[asyncio.Task[None]] = []
         self._running = asyncio.create_task(
             self._run(), name=f"connection to {without_password(url)}"
         )
@@ -224,15 +238,23 @@ class Connection:
             AnswerLost: the call may have been executed.
             TypeError, ValueError, OverflowError: the body cannot be serialized, or is too large.
         """
+        before = self._buffer.size
         number, response = self.begin(name, body, extras, bytes_max)
         deadline = self._loop.time() + timeout_seconds + self._buffer.size / BYTES_PER_SECOND_MIN
-        self._deadlines[number] = (deadline, name, timeout_seconds, self.transfers.seconds)
+        self._timed[number] = _Timed(
+            name,
+            body,
+            self._buffer.size - before,
+            timeout_seconds,
+            deadline,
+            self.transfers.seconds,
+        )
         if deadline < self._timer_at:
             self._set_timer(deadline)
         try:
             return await response
         finally:
-            del self._deadlines[number]
+            del self._timed[number]
             self.give_up(number)
 
     def give_up(self, number: int) -> None:
@@ -277,12 +299,39 @@ class Connection:
             )
         self._calls[number] = response
         self._buffer.put(frame)
+        self._called.set()
         return number, response
 
     @property
     def is_idle(self) -> bool:
         """Whether no call is waiting for its response."""
         return not self._calls
+
+    @property
+    def unanswered_bytes(self) -> int:
+        """The size of the calls with a timeout that wait for their response."""
+        return sum(call.size for call in self._timed.values())
+
+    async def next_call(self) -> None:
+        """Wait until another call is made."""
+        self._called.clear()
+        await self._called.wait()
+
+    async def ping(self) -> None:
+        """Ask the node for a sign of life, which will change `transfers.heard_at`."""
+        with suppress(ConnectionError):  # The reader reports that.
+            await self._socket.ping()
+
+    def time_out(self, is_chosen: Callable[[str, object], bool], reason: str) -> None:
+        """Let the calls that are chosen by their name and body raise `AnswerLost` now."""
+        for number, call in self._timed.items():
+            response = self._calls.get(number)
+            if response is not None and not response.done() and is_chosen(call.name, call.body):
+                response.set_exception(AnswerLost(self.url, reason))
+
+    def run_beside(self, work: Coroutine[Any, Any, None]) -> None:
+        """Run *work* until it or the connection ends."""
+        self._senders.append(asyncio.create_task(work))
 
     async def close(self) -> None:
         """Close the connection. Calls that still wait for a response raise `AnswerLost`."""
@@ -312,10 +361,8 @@ class Connection:
                 transport._call_connection_lost(None)  # The callback that closes the socket.
 
     async def _run(self) -> None:
-        self._senders = (
-            asyncio.create_task(self._buffer.run(self._socket.send_bytes)),
-            asyncio.create_task(self._show_life()),
-        )
+        self.run_beside(self._buffer.run(self._socket.send_bytes))
+        self.run_beside(self._show_life())
         # Not `finally`, which would also run when an abandoned connection is collected.
         try:
             reason = await self._read()
@@ -337,6 +384,8 @@ class Connection:
     def _on_done(self, _running: asyncio.Task[None]) -> None:
         # A task that is cancelled before its first step has closed nothing.
         if open_connections.remove(self._loop, self) and not self.closed.is_set():
+            for sender in self._senders:
+                sender.cancel()
             self.abandon()
 
     async def _show_life(self) -> None:
@@ -397,18 +446,18 @@ class Connection:
         the time that was spent on transferring such messages.
         """
         now, earliest = self._loop.time(), math.inf
-        for number, (deadline, name, seconds, transferred) in self._deadlines.items():
+        for number, call in self._timed.items():
             response = self._calls.get(number)
             if response is None or response.done():
                 continue
-            more = self.transfers.seconds - transferred
-            if deadline > now:
-                earliest = min(earliest, deadline)
+            more = self.transfers.seconds - call.transfer_seconds
+            if call.deadline > now:
+                earliest = min(earliest, call.deadline)
             elif more > 0:
-                self._deadlines[number] = (now + more, name, seconds, self.transfers.seconds)
+                call.deadline, call.transfer_seconds = now + more, self.transfers.seconds
                 earliest = min(earliest, now + more)
             else:
-                reason = f"no response to {name!r} within {seconds:g} seconds"
+                reason = f"no response to {call.name!r} within {call.timeout_seconds:g} seconds"
                 response.set_exception(AnswerLost(self.url, reason))
         self._set_timer(earliest)
 

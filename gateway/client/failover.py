@@ -25,7 +25,7 @@ from quorate.gateway.client.errors import refusal
 from quorate.gateway.client.leader_route import WRITES, LeaderRoute
 from quorate.gateway.client.older_nodes import without_members
 from quorate.gateway.client.pool import Connections
-from quorate.gateway.client.repeatable_calls import READS, retry_safety_of
+from quorate.gateway.client.repeatable_calls import READS, is_repeatable
 from quorate.gateway.client.rotation import Rotation
 from quorate.gateway.client.urls import without_password
 from quorate.gateway.wire.frames import FRAME_BYTES_MAX
@@ -131,7 +131,7 @@ class Caller:
         self.patience_seconds = patience_seconds
         self._loop = asyncio.get_running_loop()  # Kept, because each lookup makes a system call.
         self._nodes = nodes
-        self._connections = Connections(nodes.avoid, credentials, watches_leader=len(urls) > 1)
+        self._connections = Connections(nodes, credentials)
         self._route = LeaderRoute(urls, self._connections, credentials)
         self._routed = WRITES if len(urls) > 1 else frozenset()
         self._waiting = _Places(WAITING_MAX)
@@ -274,8 +274,6 @@ class Caller:
                 extras=extras,
                 bytes_max=PAYLOAD_BYTES_MAX if call.may_upload else FRAME_BYTES_MAX,
             )
-            if connections.leaving:
-                connections.close_if_idle(connection)
         except Unreachable as error:
             answer = Answer(UNREACHED, {"detail": error.reason}, 0)
             if error.needs_token:
@@ -285,7 +283,8 @@ class Caller:
         finally:
             if routed is not None:
                 self._route.end()
-                connections.close_if_idle(routed)
+            if connections.leaving:
+                connections.close_idle()
         if not _is_retried(answer):
             self._answered_at, self._refused = self._loop.time(), None
             if routed is not None and routed is home:
@@ -323,7 +322,7 @@ class Caller:
         call.failures += 1
         call.may_have_happened |= status == LOST and call.name not in READS
         self._nodes.avoid(url)
-        is_over = call.may_have_happened and not retry_safety_of(call.name).allows(call.body)
+        is_over = call.may_have_happened and not is_repeatable(call.name, call.body)
         if is_over or not await self._pause(call.failures, call.until):
             message = self._failure(url, value.get("detail", f"it answered with HTTP {status}"))
             if call.may_have_happened:

@@ -21,7 +21,7 @@ from quorate.gateway.client.leader_search import (
     watches,
 )
 from quorate.gateway.client.pool import Connections
-from quorate.gateway.client.repeatable_calls import retry_safety_of
+from quorate.gateway.client.repeatable_calls import is_repeatable
 
 WRITES = frozenset({"submit", "submit_batch", "signal", "put_key", "delete_key"})
 WRITES_MIN = 3  # A program that writes less often would not gain from a search.
@@ -53,7 +53,7 @@ class LeaderRoute:
             self._held.append(turn := self._loop.create_future())
             await turn
         self._in_flight += 1
-        if self._leader is None or not (body.get("id") or retry_safety_of(name).allows(body)):
+        if self._leader is None or not (body.get("id") or is_repeatable(name, body)):
             return home
         return self._leader
 

@@ -3,29 +3,27 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
 from contextvars import Context
+from functools import partial
 
-from quorate.gateway.client.connection import Connection
+from quorate.gateway.client import silence
+from quorate.gateway.client.connection import Connection, Unreachable
 from quorate.gateway.client.credentials import Credentials
+from quorate.gateway.client.repeatable_calls import is_repeatable
+from quorate.gateway.client.rotation import Rotation
 from quorate.gateway.wire.frames import Pushed
-
-OnLeaving = Callable[[str], None]
 
 
 class Connections:
     """One connection to each node, opened by the first call to it and reopened when needed."""
 
-    def __init__(
-        self, on_leaving: OnLeaving, credentials: Credentials, *, watches_leader: bool
-    ) -> None:
-        self._watches_leader = watches_leader
-        self._on_leaving = on_leaving  # Called with the URL of a node that stops or hangs.
+    def __init__(self, nodes: Rotation[str], credentials: Credentials) -> None:
+        self._nodes = nodes
         self._credentials = credentials
         self._opened: dict[str, asyncio.Task[Connection]] = {}
         # The established connections: the results of the asyncio tasks in `_opened`.
         self._ready: dict[str, Connection] = {}
-        # Connections to stopping nodes: they get no new calls, but still receive responses.
+        # Connections to stopping or frozen nodes get no new calls, but still receive responses.
         self.leaving: set[Connection] = set()
         self._closing: set[asyncio.Task[None]] = set()
 
@@ -67,13 +65,30 @@ class Connections:
         return await asyncio.shield(opening)  # Cancelling one caller must not stop the others.
 
     async def _open(self, url: str) -> Connection:
-        self._ready[url] = await Connection.open(
-            url,
-            on_pushed=lambda pushed: self._on_pushed(url, pushed),
-            credentials=self._credentials,
-            watches_leader=self._watches_leader,
-        )
-        return self._ready[url]
+        has_others = len(self._nodes) > 1
+        find_other = partial(silence.first_to_answer, {*self._nodes} - {url}, self._credentials)
+        try:
+            async with silence.unless_frozen(find_other):
+                connection = self._ready[url] = await Connection.open(
+                    url,
+                    on_pushed=lambda pushed: self._on_pushed(url, pushed),
+                    credentials=self._credentials,
+                    watches_leader=has_others,
+                )
+        except TimeoutError:
+            raise Unreachable(url, silence.REASON) from None
+        if has_others:
+            connection.run_beside(self._leave_if_frozen(connection, find_other))
+        return connection
+
+    async def _leave_if_frozen(self, connection: Connection, find_other: silence.FindOther) -> None:
+        """Calls that cannot be repeated keep waiting, because the node may still answer them."""
+        other = await silence.until_frozen(connection, find_other)
+        if self._nodes.first == connection.url:
+            self._nodes.prefer(other)
+        connection.time_out(is_repeatable, silence.REASON)
+        if self.get(connection.url) is connection:
+            self._retire(connection.url)
 
     def _on_pushed(self, url: str, pushed: Pushed) -> None:
         opening = self._opened.get(url)
@@ -82,7 +97,7 @@ class Connections:
             # will refuse its first call anyway.
             return
         self._retire(url)
-        self._on_leaving(url)
+        self._nodes.avoid(url)
 
     def _retire(self, url: str) -> None:
         self._ready.pop(url, None)
@@ -90,21 +105,21 @@ class Connections:
 
     def phase_out(self, connection: Connection) -> None:
         """Close a connection that gets no more calls, once its calls are answered."""
-        self.leaving = {one for one in self.leaving if not one.closed.is_set()} | {connection}
-        self.close_if_idle(connection)
+        self.leaving.add(connection)
+        self.close_idle()
 
-    def close_if_idle(self, connection: Connection) -> None:
-        """Close the connection to a stopping node once all its calls are answered.
+    def close_idle(self) -> None:
+        """Close the connections that get no more calls, if all their calls are answered.
 
-        The node waits for its clients to close their connections.
+        A stopping node waits for its clients to close their connections.
         """
-        if connection in self.leaving and (connection.is_idle or connection.closed.is_set()):
+        for connection in [one for one in self.leaving if one.is_idle or one.closed.is_set()]:
             self.leaving.discard(connection)
             self.close_soon(connection)
 
     def give_up(self, connection: Connection) -> None:
         """Close the connection to a node that hangs, and let calls go to another node."""
-        self._on_leaving(connection.url)
+        self._nodes.avoid(connection.url)
         self.close_soon(connection)
 
     def close_soon(self, connection: Connection) -> None:

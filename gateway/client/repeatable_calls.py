@@ -36,6 +36,11 @@ _RETRY_SAFETY = {
 }
 
 
+def is_repeatable(name: str, body: object) -> bool:
+    """Whether the call *name* with this body is safe to retry."""
+    return retry_safety_of(name).allows(body)
+
+
 def retry_safety_of(name: str) -> RetrySafety:
     """The condition under which the call *name* is safe to retry."""
     return _RETRY_SAFETY.get(name, RetrySafety.NEVER)

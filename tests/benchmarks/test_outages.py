@@ -29,6 +29,7 @@ def results_of(*keys):
     [
         pytest.param(("failover_median_s", "failover_worst_s"), marks=pytest.mark.slow),
         ("frozen_leader_s",),
+        ("frozen_follower_s",),
         ("isolated_leader_s",),
         ("livez_s", "restart_s"),
         ("idle_cpu_percent",),

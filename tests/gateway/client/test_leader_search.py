@@ -1,4 +1,7 @@
-"""Clients and workers with all addresses use the leader. Each address is a proxy's."""
+"""Clients and workers with all addresses use the leader, and leave silent nodes.
+
+Each address is a proxy's.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,7 @@ from quorate.chaos.lab.tcp_proxy import Relay
 from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
 from quorate.gateway.app import create_app, open_app
-from quorate.gateway.client import connection, leader_route
+from quorate.gateway.client import connection, handles, leader_route, silence
 from quorate.gateway.client.leader_route import WRITES_MIN
 from quorate.gateway.client.leader_search import LeaderSearch
 from quorate.gateway.server.admission import ConnectionLimit
@@ -176,6 +179,7 @@ async def test_a_worker_follows_the_leader_even_if_the_old_one_is_silent(nodes, 
 async def test_a_client_leaves_its_home_if_that_leads_and_falls_silent(client, nodes, monkeypatch):
     monkeypatch.setattr(connection, "ALIVE_SECONDS", 600)
     home, _, other = nodes
+    monkeypatch.setattr(silence, "QUIET_SECONDS", 600)  # A leader that is cut off answers pings.
     await home.lead()
     monkeypatch.setattr(leader_route, "SEARCH_SECONDS", 30)
     for _ in range(WRITES_MIN):
@@ -206,3 +210,66 @@ async def test_a_worker_leaves_its_home_if_that_leads_and_falls_silent(nodes, mo
 
         await ear.until("open", second.url)
         await home.relay.heal()
+
+
+@pytest.fixture
+def no_timeouts(monkeypatch):
+    """Only the search for frozen nodes can end a wait."""
+    monkeypatch.setattr(connection, "ALIVE_SECONDS", 600)
+    monkeypatch.setattr(connection, "OPEN_SECONDS", 600)
+    return {"answer_seconds": 600, "patience_seconds": 900}
+
+
+@pytest.mark.parametrize("is_connected", [True, False])
+async def test_a_submission_leaves_a_silent_follower(client, nodes, no_timeouts, is_connected):
+    if is_connected:
+        await client.cluster()
+    nodes[0].relay.drop()
+    body = {"type": "t", "data": None, "idempotency_key": f"follower-{is_connected}"}
+
+    async with asyncio.timeout(30):
+        answer = await client.call("submit", body, **no_timeouts)
+        next_node = (await client.cluster())["node_id"]
+    await nodes[0].relay.heal()
+
+    assert answer["success"]
+    assert next_node != nodes[0].id
+
+
+@pytest.mark.usefixtures("no_timeouts")
+async def test_a_wait_for_a_result_leaves_a_silent_follower(client, nodes, monkeypatch):
+    monkeypatch.setattr(handles, "UNLED_SECONDS", 30)
+    handle = await client.submit("t", None)
+    ending = asyncio.create_task(handle.ended())
+    await client.task(handle.id)
+    nodes[0].relay.drop()
+
+    async with asyncio.timeout(30), Client(nodes[1].url) as other:
+        await other.cancel(handle.id)
+        task = await ending
+    await nodes[0].relay.heal()
+
+    assert task["status"] == "cancelled"
+
+
+async def test_a_call_that_cannot_be_repeated_waits_for_its_silent_node(client, nodes, no_timeouts):
+    await client.cluster()
+    nodes[0].relay.drop()
+    unnamed = asyncio.create_task(client.call("submit", {"type": "t", "data": 1}, **no_timeouts))
+
+    async with asyncio.timeout(30):
+        moved = await client.call("cluster", **no_timeouts)
+        await nodes[0].relay.heal()
+        answer = await unnamed
+
+    assert moved["node_id"] != nodes[0].id
+    assert answer["success"]
+
+
+async def test_a_long_poll_stays_with_a_node_that_answers_pings(client, nodes):
+    handle = await client.submit("t", None)
+
+    with pytest.raises(TimeoutError):
+        await handle.ended(timeout=3 * silence.QUIET_SECONDS)
+
+    assert (await client.cluster())["node_id"] == nodes[0].id
