@@ -16,8 +16,10 @@ from typing import Protocol
 
 from quorate.cluster.histogram import Distribution
 from quorate.cluster.raft.log_thread import LogThread
-from quorate.cluster.raft.storage import Directory, Storage, sync_data
+from quorate.cluster.raft.storage import Directory, Storage
 from quorate.cluster.snapshots import fork
+from quorate.cluster.system.clocks import uptime_ms
+from quorate.cluster.system.files import sync_data
 
 Frames = Callable[[], Iterable[bytes]]
 
@@ -85,9 +87,7 @@ class RealHost:
         return time.time_ns() // 1_000_000
 
     def uptime_ms(self) -> int:
-        # Only Linux has CLOCK_BOOTTIME. On macOS, CLOCK_MONOTONIC includes sleep.
-        clock = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
-        return time.clock_gettime_ns(clock) // 1_000_000
+        return uptime_ms()
 
     def _sync(self, descriptor: int) -> None:
         started = time.perf_counter()

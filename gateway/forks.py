@@ -11,6 +11,8 @@ import sys
 import threading
 from collections.abc import Callable
 
+from quorate.cluster.system.support import after_fork
+
 _resets: list[Callable[[], None]] = []
 _pid = os.getpid()
 _locks: dict[int, threading.RLock] = {}  # One for each process, because the parent's may be held.
@@ -46,5 +48,4 @@ def allows_threads() -> bool:
     return not is_master or threading.current_thread() is not threading.main_thread()
 
 
-if hasattr(os, "register_at_fork"):  # Windows has no fork.
-    os.register_at_fork(after_in_child=notice)
+after_fork(notice)

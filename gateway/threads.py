@@ -13,12 +13,12 @@ import socket
 import subprocess
 import sys
 import threading
-import time
 from collections.abc import Callable
 from concurrent.futures import Future
 from types import SimpleNamespace
 from typing import Any, TypeVar
 
+from quorate.cluster.system.clocks import monotonic_seconds
 from quorate.gateway import forks
 
 T = TypeVar("T")
@@ -36,10 +36,8 @@ class _Loop(asyncio.SelectorEventLoop):
         except RuntimeError:  # The program is exiting, so the thread pool accepts no more work.
             return socket.getaddrinfo(*args, **options)
 
-    if sys.platform != "win32":
-
-        def time(self) -> float:
-            return time.clock_gettime(time.CLOCK_MONOTONIC)
+    def time(self) -> float:
+        return monotonic_seconds()
 
 
 def new_event_loop() -> asyncio.AbstractEventLoop:

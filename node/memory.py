@@ -1,10 +1,10 @@
-"""Finds how much memory is available: the host's RAM, or a container's or systemd unit's limit."""
+"""A node's default share of the memory of its host or container."""
 
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
-from pathlib import Path, PurePosixPath
+
+from quorate.cluster.system.limits import memory_bytes
 
 DEFAULT_BYTES_CAP = 4 << 30  # Enough for about seven million tasks.
 NODES_VARIABLE = "QUORATE_NODES_ON_HOST"  # `quorate up` sets it for its nodes.
@@ -24,45 +24,3 @@ def memory_bytes_default(*, nodes: int = 1) -> int:
     memory too, and may grow to half the size of the snapshot.
     """
     return min(memory_bytes() // (3 * nodes), DEFAULT_BYTES_CAP)
-
-
-def memory_bytes(root: Path = Path("/")) -> int:
-    """Return the host's memory in bytes, or the lowest limit of this process's control groups."""
-    host = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
-    return min([host, *filter(None, map(_limit, _limit_files(root)))])
-
-
-def _limit_files(root: Path) -> Iterator[Path]:
-    """Yield the files with the limits of this process's control groups and all their parents.
-
-    `/proc/self/cgroup` has lines such as `0::/system.slice/quorate-node.service`. The middle field
-    is empty under cgroup v2, and lists controllers under v1. In a container, the path may be one
-    that exists only on the host. The container's own limit is always in the root directory of the
-    control groups.
-    """
-    try:
-        lines = (root / "proc/self/cgroup").read_text(errors="surrogateescape").splitlines()
-    except OSError:
-        return  # Not Linux.
-    mounts: tuple[str, ...]
-    for line in lines:
-        _, controllers, path = line.split(":", 2)
-        if controllers == "":
-            mounts, name = ("sys/fs/cgroup", "sys/fs/cgroup/unified"), "memory.max"
-        elif "memory" in controllers.split(","):
-            mounts, name = ("sys/fs/cgroup/memory",), "memory.limit_in_bytes"
-        else:
-            continue
-        group = PurePosixPath(path.lstrip("/"))
-        for mount in mounts:
-            for each in (group, *group.parents):
-                yield root / mount / each / name
-
-
-def _limit(path: Path) -> int | None:
-    """Return the number in the file, or None if there is no file or no limit."""
-    try:
-        text = path.read_text().strip()
-    except OSError:
-        return None
-    return int(text) if text.isdecimal() else None

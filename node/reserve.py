@@ -19,6 +19,7 @@ from quorate.cluster.errors import QuorateError
 from quorate.cluster.raft.storage import RESERVE_FILE
 from quorate.cluster.replica import Replica
 from quorate.cluster.replication.status import Usage
+from quorate.cluster.system.files import allocate
 
 LOOK_SECONDS = 1.0
 STEP_BYTES = 4 << 20  # The reserve grows in such steps.
@@ -105,20 +106,12 @@ def _hold(file: Path, wanted: int) -> int:
     disk = shutil.disk_usage(file.parent)
     if not disk.total:  # Some network file systems report no sizes.
         return sys.maxsize
-    descriptor = os.open(file, os.O_CREAT | os.O_WRONLY | os.O_APPEND | os.O_CLOEXEC, 0o600)
+    descriptor = os.open(file, os.O_CREAT | os.O_WRONLY | os.O_APPEND, 0o600)
     try:
         held = os.fstat(descriptor).st_size
         more = min(wanted - held, disk.free - SPARE_BYTES)
         if more > 0:
-            _allocate(descriptor, held, more)
+            allocate(descriptor, held, more)
     finally:
         os.close(descriptor)
     return held + disk.free
-
-
-def _allocate(descriptor: int, offset: int, size: int) -> None:
-    if sys.platform == "linux":
-        os.posix_fallocate(descriptor, offset, size)
-    else:
-        for start in range(0, size, STEP_BYTES):
-            os.write(descriptor, bytes(min(STEP_BYTES, size - start)))

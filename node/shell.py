@@ -7,15 +7,9 @@ processes therefore cannot be killed as a group, and are found through their par
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import os
-import signal
-import subprocess
-from collections import defaultdict
 
 from quorate.cluster.errors import QuorateError
-
-_LIST_PROCESSES = ("ps", "-A", "-o", "pid=", "-o", "ppid=")  # These options are part of POSIX.
+from quorate.cluster.system.processes import kill_tree
 
 
 class CommandFailed(QuorateError):
@@ -41,29 +35,7 @@ async def execute(command: str, *, timeout_seconds: float) -> None:
         ) from None
     finally:
         if process.returncode is None:
-            _kill_tree(process.pid)
+            kill_tree(process.pid)
             await process.wait()
     if status != 0:
         raise CommandFailed(f"the command ended with status {status}")
-
-
-def _kill_tree(root: int) -> None:
-    """Kill parents before their children, so that no script continues with its next command."""
-    children = _children()
-    left = [root]
-    while left:
-        pid = left.pop()
-        left += children.pop(pid, ())
-        with contextlib.suppress(ProcessLookupError, PermissionError):
-            os.kill(pid, signal.SIGKILL)
-
-
-def _children() -> dict[int, list[int]]:
-    """Map each process id to the ids of its children. The map is empty if the host has no `ps`."""
-    children: dict[int, list[int]] = defaultdict(list)
-    with contextlib.suppress(OSError):
-        listed = subprocess.run(_LIST_PROCESSES, capture_output=True, text=True, check=False)  # noqa: S603 - A fixed command.
-        for line in listed.stdout.splitlines():
-            pid, parent = map(int, line.split())
-            children[parent].append(pid)
-    return children

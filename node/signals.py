@@ -14,8 +14,9 @@ from collections.abc import Callable
 from functools import cache
 from types import FrameType
 
+from quorate.cluster.system.support import IS_POSIX
+
 STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
-_ALL = (*STOP_SIGNALS, signal.SIGHUP)
 
 
 def stop_signals() -> tuple[asyncio.Event, asyncio.Event]:
@@ -66,6 +67,8 @@ def ignore_sigterm() -> None:
 
 
 def _handle(ask: Callable[[], None], asked: asyncio.Event) -> None:
+    if not IS_POSIX:
+        return  # There, Ctrl-C raises KeyboardInterrupt, and the other signals do not exist.
     if threading.current_thread() is not threading.main_thread():
         return  # Only the main thread receives signals.
     loop = asyncio.get_running_loop()
@@ -110,7 +113,7 @@ def _keep_from_forks() -> None:
     Otherwise the child would ignore SIGTERM. The signal could even stop the parent, because both
     processes share the descriptor that wakes the event loop.
     """
-    handlers = {number: signal.getsignal(number) for number in _ALL}
+    handlers = {number: signal.getsignal(number) for number in (*STOP_SIGNALS, signal.SIGHUP)}
     _ours.update((one, each) for one, each in handlers.items() if each is not signal.SIG_IGN)
     _register_at_fork()
 
@@ -122,7 +125,7 @@ def _register_at_fork() -> None:
 
 def _block() -> None:
     """Block signals before a fork, so that the child gets none until it has reset its handlers."""
-    _masks.before = signal.pthread_sigmask(signal.SIG_BLOCK, _ALL)
+    _masks.before = signal.pthread_sigmask(signal.SIG_BLOCK, (*STOP_SIGNALS, signal.SIGHUP))
 
 
 def _unblock() -> None:

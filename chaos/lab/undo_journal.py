@@ -4,8 +4,7 @@ Before a fault is injected, the run writes one line of JSON with everything that
 it. A run that ends normally deletes its journal. `quorate chaos heal` reads the journals of killed
 runs.
 
-Processes are identified by pid and start time, because pids are reused. The start time comes from
-/proc (proc(5)), so this module runs on Linux only.
+Processes are identified by pid and start time, because pids are reused.
 """
 
 from __future__ import annotations
@@ -20,8 +19,10 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from quorate.cluster.errors import ConfigurationError
+from quorate.cluster.system.files import state_home
+from quorate.cluster.system.process_status import status_of
+from quorate.cluster.system.processes import signal_sender
 
-_STATE, _STARTED = 0, 19  # Field positions in /proc/PID/stat, counted after the command's name.
 _LOOK_SECONDS = 0.02
 
 
@@ -29,32 +30,22 @@ class Identity(NamedTuple):
     """Identifies a process until the host restarts."""
 
     pid: int
-    started: int  # In clock ticks since the host's start.
+    started: int  # See `Status.started`.
 
     def is_alive(self) -> bool:
         """Whether the process exists and has not ended. A frozen process is alive."""
-        fields = _stat(self.pid)
-        return (
-            fields is not None
-            and int(fields[_STARTED]) == self.started
-            and fields[_STATE] not in {"Z", "X"}
-        )
+        status = status_of(self.pid)
+        return status is not None and status.started == self.started and not status.has_ended
 
     def signal(self, number: signal.Signals) -> bool:
         """Signal this process, but never one that reused its pid. Return whether it was alive."""
         try:
-            # The descriptor keeps naming the same process, even if the pid is reused.
-            descriptor = os.pidfd_open(self.pid)
+            with signal_sender(self.pid) as send:
+                if not self.is_alive():
+                    return False
+                send(number)
         except ProcessLookupError:
             return False
-        try:
-            if not self.is_alive():
-                return False
-            signal.pidfd_send_signal(descriptor, number)
-        except ProcessLookupError:
-            return False
-        finally:
-            os.close(descriptor)
         return True
 
     def end(self, *, timeout_seconds: float) -> bool:
@@ -74,24 +65,10 @@ def identity_of(pid: int) -> Identity:
     Raises:
         ProcessLookupError: no process has this pid.
     """
-    fields = _stat(pid)
-    if fields is None:
+    status = status_of(pid)
+    if status is None:
         raise ProcessLookupError(f"there is no process {pid}")
-    return Identity(pid, int(fields[_STARTED]))
-
-
-def is_stopped(pid: int) -> bool:
-    """Whether the process is stopped, as by SIGSTOP."""
-    fields = _stat(pid)
-    return fields is not None and fields[_STATE] == "T"
-
-
-def _stat(pid: int) -> list[str] | None:
-    try:
-        told = Path(f"/proc/{pid}/stat").read_text("utf-8", "replace")
-    except (FileNotFoundError, ProcessLookupError):
-        return None
-    return told.rpartition(")")[2].split()
+    return Identity(pid, status.started)
 
 
 STATE_VARIABLE = "QUORATE_CHAOS_STATE"
@@ -184,8 +161,7 @@ def state_directory() -> Path:
     named = os.environ.get(STATE_VARIABLE)
     if named:
         return Path(named)
-    home = os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state"
-    return Path(home, "quorate", "chaos")
+    return state_home() / "chaos"
 
 
 def all_journals() -> Iterator[Left]:

@@ -7,7 +7,6 @@ lab.
 from __future__ import annotations
 
 import asyncio
-import fcntl
 import json
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
@@ -18,10 +17,10 @@ from typing import Any
 from quorate.chaos.lab.undo_journal import STATE_VARIABLE, state_directory
 from quorate.chaos.playground.orders import Order
 from quorate.cluster.errors import ConfigurationError, QuorateError
+from quorate.cluster.system import files
 
 # This timeout is long because `restart` answers only when the process is ready.
 ANSWER_SECONDS = 120.0
-PATH_BYTES_MAX = 107  # Linux's limit for the path of a socket (unix(7)).
 
 Answer = dict[str, Any]  # Has the keys `said` (messages) and `rows` (a table), or `error`.
 
@@ -34,7 +33,7 @@ def only_lab() -> Iterator[None]:
         ConfigurationError: a lab is already running, or the state directory cannot be used.
     """
     directory = state_directory()
-    if len(bytes(_socket_path())) > PATH_BYTES_MAX:
+    if len(bytes(_socket_path())) > files.SOCKET_PATH_BYTES_MAX:
         raise ConfigurationError(
             f"the path {directory} is too long for a socket: set {STATE_VARIABLE} to a shorter one"
         )
@@ -48,7 +47,7 @@ def only_lab() -> Iterator[None]:
         ) from None
     with lock:
         try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            files.lock(lock.fileno())
         except BlockingIOError:
             raise ConfigurationError(
                 "a lab is already running: `quorate lab status` shows it, and `quorate lab down`"
@@ -109,7 +108,7 @@ def send(order: Order) -> Answer:
 def wait_for_end() -> None:
     """Wait until the running lab has ended."""
     with _lock_path().open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
+        files.lock(lock.fileno(), waits=True)
 
 
 def _lock_path() -> Path:

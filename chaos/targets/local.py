@@ -20,6 +20,7 @@ from quorate.chaos.lab import disk_corruption, rescue, undo_journal
 from quorate.chaos.lab.tcp_proxy import BOTH, Direction, Fault, Relay
 from quorate.chaos.lab.undo_journal import Identity, Journal, Left
 from quorate.chaos.targets.target import WELL, Condition, Impairing, Kind, NetworkLink, Unsupported
+from quorate.cluster.system.process_status import is_suspended
 from quorate.node.local.cluster import (
     STOP_TIMEOUT_SECONDS,
     LocalCluster,
@@ -181,7 +182,7 @@ class LocalTarget(Impairing):
         return not self.cluster.children[name].is_running
 
     def is_stopped(self, name: str) -> bool:
-        return undo_journal.is_stopped(self.cluster.children[name].pid)
+        return is_suspended(self.cluster.children[name].pid)
 
     def is_disconnected(self, node: str) -> bool:
         return node in self._disconnected

@@ -8,10 +8,7 @@ al., "Can Applications Recover from fsync Failures?", USENIX ATC 2020).
 from __future__ import annotations
 
 import contextlib
-import errno
-import fcntl
 import os
-import sys
 import tempfile
 import zlib
 from collections.abc import Callable
@@ -20,15 +17,12 @@ from typing import Protocol, Self
 
 from quorate.cluster.crash_points import reach
 from quorate.cluster.errors import StorageError
+from quorate.cluster.system import files
 
 # Holds disk space for a node whose disk is full (`node/reserve.py`). It is named like a draft,
 # so it is removed at each start, also by released versions.
 RESERVE_FILE = "reserve.tmp"
 _DRAFT_SYNC_BYTES = 1024 * 1024
-# macOS has no `fdatasync`, and its `fsync` leaves data in the disk's own cache. Apple's manual page
-# fsync(2) says to use F_FULLFSYNC instead. Some file systems support only `fsync`.
-_FULL_SYNC: int | None = getattr(fcntl, "F_FULLFSYNC", None)
-_UNSUPPORTED = frozenset({errno.EINVAL, errno.ENOTSUP, errno.ENOTTY})
 
 
 class AppendFile(Protocol):
@@ -92,22 +86,6 @@ class Storage(Files, Protocol):
         """Unlock the directory for other processes."""
 
 
-def sync_data(descriptor: int) -> None:
-    """Return when the file's content and size are durable."""
-    if _FULL_SYNC is None:
-        os.fdatasync(descriptor)
-    else:
-        _sync_fully(descriptor, _FULL_SYNC)
-
-
-def sync(descriptor: int) -> None:
-    """Return when the file or directory is durable with all its metadata."""
-    if _FULL_SYNC is None:
-        os.fsync(descriptor)
-    else:
-        _sync_fully(descriptor, _FULL_SYNC)
-
-
 def open_draft(directory: Path, *, prefix: str = "tmp") -> Draft:
     """Start a new file in any directory, not necessarily a node's data directory.
 
@@ -156,16 +134,7 @@ class _RealFiles:
         return (self._path / name).stat().st_size
 
     def read_at(self, name: str, offset: int, size: int) -> bytes:
-        # A file object makes twice the system calls, and waits for the GIL after each.
-        descriptor = os.open(self._path / name, os.O_RDONLY)
-        try:
-            content = part = os.pread(descriptor, size, offset)
-            while part and len(content) < size:
-                part = os.pread(descriptor, size - len(content), offset + len(content))
-                content += part
-            return content
-        finally:
-            os.close(descriptor)
+        return files.read_at(self._path / name, offset, size)
 
     def path(self, name: str) -> str:
         return str(self._path / name)
@@ -180,7 +149,7 @@ class ReadOnlyDirectory(_RealFiles):
             self._stack = stack
             lock = stack.enter_context((self._path / "lock").open("rb"))
             try:
-                fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
+                files.lock(lock.fileno(), is_shared=True)
             except BlockingIOError:
                 raise StorageError(
                     f"data directory {self._path} is in use by a node. Stop that node first"
@@ -199,19 +168,19 @@ class Directory(_RealFiles):
     takes.
     """
 
-    def __init__(self, path: Path, *, sync: Callable[[int], None] = sync_data) -> None:
+    def __init__(self, path: Path, *, sync: Callable[[int], None] = files.sync_data) -> None:
         super().__init__(path)
         self._sync = sync
         try:
             made = [each for each in path.parents if not each.exists()]
             path.mkdir(parents=True, exist_ok=True)
             for each in (path, *made):
-                _sync_directory(each.parent)
-            self._lock = os.open(path / "lock", os.O_CREAT | os.O_RDWR | os.O_CLOEXEC, 0o600)
+                files.sync_directory(each.parent)
+            self._lock = os.open(path / "lock", os.O_CREAT | os.O_RDWR, 0o600)
         except OSError as error:
             raise StorageError(f"cannot use data directory {path}: {error.strerror}") from error
         try:
-            fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            files.lock(self._lock)
         except OSError as error:
             os.close(self._lock)
             raise StorageError(
@@ -224,11 +193,11 @@ class Directory(_RealFiles):
     def open_append(self, name: str) -> AppendFile:
         target = self._path / name
         is_new = not target.exists()
-        flags = os.O_CREAT | os.O_WRONLY | os.O_APPEND | os.O_CLOEXEC
+        flags = os.O_CREAT | os.O_WRONLY | os.O_APPEND
         file = _File(os.open(target, flags, 0o600), self._sync)
         if is_new:
             reach("storage.file_created")
-            _sync_directory(self._path)
+            files.sync_directory(self._path)
         return file
 
     def open_draft(self) -> Draft:
@@ -237,12 +206,10 @@ class Directory(_RealFiles):
     def remove(self, name: str) -> None:
         (self._path / name).unlink(missing_ok=True)
         reach("storage.file_removed")
-        _sync_directory(self._path)
+        files.sync_directory(self._path)
 
     def drop_cached(self, name: str) -> None:
-        if sys.platform == "linux":
-            with (self._path / name).open("rb") as file:
-                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        files.drop_cached(self._path / name)
 
     def close(self) -> None:
         os.close(self._lock)
@@ -259,25 +226,29 @@ class _Draft:
         self._unsynced += len(content)
         if self._unsynced >= _DRAFT_SYNC_BYTES:
             # Sync in small portions: one large sync at the end would delay the syncs of the log.
-            sync_data(self._descriptor)
+            files.sync_data(self._descriptor)
             self._unsynced = 0
 
     def commit(self, name: str) -> None:
         reach("storage.before_draft_synced")
-        sync(self._descriptor)
+        files.sync(self._descriptor)
+        self._close()  # Windows cannot rename an open file.
         reach("storage.before_draft_renamed")
         Path(self._name).replace(self._directory / name)
         reach("storage.after_draft_renamed")
-        _sync_directory(self._directory)
+        files.sync_directory(self._directory)
         self._name = ""
 
     def discard(self) -> None:
-        if self._descriptor >= 0:
-            os.close(self._descriptor)
-            self._descriptor = -1
+        self._close()
         if self._name:
             Path(self._name).unlink(missing_ok=True)
             self._name = ""
+
+    def _close(self) -> None:
+        descriptor, self._descriptor = self._descriptor, -1
+        if descriptor >= 0:
+            os.close(descriptor)
 
 
 class _File:
@@ -292,23 +263,6 @@ class _File:
 
     def close(self) -> None:
         os.close(self._descriptor)
-
-
-def _sync_fully(descriptor: int, request: int) -> None:
-    try:
-        fcntl.fcntl(descriptor, request)
-    except OSError as error:
-        if error.errno not in _UNSUPPORTED:
-            raise
-        os.fsync(descriptor)
-
-
-def _sync_directory(path: Path) -> None:
-    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        sync(descriptor)
-    finally:
-        os.close(descriptor)
 
 
 def _write_all(descriptor: int, content: bytes) -> None:

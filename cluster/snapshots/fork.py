@@ -1,35 +1,32 @@
 """Runs work in a forked child process, which sees a copy of the memory while the parent continues.
 
 The child closes all inherited descriptors first, so that no port and no lock stays open after the
-parent was killed. On Linux, the child is killed when the parent dies.
+parent was killed. The child ends when the parent dies.
 """
 
 from __future__ import annotations
 
 import asyncio
-import ctypes
 import gc
 import mmap
 import os
 import signal
-import sys
 import time
 import traceback
 import warnings
 from collections.abc import Callable
 
 from quorate.cluster.errors import StorageError
+from quorate.cluster.system.limits import descriptors_max
+from quorate.cluster.system.processes import end_with_parent
 
 PACED_SHARE = 0.25  # The fraction of one CPU core that a throttled child process may use.
 UNPACED_SECONDS = 0.25  # A child may use this much CPU time before throttling begins.
 _NICENESS = 10
 _STANDARD_ERROR = 2
 _FIRST_OWN_DESCRIPTOR = 3  # 0, 1 and 2 are standard input, output and error.
-_DESCRIPTORS_MAX = 1 << 20  # By default, neither Linux nor macOS allows more descriptors.
 _POLL_SECONDS = 0.02
 _OS_ERROR = 100  # The child's exit status after an OSError is this number plus its `errno`.
-_PR_SET_PDEATHSIG = 1  # prctl(2)
-_libc = ctypes.CDLL(None, use_errno=True)
 
 
 class Pace:
@@ -109,26 +106,17 @@ def _kill(child: int) -> None:
     os.waitpid(child, 0)
 
 
-def _descriptors_max() -> int:
-    """Return the limit on open descriptors, capped on macOS, where it may overflow a C int."""
-    limit = os.sysconf("SC_OPEN_MAX")
-    return limit if sys.platform == "linux" or 0 < limit < _DESCRIPTORS_MAX else _DESCRIPTORS_MAX
-
-
 def _run_in_child(work: Callable[[], None], parent: int) -> None:
     status = 1
     try:
-        if sys.platform == "linux":
-            _libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
-        # If the parent died before `prctl` took effect, exit without doing the work.
-        if os.getppid() == parent:
-            os.closerange(_FIRST_OWN_DESCRIPTOR, _descriptors_max())
-            for number in (signal.SIGINT, signal.SIGTERM):
-                signal.signal(number, signal.SIG_DFL)
-            os.nice(_NICENESS)
-            gc.disable()
-            work()
-            status = 0
+        end_with_parent(parent)
+        os.closerange(_FIRST_OWN_DESCRIPTOR, descriptors_max())
+        for number in (signal.SIGINT, signal.SIGTERM):
+            signal.signal(number, signal.SIG_DFL)
+        os.nice(_NICENESS)
+        gc.disable()
+        work()
+        status = 0
     except OSError as error:
         status = _OS_ERROR + (error.errno or 0)
     except Exception as error:  # noqa: BLE001 - The status cannot carry it.

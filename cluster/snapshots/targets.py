@@ -17,6 +17,7 @@ from typing import BinaryIO, Protocol
 
 from quorate.cluster.errors import StorageError
 from quorate.cluster.raft.storage import open_draft
+from quorate.cluster.system.files import open_device
 
 _READER_SECONDS = 0.05  # How often to check whether a named pipe has a reader.
 _DRAFT_NAME_BYTES = 200  # File systems allow 255, and a draft's name has a random end.
@@ -146,13 +147,11 @@ def _open(path: Path) -> Path | BinaryIO | None:
         return Path(os.path.realpath(path)) if path.is_symlink() else path
     try:
         # A blocking open of a pipe could not be cancelled.
-        descriptor = os.open(path, os.O_WRONLY | os.O_NONBLOCK | os.O_NOCTTY)
+        return open_device(path)
     except OSError as error:
         if error.errno == errno.ENXIO and stat.S_ISFIFO(mode):
             return None
         raise
-    os.set_blocking(descriptor, True)
-    return os.fdopen(descriptor, "wb", buffering=0)
 
 
 class _FileWriting:

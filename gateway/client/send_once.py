@@ -7,11 +7,10 @@ request was never sent.
 
 from __future__ import annotations
 
-import os
-
 import aiohttp
 from aiohttp.connector import Connection
 
+from quorate.cluster.system.sockets import reason_of
 from quorate.gateway.client.credentials import CA_FILE, TOKEN
 
 _UNAUTHORIZED = 401
@@ -62,7 +61,7 @@ def why_not(error: BaseException, *, seconds: float) -> str:
     if isinstance(error, aiohttp.ClientConnectorSSLError):
         return "the TLS handshake failed: should the URL begin with http://?"
     if isinstance(error, OSError) and error.errno is not None:
-        return os.strerror(error.errno).lower()
+        return reason_of(error)
     return str(error) or type(error).__name__
 
 

@@ -18,6 +18,7 @@ import click
 from click.shell_completion import shell_complete
 
 from quorate.cluster.errors import ConfigurationError, QuorateError
+from quorate.cluster.system.support import IS_POSIX, require_posix
 from quorate.gateway.client.errors import RequestRefused
 from quorate.node.cli import INTERRUPTED
 from quorate.node.terminal import echo, escaped
@@ -123,6 +124,8 @@ GROUPS = {
     ),
     "Test with faults": tuple(SUMMARIES),
 }
+# These run nodes or workers, or write a node's data directory.
+POSIX_COMMANDS = {*GROUPS["Run Quorate"], *SUMMARIES, "restore"}
 OTHERS = "Other commands"  # The heading for the commands of other packages.
 # Commands that people expect, and what to say instead.
 HINTS = {
@@ -140,7 +143,11 @@ class LazyGroup(click.Group):
     def list_commands(self, _context: click.Context) -> list[str]:
         return [*COMMANDS, *sorted(_offered_elsewhere())]
 
-    def get_command(self, _context: click.Context, name: str) -> click.Command | None:
+    def get_command(self, context: click.Context, name: str) -> click.Command | None:
+        if name in POSIX_COMMANDS:
+            if context.resilient_parsing and not IS_POSIX:
+                return None  # Shell completion leaves it out.
+            require_posix(f"the command {name}")
         home = COMMANDS.get(name)
         if home is None:
             entry = _offered_elsewhere().get(name)

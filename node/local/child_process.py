@@ -2,17 +2,15 @@
 
 This module knows nothing about clusters.
 
-If the parent dies, even by SIGKILL, the kernel kills the child. This works only on Linux
-(PR_SET_PDEATHSIG); on other systems the children of a killed parent must be stopped by hand. The
-child reports facts such as its address through a pipe that the parent created. So the parent cannot
-mistake another process on the same port for its child.
+If the parent dies, even by SIGKILL, the child ends too. The child reports facts such as its address
+through a pipe that the parent created. So the parent cannot mistake another process on the same
+port for its child.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import ctypes
 import json
 import os
 import signal
@@ -20,25 +18,23 @@ import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
+from quorate.cluster.system.processes import end_with_parent
+
 PARENT_VARIABLE = "QUORATE_PARENT"  # The parent's process id. Set by `Child.start` only.
 ANNOUNCE_VARIABLE = "QUORATE_ANNOUNCE"  # The pipe's file descriptor. Set by `Child.start` only.
-_PR_SET_PDEATHSIG = 1  # linux/prctl.h
 
 _announce_to: int | None = None  # The pipe's file descriptor, or None if no parent listens.
 
 
 def hold_on_to_parent() -> None:
-    """Ask the kernel to kill this process when its parent dies, if the parent requested it.
+    """End this process when its parent dies, if the parent requested it.
 
     The child does this itself because a `preexec_fn` is unsafe in a parent with threads.
     """
     _take_over_pipe()
     parent = os.environ.pop(PARENT_VARIABLE, None)
-    if parent is None or sys.platform != "linux":
-        return
-    ctypes.CDLL(None, use_errno=True).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
-    if os.getppid() != int(parent):
-        sys.exit(1)  # The parent died before the call above.
+    if parent is not None:
+        end_with_parent(int(parent))
 
 
 def announce(**fields: str) -> None:

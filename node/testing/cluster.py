@@ -21,6 +21,7 @@ from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.records.archive import ArchiveSettings
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
+from quorate.cluster.system.support import IS_POSIX
 from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.app import create_app, open_app
 from quorate.gateway.client.declarations import Declaration
@@ -102,8 +103,9 @@ class MemoryCluster:
         """Start a worker for these handlers, and for those of these modules.
 
         It serves the default queue and the handlers' queues. Without a *name*, workers are called
-        `worker1`, `worker2` and so on. Without *processes*, all plain handlers run on threads.
-        With *replay*, a handler starts again after each step, and must reach its saved steps.
+        `worker1`, `worker2` and so on. Without *processes*, and on Windows, all plain handlers run
+        on threads. With *replay*, a handler starts again after each step, and must reach its saved
+        steps.
 
         The worker has the resources and the middleware of the handlers' modules. *resources* lists
         further ones, or maps resources to their replacements. *middleware* replaces the modules'.
@@ -123,7 +125,7 @@ class MemoryCluster:
         modules = [each for each in served if isinstance(each, ModuleType)]
         named = [each for each in served if not isinstance(each, ModuleType)]
         handlers = list(dict.fromkeys(by_type([*named, *handlers_in(modules).values()]).values()))
-        if not processes:
+        if not (processes and IS_POSIX):
             handlers = [on_thread(each) for each in handlers]
         found = surroundings_in([each.__name__ for each in modules], handlers)
         chosen: Iterable[Any] = [*found.resources, *resources]
@@ -223,7 +225,7 @@ class MemoryCluster:
     ) -> tuple[Worker, asyncio.Task[None]]:
         raised.set(self._history.raised)
         await create_queues(self.url, declared)
-        worker = Worker(handlers, settings, limits=limits_in(declared), **around)
+        worker = _TestWorker(handlers, settings, limits=limits_in(declared), **around)
         running = asyncio.create_task(worker.run())
         joining = asyncio.create_task(worker.joined())
         await asyncio.wait((running, joining), return_when=asyncio.FIRST_COMPLETED)
@@ -255,6 +257,13 @@ class MemoryCluster:
         if due_ms is not None:
             await self._clock.skip_towards(due_ms)
         return due_ms is not None
+
+
+class _TestWorker(Worker):
+    """It also runs on Windows, because it needs no signals there, and no processes."""
+
+    async def run(self) -> None:
+        await self._runner.run()
 
 
 @asynccontextmanager

@@ -18,6 +18,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from quorate.cluster.system.support import require_posix
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.declarations import Limit
 from quorate.gateway.client.defaults import cluster_of_worker
@@ -133,7 +134,9 @@ class Worker:
         Raises:
             RequestRefused: the cluster rejected the worker's registration.
             ResourceFailed: a resource could not be opened, or failed later.
+            ConfigurationError: this is Windows.
         """
+        require_posix("a worker")
         await self._runner.run()
 
     async def run_until_signal(self) -> int:

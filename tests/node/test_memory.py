@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from quorate.node.memory import DEFAULT_BYTES_CAP, memory_bytes, memory_bytes_default
+from quorate.cluster.system.limits import memory_bytes
+from quorate.node.memory import DEFAULT_BYTES_CAP, memory_bytes_default
 
 MACHINE_BYTES = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
 

@@ -15,12 +15,12 @@ import os
 import signal
 import socket
 import sys
-from pathlib import Path
 from typing import Any, Self, TypedDict
 
 import msgpack
 
 from quorate.cluster.errors import ConfigurationError
+from quorate.cluster.system.process_status import resident_bytes
 from quorate.gateway.client.defaults import variables_for_child
 from quorate.gateway.tracing.active import carried
 from quorate.node.local.child_process import PARENT_VARIABLE
@@ -351,7 +351,8 @@ class _Process:
             self._writer.write(msgpack.packb(message))
 
     def _kill_group(self) -> None:
-        with contextlib.suppress(ProcessLookupError):
+        # macOS denies the permission if only zombies are left in the group.
+        with contextlib.suppress(ProcessLookupError, PermissionError):
             os.killpg(self.pid, signal.SIGKILL)
 
     async def _next(self) -> list[Any]:
@@ -417,15 +418,6 @@ async def _pass_on(kind: str, value: Any, context: Context, output: RunOutput | 
         case _:
             return False
     return True
-
-
-def resident_bytes(pid: int) -> int:
-    """A process's resident memory in bytes, or 0 if it has ended or the system is not Linux."""
-    try:
-        pages = int(Path(f"/proc/{pid}/statm").read_text().split()[1])
-    except (OSError, IndexError):
-        return 0
-    return pages * os.sysconf("SC_PAGE_SIZE")
 
 
 def _fields_of(context: Context) -> dict[str, Any]:

@@ -22,6 +22,8 @@ from dataclasses import asdict, dataclass
 from types import TracebackType
 from typing import Any, Protocol, Self
 
+from quorate.cluster.system import process_status
+from quorate.cluster.system.support import IS_POSIX
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.rotation import Rotation
 from quorate.gateway.client.urls import without_password
@@ -93,7 +95,7 @@ class HeartbeatSender:
         self._rest = b""
         self._has_answered = False  # Whether the current process or thread has sent a message.
         self._process: subprocess.Popen[bytes] | None = None
-        self._can_use_process = not getattr(sys, "frozen", False)
+        self._can_use_process = IS_POSIX and not getattr(sys, "frozen", False)
         self._restart: asyncio.TimerHandle | None = None
 
     async def __aenter__(self) -> Self:
@@ -225,7 +227,7 @@ def _start_process(link: socket.socket, leases: int) -> subprocess.Popen[bytes]:
     return real_popen()(
         # Run it without `site` and the user's environment variables, which it does not need.
         [
-            *(sys.executable, "-I", "-S", heartbeat_process.__file__),
+            *(sys.executable, "-I", "-S", heartbeat_process.__file__, process_status.__file__),
             *map(str, (*descriptors, os.getpid())),
         ],
         stdin=subprocess.DEVNULL,
@@ -237,4 +239,6 @@ def _start_process(link: socket.socket, leases: int) -> subprocess.Popen[bytes]:
 
 def _run_in_thread(link: socket.socket, leases: mmap.mmap) -> None:
     with link:
-        heartbeat_process.HeartbeatLoop(link, leases, worker_pid=None).run()
+        heartbeat_process.HeartbeatLoop(
+            link, leases, worker_pid=None, is_suspended=process_status.is_suspended
+        ).run()

@@ -14,6 +14,7 @@ from __future__ import annotations
 import base64
 import contextlib
 import http.client
+import importlib.util
 import json
 import math
 import mmap
@@ -24,8 +25,7 @@ import ssl
 import sys
 import time
 import urllib.parse
-from collections.abc import Mapping
-from pathlib import Path
+from collections.abc import Callable, Mapping
 from types import MappingProxyType
 from typing import Any, Final
 
@@ -44,11 +44,19 @@ _SESSION_OVER = frozenset({"worker_unknown", "worker_lost"})
 class HeartbeatLoop:
     """Sends the heartbeats of a worker until the worker closes the socket or ends."""
 
-    def __init__(self, link: socket.socket, leases: mmap.mmap, *, worker_pid: int | None) -> None:
+    def __init__(
+        self,
+        link: socket.socket,
+        leases: mmap.mmap,
+        *,
+        worker_pid: int | None,
+        is_suspended: Callable[[int], bool],
+    ) -> None:
         """Prepare for a worker. *worker_pid* is None if this runs on a thread of the worker."""
         self._link = link
         self._tokens = memoryview(leases).cast(TOKEN_FORMAT)
         self._worker_pid = worker_pid
+        self._is_suspended = is_suspended
         self._rest = b""
         # The session's settings as `HeartbeatSender` sent them; None if no session is active.
         self._session: Any = None
@@ -126,7 +134,7 @@ class HeartbeatLoop:
     def _beat(self, session: Any) -> None:
         """Send a heartbeat to one node after another, until one accepts it."""
         self._plan(session["interval_seconds"])
-        if self._worker_pid is not None and is_suspended(self._worker_pid):
+        if self._worker_pid is not None and self._is_suspended(self._worker_pid):
             return
         self._is_reported_stuck = self._is_answer_due
         blocked = session["slots"] if self._is_answer_due else self._blocked_slots
@@ -254,15 +262,6 @@ def authorization(parts: urllib.parse.SplitResult, token: str | None = None) -> 
     return {"Authorization": f"Basic {base64.b64encode(packed).decode()}"}
 
 
-def is_suspended(pid: int) -> bool:
-    """Whether a process was stopped by a signal or a debugger. Always False except on Linux."""
-    try:
-        status = Path(f"/proc/{pid}/stat").read_text(encoding="utf-8", errors="replace")
-    except OSError:
-        return False
-    return status.rpartition(")")[2].split()[0] in {"T", "t"}
-
-
 def describe(error: Exception) -> str:
     """The reason why a node did not answer."""
     if isinstance(error, TimeoutError):
@@ -271,12 +270,21 @@ def describe(error: Exception) -> str:
     return str(reason).lower()
 
 
-def main(link: str, leases: str, worker_pid: str) -> None:
-    """Run as a child process of the worker, with two inherited file descriptors."""
+def main(status_file: str, link: str, leases: str, worker_pid: str) -> None:
+    """Run as a child process of the worker, with two inherited file descriptors.
+
+    *status_file* is the path of `process_status.py`, which cannot be imported without `site`.
+    """
     # Ignore SIGTERM, because a worker that is shutting down still needs its leases renewed.
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
+    spec: Any = importlib.util.spec_from_file_location("process_status", status_file)
+    status = importlib.util.module_from_spec(spec)
+    spec.loader.exec_module(status)
     loop = HeartbeatLoop(
-        socket.socket(fileno=int(link)), mmap.mmap(int(leases), 0), worker_pid=int(worker_pid)
+        socket.socket(fileno=int(link)),
+        mmap.mmap(int(leases), 0),
+        worker_pid=int(worker_pid),
+        is_suspended=status.is_suspended,
     )
     loop.run()
 

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import mmap
 import os
-import sys
-import tempfile
 
 from quorate.cluster.state_machine.model import SLOTS_MAX
+from quorate.cluster.system.files import memory_file
 from quorate.node.worker.session.heartbeat_process import TOKEN_FORMAT
 
 # There can be more leases than slots, because the next task may arrive before the cluster has
@@ -20,7 +19,7 @@ class LeaseBoard:
     """A set of tokens. `add` and `discard` are as fast as in a Python set."""
 
     def __init__(self) -> None:
-        self.descriptor = _memory_file()  # The heartbeat process inherits this file descriptor.
+        self.descriptor = memory_file("quorate-leases")  # The heartbeat process inherits it.
         os.truncate(self.descriptor, TOKENS_MAX * _TOKEN_BYTES)
         self.memory = mmap.mmap(self.descriptor, 0)
         self._tokens = memoryview(self.memory).cast(TOKEN_FORMAT)
@@ -46,11 +45,3 @@ class LeaseBoard:
         The memory mapping stays open, so tokens can still be added and removed.
         """
         os.close(self.descriptor)
-
-
-def _memory_file() -> int:
-    # Some builds of Python for Linux, such as that of conda-forge, lack the function too.
-    if sys.platform != "linux" or not hasattr(os, "memfd_create"):
-        with tempfile.TemporaryFile() as file:
-            return os.dup(file.fileno())
-    return os.memfd_create("quorate-leases")

@@ -20,11 +20,11 @@ from quorate.chaos.lab.undo_journal import (
     Left,
     all_journals,
     identity_of,
-    is_stopped,
     read,
 )
 from quorate.chaos.targets import local
 from quorate.chaos.targets.local import SCRATCH
+from quorate.cluster.system.process_status import is_suspended
 from tests.conftest import CommandLine
 
 
@@ -88,7 +88,7 @@ def test_a_frozen_process_of_a_killed_run_is_ended(
 ) -> None:
     sleeper.send_signal(signal.SIGSTOP)
     os.waitid(os.P_PID, sleeper.pid, os.WSTOPPED | os.WNOWAIT)
-    assert is_stopped(sleeper.pid)
+    assert is_suspended(sleeper.pid)
     journal = begin(data=str(tmp_path))
     journal.note("process node1", **identity_of(sleeper.pid)._asdict())
 

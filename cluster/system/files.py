@@ -1,0 +1,124 @@
+"""Syncs, locks and other operations on files, on each system. All of them block."""
+
+from __future__ import annotations
+
+import errno
+import os
+import sys
+import tempfile
+from pathlib import Path
+from typing import BinaryIO
+
+from quorate.cluster.system.support import require_posix
+
+if sys.platform != "win32":
+    import fcntl
+
+SOCKET_PATH_BYTES_MAX = 107 if sys.platform == "linux" else 103  # `sun_path` without its NUL.
+_UNSUPPORTED = frozenset({errno.EINVAL, errno.ENOTSUP, errno.ENOTTY})
+_ZEROS_BYTES = 4 << 20
+
+
+def sync_data(descriptor: int) -> None:
+    """Return when the file's content and size are durable."""
+    if sys.platform == "linux":
+        os.fdatasync(descriptor)
+    else:
+        sync(descriptor)
+
+
+def sync(descriptor: int) -> None:
+    """Return when the file is durable with all its metadata."""
+    if sys.platform == "darwin":
+        # There, `fsync` leaves data in the disk's own cache. Apple's manual page fsync(2) says to
+        # use F_FULLFSYNC instead. Some file systems support only `fsync`.
+        try:
+            fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)
+        except OSError as error:
+            if error.errno not in _UNSUPPORTED:
+                raise
+        else:
+            return
+    os.fsync(descriptor)
+
+
+def sync_directory(path: Path) -> None:
+    """Return when the names in the directory are durable. Windows offers no way to wait."""
+    if sys.platform != "win32":
+        descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+        try:
+            sync(descriptor)
+        finally:
+            os.close(descriptor)
+
+
+def lock(descriptor: int, *, is_shared: bool = False, waits: bool = False) -> None:
+    """Lock the file until it is closed.
+
+    Raises:
+        BlockingIOError: another process holds the lock.
+        ConfigurationError: this is Windows.
+    """
+    require_posix("a data directory")
+    if sys.platform != "win32":
+        kind = fcntl.LOCK_SH if is_shared else fcntl.LOCK_EX
+        fcntl.flock(descriptor, kind if waits else kind | fcntl.LOCK_NB)
+
+
+def read_at(path: Path, offset: int, size: int) -> bytes:
+    """Read *size* bytes, or fewer at the end of the file."""
+    if sys.platform == "win32":
+        with path.open("rb") as file:
+            file.seek(offset)
+            return file.read(size)
+    else:
+        # A file object makes twice the system calls, and waits for the GIL after each.
+        descriptor = os.open(path, os.O_RDONLY)
+        try:
+            content = part = os.pread(descriptor, size, offset)
+            while part and len(content) < size:
+                part = os.pread(descriptor, size - len(content), offset + len(content))
+                content += part
+            return content
+        finally:
+            os.close(descriptor)
+
+
+def drop_cached(path: Path) -> None:
+    """On Linux, read the file from the disk next time, and not from the page cache."""
+    if sys.platform == "linux":
+        with path.open("rb") as file:
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+
+def allocate(descriptor: int, offset: int, size: int) -> None:
+    """Give *size* bytes of the disk to a file that is open for appending, and ends at *offset*."""
+    if sys.platform == "linux":
+        os.posix_fallocate(descriptor, offset, size)
+    else:
+        for start in range(0, size, _ZEROS_BYTES):
+            os.write(descriptor, bytes(min(_ZEROS_BYTES, size - start)))
+
+
+def open_device(path: Path) -> BinaryIO:
+    """Open a device or a named pipe for writing. A pipe without a reader fails with ENXIO."""
+    if sys.platform == "win32":
+        descriptor = os.open(path, os.O_WRONLY | os.O_BINARY)
+    else:
+        descriptor = os.open(path, os.O_WRONLY | os.O_NONBLOCK | os.O_NOCTTY)
+        os.set_blocking(descriptor, True)
+    return os.fdopen(descriptor, "wb", buffering=0)
+
+
+def memory_file(name: str) -> int:
+    """Return the descriptor of a new file without a path, in memory if possible."""
+    # Some builds of Python for Linux, such as that of conda-forge, lack the function too.
+    if create := getattr(os, "memfd_create", None):
+        return int(create(name))
+    with tempfile.TemporaryFile() as file:
+        return os.dup(file.fileno())
+
+
+def state_home() -> Path:
+    """The directory in which this user's commands leave files for each other."""
+    return Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state", "quorate")

@@ -1,0 +1,79 @@
+"""How much memory and how many open files this process may have, on Linux and macOS."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import sys
+from collections.abc import Iterator
+from pathlib import Path, PurePosixPath
+
+if sys.platform != "win32":
+    import resource
+
+# The highest soft limit that macOS accepts, although it reports an infinite hard limit.
+_FILES_MACOS = 10_240
+_DESCRIPTORS_MAX = 1 << 20  # By default, neither Linux nor macOS allows more descriptors.
+
+
+def raise_file_limit() -> int:
+    """Raise the soft limit on open files to the hard limit, and return the resulting limit.
+
+    Shells and systemd set a soft limit of 1,024 for the sake of programs that use `select`. A
+    program that needs more files must raise the limit itself.
+    """
+    _soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    for files in (hard, _FILES_MACOS):
+        with contextlib.suppress(ValueError, OSError):
+            resource.setrlimit(resource.RLIMIT_NOFILE, (files, hard))
+            break
+    soft, _hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    return _FILES_MACOS if soft == resource.RLIM_INFINITY else soft
+
+
+def descriptors_max() -> int:
+    """Return the limit on open descriptors, capped on macOS, where it may overflow a C int."""
+    limit = os.sysconf("SC_OPEN_MAX")
+    return limit if sys.platform == "linux" or 0 < limit < _DESCRIPTORS_MAX else _DESCRIPTORS_MAX
+
+
+def memory_bytes(root: Path = Path("/")) -> int:
+    """Return the host's memory in bytes, or the lowest limit of this process's control groups."""
+    host = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
+    return min([host, *filter(None, map(_limit, _limit_files(root)))])
+
+
+def _limit_files(root: Path) -> Iterator[Path]:
+    """Yield the files with the limits of this process's control groups and all their parents.
+
+    `/proc/self/cgroup` has lines such as `0::/system.slice/quorate-node.service`. The middle field
+    is empty under cgroup v2, and lists controllers under v1. In a container, the path may be one
+    that exists only on the host. The container's own limit is always in the root directory of the
+    control groups.
+    """
+    try:
+        lines = (root / "proc/self/cgroup").read_text(errors="surrogateescape").splitlines()
+    except OSError:
+        return  # Not Linux.
+    mounts: tuple[str, ...]
+    for line in lines:
+        _, controllers, path = line.split(":", 2)
+        if controllers == "":
+            mounts, name = ("sys/fs/cgroup", "sys/fs/cgroup/unified"), "memory.max"
+        elif "memory" in controllers.split(","):
+            mounts, name = ("sys/fs/cgroup/memory",), "memory.limit_in_bytes"
+        else:
+            continue
+        group = PurePosixPath(path.lstrip("/"))
+        for mount in mounts:
+            for each in (group, *group.parents):
+                yield root / mount / each / name
+
+
+def _limit(path: Path) -> int | None:
+    """Return the number in the file, or None if there is no file or no limit."""
+    try:
+        text = path.read_text().strip()
+    except OSError:
+        return None
+    return int(text) if text.isdecimal() else None

@@ -1,0 +1,66 @@
+"""What the system knows about another process: from /proc on Linux, and from `ps` on macOS.
+
+It imports only the standard library, because a worker's heartbeat process loads it by its path.
+"""
+
+import os
+import sys
+from pathlib import Path
+from typing import NamedTuple
+
+_STATE, _STARTED, _PAGES = 0, 19, 21  # Fields of /proc/PID/stat after the command's name (proc(5)).
+_PS = ("/bin/ps", "-o", "state=", "-o", "rss=", "-o", "lstart=", "-p")
+
+
+class Status(NamedTuple):
+    """A process at one moment."""
+
+    state: str  # A letter, as in ps(1).
+    started: int  # Tells it apart from other processes that have had its id. The unit varies.
+    resident_bytes: int
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether only its exit status is left."""
+        return self.state in {"Z", "X"}
+
+
+def is_suspended(pid: int) -> bool:
+    """Whether a signal or a debugger has stopped the process."""
+    status = status_of(pid)
+    return status is not None and status.state in {"T", "t"}
+
+
+def resident_bytes(pid: int) -> int:
+    """The process's resident memory, or 0 if it has ended."""
+    status = status_of(pid)
+    return 0 if status is None else status.resident_bytes
+
+
+def status_of(pid: int) -> Status | None:
+    """Return None if there is no such process, or the system does not show it."""
+    try:
+        return _read(pid)
+    except OSError:
+        return None
+
+
+if sys.platform == "linux":
+
+    def _read(pid: int) -> Status | None:
+        fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
+        size = int(fields[_PAGES]) * os.sysconf("SC_PAGE_SIZE")
+        return Status(fields[_STATE].decode(), int(fields[_STARTED]), size)
+
+else:
+    import subprocess
+    import zlib
+
+    def _read(pid: int) -> Status | None:
+        listed = subprocess.run(  # noqa: S603 - A fixed command.
+            (*_PS, str(pid)), env={"LC_ALL": "C", "TZ": "UTC"}, capture_output=True, check=False
+        )
+        if not listed.stdout.strip():
+            return None
+        state, kibibytes, *date = listed.stdout.split()
+        return Status(state[:1].decode(), zlib.crc32(b" ".join(date)), int(kibibytes) << 10)

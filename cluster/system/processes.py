@@ -1,0 +1,85 @@
+"""Signals and ends processes, on each system."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import subprocess
+import sys
+import threading
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from functools import partial
+from time import sleep  # By name, so that gevent does not replace it later.
+
+_PR_SET_PDEATHSIG = 1  # prctl(2)
+_PARENT_POLL_SECONDS = 0.1
+_LIST_PROCESSES = ("ps", "-A", "-o", "pid=", "-o", "ppid=")  # These options are part of POSIX.
+
+if sys.platform == "linux":
+    import ctypes
+
+    _libc = ctypes.CDLL(None, use_errno=True)  # Loading it after a fork could wait for ever.
+
+
+def end_with_parent(parent: int) -> None:
+    """End this process at once when *parent* dies, even by SIGKILL, or if it has died already.
+
+    On Linux the kernel does this. On macOS a thread does, as soon as it can run.
+    """
+    if sys.platform == "linux":
+        _libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+    else:
+        threading.Thread(target=_watch, args=(parent,), name="parent", daemon=True).start()
+    if os.getppid() != parent:
+        os._exit(1)
+
+
+@contextlib.contextmanager
+def signal_sender(pid: int) -> Iterator[Callable[[int], None]]:
+    """Yield a function that signals the process. On Linux, it never reaches a later one of its id.
+
+    Raises:
+        ProcessLookupError: the process has ended.
+    """
+    with contextlib.ExitStack() as stack:
+        send: Callable[[int], None] = partial(os.kill, pid)
+        # Some builds of Python for Linux lack the function too.
+        if sys.platform == "linux" and hasattr(os, "pidfd_open"):
+            descriptor = os.pidfd_open(pid)
+            stack.callback(os.close, descriptor)
+            send = partial(signal.pidfd_send_signal, descriptor)
+        yield send
+
+
+def kill_tree(root: int) -> None:
+    """Kill parents before their children, so that no script continues with its next command."""
+    if sys.platform == "win32":
+        command = ("taskkill", "/F", "/T", "/PID", str(root))
+        subprocess.run(command, capture_output=True, check=False)  # noqa: S603 - A fixed command.
+    else:
+        children = _children()
+        left = [root]
+        while left:
+            pid = left.pop()
+            left += children.pop(pid, ())
+            with contextlib.suppress(ProcessLookupError, PermissionError):
+                os.kill(pid, signal.SIGKILL)
+
+
+def _watch(parent: int) -> None:
+    while os.getppid() == parent:
+        sleep(_PARENT_POLL_SECONDS)
+    os._exit(1)
+
+
+def _children() -> dict[int, list[int]]:
+    """Map each process id to the ids of its children. The map is empty if the host has no `ps`."""
+    children: dict[int, list[int]] = defaultdict(list)
+    with contextlib.suppress(OSError):
+        listed = subprocess.run(_LIST_PROCESSES, capture_output=True, text=True, check=False)  # noqa: S603 - A fixed command.
+        for line in listed.stdout.splitlines():
+            pid, parent = map(int, line.split())
+            children[parent].append(pid)
+    return children

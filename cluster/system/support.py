@@ -1,0 +1,23 @@
+"""What Windows lacks: forks, and with them nodes and workers."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Callable
+
+from quorate.cluster.errors import ConfigurationError
+
+IS_POSIX = sys.platform != "win32"
+
+
+def require_posix(what: str) -> None:
+    """Raise `ConfigurationError` on Windows, where *what* does not work."""
+    if not IS_POSIX:
+        raise ConfigurationError(f"{what} needs Linux or macOS: on Windows, use Docker or WSL")
+
+
+def after_fork(function: Callable[[], object]) -> None:
+    """Call *function* in each child that Python forks."""
+    if sys.platform != "win32":
+        os.register_at_fork(after_in_child=function)
