@@ -26,6 +26,11 @@ class Caller(NamedTuple):
         """Whether the token is valid for some queues only."""
         return self.queues is not None
 
+    @property
+    def sees_content(self) -> bool:
+        """Whether the token may see what users have put into tasks."""
+        return Role.MONITOR not in self.roles or Role.READ in self.roles
+
     def may_use(self, queue: str) -> bool:
         """Whether the token is valid for this queue."""
         return self.queues is None or _pattern(self.queues).fullmatch(queue) is not None

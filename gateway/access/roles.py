@@ -9,6 +9,7 @@ from enum import StrEnum
 class Role(StrEnum):
     """What a token allows."""
 
+    MONITOR = "monitor"  # See states, numbers and names, but no content: see `harmless.py`.
     READ = "read"  # See tasks, queues, workers, nodes, events and metrics.
     SUBMIT = "submit"  # Submit tasks; get, follow or cancel a task by its id.
     WORK = "work"  # Run tasks as a worker.
@@ -21,6 +22,7 @@ class Role(StrEnum):
 Roles = tuple[Role, ...]
 
 READ: Roles = (Role.READ,)
+MONITOR: Roles = (Role.READ, Role.MONITOR)  # For routes that are of use without their content.
 SUBMIT: Roles = (Role.SUBMIT,)
 WORK: Roles = (Role.WORK,)
 STORE: Roles = (Role.STORE,)

@@ -16,7 +16,7 @@ from hashlib import sha256
 from typing import Any, NamedTuple, TypeVar
 
 from quorate.cluster.errors import ConfigurationError
-from quorate.gateway.access.roles import Role
+from quorate.gateway.access.roles import Role, with_included
 from quorate.gateway.validation import field_types
 from quorate.gateway.validation.field_types import Invalid
 from quorate.gateway.wire.ids import random_bits
@@ -144,13 +144,23 @@ def _valid(given: Mapping[str, Any]) -> Token:
     digest = given["sha256"]
     if not isinstance(digest, str) or not _DIGEST.fullmatch(digest.lower()):
         raise ConfigurationError(f"sha256 of {name}: must be the 64 hexadecimal digits of a digest")
-    roles = _texts(name, "roles", given["roles"], tuple(Role))
+    roles = _roles(name, given["roles"])
     queues = given.get("queues")
     if queues is not None:
         queues = _texts(name, "queues", queues)
         if Role.ADMIN in roles:
             raise ConfigurationError(f"queues of {name}: not allowed with the role admin")
-    return Token(name, bytes.fromhex(digest), tuple(map(Role, roles)), queues)
+    return Token(name, bytes.fromhex(digest), roles, queues)
+
+
+def _roles(name: str, given: object) -> tuple[Role, ...]:
+    roles = tuple(map(Role, _texts(name, "roles", given, tuple(Role))))
+    if Role.MONITOR in roles and len(roles) > 1 and Role.READ not in with_included(roles):
+        other = next(role for role in roles if role is not Role.MONITOR)
+        raise ConfigurationError(
+            f"roles of {name}: monitor cannot be combined with {other}, which shows content"
+        )
+    return roles
 
 
 def _texts(

@@ -101,7 +101,8 @@ class Handle(Generic[R]):
         task = await self.ended(timeout=timeout)
         if error := NO_RESULTS.get(task["status"]):
             raise error(task)
-        result = await self._client.result(self.id) if "result_bytes" in task else task["result"]
+        is_left_out = "result_bytes" in task or "content_hidden" in task
+        result = await self._client.result(self.id) if is_left_out else task["result"]
         return cast("R", self._typed(result))
 
     def _typed(self, result: Any) -> Any:

@@ -29,3 +29,6 @@ export function use(given) {
 
 /** Whether the user has this role. Nodes without tokens let everybody do everything. */
 export const may = (role) => (access.roles ? access.roles.includes(role) : !token());
+
+/** Whether the user has only the role `monitor`, to which the nodes send no content. */
+export const isMonitor = () => String(access.roles) === "monitor";

@@ -1,6 +1,6 @@
 // The layout shared by all pages. The URL selects a page, and `Live` keeps that page up to date.
 
-import { access, token, use } from "./access.js";
+import { access, isMonitor, token, use } from "./access.js";
 import { get, staleness } from "./api.js";
 import { tell } from "./ask.js";
 import { h, paint } from "./dom.js";
@@ -114,6 +114,15 @@ function load(view, route) {
 function failed(problem) {
 	main.ariaBusy = "false";
 	if (problem.status === 401) return paint(main, login());
+	if (problem.status === 403)
+		return paint(
+			main,
+			empty(
+				"Your token does not allow this",
+				p(`The node says: ${problem.message}.`),
+				p(link([], "Go to the overview")),
+			),
+		);
 	paint(
 		main,
 		empty(
@@ -182,6 +191,8 @@ function header() {
 		document.getElementById("banners"),
 		nodes.isLost ? lost() : staleness.seconds > STALE_SECONDS && h("p.banner.warn", stale()),
 		nodes.isHeld && held(),
+		isMonitor() &&
+			h("p.banner.busy", "Your token has the role monitor, so the content of tasks is hidden."),
 		access.warning && h("p.banner.warn", `Warning: ${access.warning}.`),
 	);
 	document.body.classList.toggle("lost", nodes.isLost);

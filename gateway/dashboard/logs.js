@@ -1,5 +1,6 @@
 // The logs of all nodes as bars on one scale.
 
+import { isMonitor } from "./access.js";
 import { h } from "./dom.js";
 import { counted, number } from "./format.js";
 import { link } from "./parts.js";
@@ -63,7 +64,7 @@ export function logs({ ends, newest, rate, span }, hashes) {
 			h(
 				"small",
 				rate >= 1 && `${counted(Math.round(rate), "new entry", "new entries")} a second · `,
-				link(["log"], "Entries"),
+				!isMonitor() && link(["log"], "Entries"),
 			),
 		),
 		h(

@@ -1,11 +1,13 @@
 // The menu: which pages there are, in which order, and the keys that lead to them.
 
+import { isMonitor } from "./access.js";
 import { h } from "./dom.js";
 import { icon } from "./icons.js";
 import { tabs } from "./parts.js";
 import { to } from "./route.js";
 
-// A page with `under` is a tab of that page, and has no entry in the menu.
+// A page with `under` is a tab of that page, and has no entry in the menu. One with `isContent`
+// is not offered to the role `monitor`.
 export const PAGES = [
 	{ name: "Overview", path: "", key: "o", sign: "overview" },
 	{ name: "Tasks", path: "tasks", key: "t" },
@@ -17,38 +19,39 @@ export const PAGES = [
 	{ name: "Limits", path: "limits", key: "i" },
 	{ name: "Schedules", path: "schedules", key: "s" },
 	{ name: "Workers", path: "workers", key: "w", begins: "System" },
-	{ name: "Store", path: "store", key: "k", tab: "Keys" },
-	{ name: "Topics", path: "topics", key: "m", under: "store" },
+	{ name: "Store", path: "store", key: "k", tab: "Keys", isContent: true },
+	{ name: "Topics", path: "topics", key: "m", under: "store", isContent: true },
 	{ name: "Cluster", path: "cluster", key: "c", tab: "Nodes" },
 	{ name: "Maintenance", path: "maintenance", key: "h", under: "cluster" },
-	{ name: "Raft log", path: "log", key: "l", under: "cluster" },
-	{ name: "Experiments", path: "chaos", key: "x", under: "cluster" },
+	{ name: "Raft log", path: "log", key: "l", under: "cluster", isContent: true },
+	{ name: "Experiments", path: "chaos", key: "x", under: "cluster", isContent: true },
 ];
 
+const offered = () => PAGES.filter(({ isContent }) => !(isContent && isMonitor()));
 const sectionOf = (here) => PAGES.find(({ path }) => path === here)?.under ?? here;
 
 export const menu = (here) =>
 	h(
 		"nav",
 		{ "aria-label": "Pages" },
-		PAGES.filter(({ under }) => !under).map(({ name, path, sign, begins }) => [
-			begins && h("p", begins),
-			h(
-				"a",
-				{ href: to([path]), "aria-current": path === sectionOf(here) && "page" },
-				icon(sign ?? path),
-				name,
-			),
-		]),
+		offered()
+			.filter(({ under }) => !under)
+			.map(({ name, path, sign, begins }) => [
+				begins && h("p", begins),
+				h(
+					"a",
+					{ href: to([path]), "aria-current": path === sectionOf(here) && "page" },
+					icon(sign ?? path),
+					name,
+				),
+			]),
 	);
 
 /** The tabs of the pages that share an entry of the menu with this one. */
 export const siblings = (here) =>
 	tabs(
 		"Views",
-		PAGES.filter(({ path }) => sectionOf(path) === sectionOf(here)).map(({ name, path, tab }) => [
-			tab ?? name,
-			to([path]),
-			path === here,
-		]),
+		offered()
+			.filter(({ path }) => sectionOf(path) === sectionOf(here))
+			.map(({ name, path, tab }) => [tab ?? name, to([path]), path === here]),
 	);

@@ -1,5 +1,6 @@
 // The search field. It opens what has this id or name, or else searches the text of all tasks.
 
+import { isMonitor } from "./access.js";
 import { read } from "./api.js";
 import { h } from "./dom.js";
 import { icon } from "./icons.js";
@@ -13,7 +14,7 @@ export const searchField = () =>
 		h("input", {
 			id: "search",
 			type: "search",
-			placeholder: "Id, name or text",
+			placeholder: isMonitor() ? "Id or name" : "Id, name or text",
 			"aria-label": "Search",
 			autocomplete: "off",
 		}),
@@ -43,5 +44,5 @@ async function destination(text) {
 	if ((await listed("queues")).some(({ name }) => name === text)) return [["queues", text]];
 	if (workers.some(({ types }) => types.includes(text))) return [["types", text]];
 	if ((await listed("tasks", { tenant: text, limit: 1 })).length) return [["tenants", text]];
-	return [["tasks"], { text }];
+	return [["tasks"], isMonitor() ? { type: text } : { text }];
 }

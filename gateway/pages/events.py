@@ -24,7 +24,8 @@ from quorate.cluster.state_machine.events import Event, Position
 from quorate.gateway import types
 from quorate.gateway.access.callers import Caller
 from quorate.gateway.access.permits import current_caller, unchanged, while_allowed
-from quorate.gateway.access.roles import READ
+from quorate.gateway.access.redaction import hides_content, redactor
+from quorate.gateway.access.roles import MONITOR
 from quorate.gateway.resources.searches import QUEUE
 from quorate.gateway.routing.calls import HttpCall, header_of, weight
 from quorate.gateway.routing.resource import OWN_QUEUES, stream
@@ -91,9 +92,11 @@ def event(happened: Event, cluster_prefix: str) -> types.Event:
 
 
 @lru_cache(maxsize=FRAMES_REMEMBERED_MAX)
-def frame(happened: Event, cluster_prefix: str) -> bytes:
+def frame(happened: Event, cluster_prefix: str, *, is_redacted: bool = False) -> bytes:
     """Encode *happened* as a server-sent event."""
     members = event(happened, cluster_prefix)
+    if is_redacted:
+        members = redactor(types.Event)(members)
     content = json.dumps(members, ensure_ascii=False, separators=(",", ":"))
     written = f"id: {members['position']}\nevent: {happened.kind}\ndata: {content}\n\n"
     return written.encode("utf-8", "replace")
@@ -176,7 +179,7 @@ PACE_SECONDS = 0.05  # Pause after each batch, so that more events collect for t
 @stream(
     "/events",
     EVENT_STREAM,
-    roles=READ,
+    roles=MONITOR,
     scope=OWN_QUEUES,
     query=EVENTS,
     problems=["events_gone", "overloaded"],
@@ -228,6 +231,7 @@ class _EventStream:
         self._response = response
         self._watch = watch
         self._wanted = wanted
+        self._is_redacted = hides_content()
         self._service = service
         self._loop = asyncio.get_running_loop()
         self._reached = watch.start  # All events up to this position were sent or filtered out.
@@ -257,7 +261,11 @@ class _EventStream:
     async def _send_events(self, events: list[Event]) -> None:
         self._reached = events[-1].position
         cluster_prefix = self._service.cluster_prefix
-        frames = [frame(event, cluster_prefix) for event in events if self._wanted.has(event)]
+        frames = [
+            frame(event, cluster_prefix, is_redacted=self._is_redacted)
+            for event in events
+            if self._wanted.has(event)
+        ]
         if frames:
             await self._write(b"".join(frames))
 

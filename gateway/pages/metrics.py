@@ -20,7 +20,8 @@ from quorate.cluster.histogram import Distribution
 from quorate.cluster.replication.status import ClusterStatus, Role, Usage
 from quorate.cluster.settings import ReplicaSettings
 from quorate.gateway import time_slices
-from quorate.gateway.access.roles import READ
+from quorate.gateway.access.redaction import has_harmless_labels, hides_content
+from quorate.gateway.access.roles import MONITOR
 from quorate.gateway.resources.catalogue import RESOURCES
 from quorate.gateway.routing.calls import header_of
 from quorate.gateway.routing.resource import ALL_QUEUES, stream
@@ -32,7 +33,7 @@ from quorate.gateway.wire.ids import wall_ms
 from quorate.gateway.wire.offload import run_on_thread
 
 
-@stream("/metrics", "text/plain", roles=READ, scope=ALL_QUEUES)
+@stream("/metrics", "text/plain", roles=MONITOR, scope=ALL_QUEUES)
 async def scrape(request: web.Request, service: Service) -> web.StreamResponse:
     """Get this node's metrics for Prometheus."""
     has_state = service.readiness.has_caught_up and not service.replica.is_out
@@ -44,7 +45,8 @@ async def scrape(request: web.Request, service: Service) -> web.StreamResponse:
         *_gateway_metrics(service),
     ]
     encode, content_type = exposition.choose_encoder(header_of(request))
-    body = await run_on_thread(lambda: encode(_registry(families)))
+    shown = filter(has_harmless_labels, families) if hides_content() else families
+    body = await run_on_thread(lambda: encode(_registry(shown)))
     return web.Response(body=body, headers={"Content-Type": content_type})
 
 

@@ -18,7 +18,7 @@ from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.gateway import time_slices, types
 from quorate.gateway.access.permits import current_caller
-from quorate.gateway.access.roles import ADMIN, ALL, OPEN, READ
+from quorate.gateway.access.roles import ADMIN, ALL, MONITOR, OPEN, READ
 from quorate.gateway.responses.trouble import as_allowed, shown_trouble
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import (
@@ -63,7 +63,7 @@ resource = Resource("", key=PathParameter(field_types.name().schema, _read_membe
 # This node's view.
 
 
-@resource.get("/health", roles=READ, scope=OWN_QUEUES, query=IGNORED_QUERY, statuses=[200, 503])
+@resource.get("/health", roles=MONITOR, scope=OWN_QUEUES, query=IGNORED_QUERY, statuses=[200, 503])
 async def get_health(call: Call) -> Reply[types.Health]:
     """Get a health summary of the cluster, as this node sees it."""
     status = call.service.replica.status()
@@ -81,13 +81,13 @@ async def get_health(call: Call) -> Reply[types.Health]:
     return Reply(page) if status.has_quorum else Reply(page, 503, RETRY_LATER)
 
 
-@resource.get("/cluster", roles=READ, scope=OWN_QUEUES, query=IGNORED_QUERY)
+@resource.get("/cluster", roles=MONITOR, scope=OWN_QUEUES, query=IGNORED_QUERY)
 async def get_cluster(call: Call) -> Reply[types.Cluster]:
     """Get the cluster's members and log positions, as this node sees them."""
     return Reply(_own_view(call.service))
 
 
-@resource.get("/cluster/nodes", roles=READ, scope=OWN_QUEUES)
+@resource.get("/cluster/nodes", roles=MONITOR, scope=OWN_QUEUES)
 async def list_nodes(call: Call) -> Reply[types.Nodes]:
     """Get each node's own view of the cluster."""
     replica, own_view = call.service.replica, _own_view(call.service)
@@ -103,7 +103,7 @@ async def list_nodes(call: Call) -> Reply[types.Nodes]:
     return Reply({"nodes": [shown[id_] for id_ in sorted(shown)]})
 
 
-@resource.get("/cluster/history", roles=READ, scope=ALL_QUEUES)
+@resource.get("/cluster/history", roles=MONITOR, scope=ALL_QUEUES)
 async def get_cluster_history(call: Call) -> Reply[types.History]:
     """Get the throughput and the elections of the last hour."""
     return Reply(call.service.recorder.history.shown())

@@ -9,7 +9,7 @@ from quorate.cluster.state_machine.operations.commands import RetryDead
 from quorate.cluster.state_machine.searches.queries import GetStatus, ListDead
 from quorate.cluster.state_machine.tasks.commands import RemoveDead, Retry
 from quorate.gateway import time_slices, types
-from quorate.gateway.access.roles import OPERATE, READ
+from quorate.gateway.access.roles import MONITOR, OPERATE
 from quorate.gateway.resources import searches
 from quorate.gateway.resources.operations import started
 from quorate.gateway.resources.tasks import TASK_ID, moved
@@ -44,7 +44,7 @@ def _listing_of(members: Members) -> tuple[ListDead, Reading]:
 LISTING = queries.query_of(_listing_of, searches.QUEUE, searches.TYPE, *PAGING.fields)
 
 
-@resource.get("/failed-tasks", roles=READ, scope=OWN_QUEUES, query=LISTING)
+@resource.get("/failed-tasks", roles=MONITOR, scope=OWN_QUEUES, query=LISTING)
 async def list_dead_letters(
     call: Call, listing: tuple[ListDead, Reading]
 ) -> Reply[types.DeadLetterPage]:

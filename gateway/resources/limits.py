@@ -16,7 +16,7 @@ from quorate.cluster.state_machine.records.settings import LimitSettings
 from quorate.cluster.state_machine.rule_versions import FLOW_CONTROL_FROM
 from quorate.gateway import types
 from quorate.gateway.access.permits import current_caller
-from quorate.gateway.access.roles import OPERATE, READ
+from quorate.gateway.access.roles import MONITOR, OPERATE
 from quorate.gateway.resources import owners
 from quorate.gateway.resources.flow_control import check_maximum, check_rate, shown_rate
 from quorate.gateway.routing.calls import Body, BodyParser, Call
@@ -93,7 +93,7 @@ def _command_of(body: Body) -> SetLimit:
     )
 
 
-@resource.get("", roles=READ, scope=OWN_QUEUES, query=PAGING.query)
+@resource.get("", roles=MONITOR, scope=OWN_QUEUES, query=PAGING.query)
 async def list_limits(call: Call, page: PageRequest[str]) -> Reply[types.LimitPage]:
     """List the limits."""
     answered = await call.service.read(ListLimits(page.limit, page.cursor), page.reading)
@@ -117,7 +117,7 @@ async def list_limits(call: Call, page: PageRequest[str]) -> Reply[types.LimitPa
     )
 
 
-@resource.get("/{name}", roles=READ, scope=OWN_QUEUES, query=READING, problems=["limit_unknown"])
+@resource.get("/{name}", roles=MONITOR, scope=OWN_QUEUES, query=READING, problems=["limit_unknown"])
 async def get_limit(call: Call, name: str, reading: Reading) -> Reply[types.Limit]:
     """Get a limit, and how much of it is in use."""
     answered = await call.service.read(GetLimit(name), reading)

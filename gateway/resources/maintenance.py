@@ -14,7 +14,7 @@ from quorate.cluster.state_machine.maintenance.refused_types import AcceptType, 
 from quorate.cluster.state_machine.records.maintenance import Stop
 from quorate.cluster.state_machine.rule_versions import MAINTENANCE_FROM
 from quorate.gateway import types
-from quorate.gateway.access.roles import ADMIN, READ
+from quorate.gateway.access.roles import ADMIN, MONITOR
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import ALL_QUEUES, EMPTY_BODY, Feature, Resource, members_of
 from quorate.gateway.schema import metrics
@@ -38,7 +38,7 @@ REASON = Field(
 TYPE = Field("type", check_type, "The task type.", is_required=True)
 
 
-@resource.get("", roles=READ, scope=ALL_QUEUES, query=READING)
+@resource.get("", roles=MONITOR, scope=ALL_QUEUES, query=READING)
 async def get_maintenance(call: Call, reading: Reading) -> Reply[types.Maintenance]:
     """Get the maintenance mode and the refused task types."""
     answered = await call.service.read(GetMaintenance(), reading)

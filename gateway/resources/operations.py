@@ -15,7 +15,7 @@ from quorate.cluster.state_machine.operations.queries import (
 )
 from quorate.cluster.state_machine.rule_versions import MAINTENANCE_FROM
 from quorate.gateway import types
-from quorate.gateway.access.roles import OPERATE, READ
+from quorate.gateway.access.roles import MONITOR, OPERATE
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import EMPTY_BODY, OWN_QUEUES, Feature, Resource, path_id
 from quorate.gateway.schema.outcomes import after_step, read_headers, write_headers
@@ -27,7 +27,7 @@ from quorate.gateway.wire.retry_safety import RetrySafety
 resource = Resource("/operations", key=path_id("operation_unknown"))
 
 
-@resource.get("", roles=READ, scope=OWN_QUEUES, query=READING)
+@resource.get("", roles=MONITOR, scope=OWN_QUEUES, query=READING)
 async def list_operations(call: Call, reading: Reading) -> Reply[types.Operations]:
     """List the unfinished operations, the oldest first. There are 100 at most."""
     answered = await call.service.read(ListOperations(), reading)
@@ -35,7 +35,9 @@ async def list_operations(call: Call, reading: Reading) -> Reply[types.Operation
     return Reply({"operations": shown}, headers=read_headers(answered, reading))
 
 
-@resource.get("/{id}", roles=READ, scope=OWN_QUEUES, query=READING, problems=["operation_unknown"])
+@resource.get(
+    "/{id}", roles=MONITOR, scope=OWN_QUEUES, query=READING, problems=["operation_unknown"]
+)
 async def get_operation(call: Call, operation_id: str, reading: Reading) -> Reply[types.Operation]:
     """Get the progress of an operation."""
     answered = await call.service.read(GetOperation(operation_id), reading)

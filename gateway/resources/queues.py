@@ -21,7 +21,7 @@ from quorate.cluster.state_machine.scheduling.commands import PauseQueue, Resume
 from quorate.cluster.state_machine.scheduling.queries import GetQueue, ListQueues, QueueView
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.gateway import time_slices, types
-from quorate.gateway.access.roles import OPERATE, READ
+from quorate.gateway.access.roles import MONITOR, OPERATE
 from quorate.gateway.resources import owners
 from quorate.gateway.resources.flow_control import check_maximum, check_rate, shown_rate
 from quorate.gateway.resources.operations import started
@@ -123,7 +123,7 @@ def _command_of(body: Body) -> SetQueue:
     return SetQueue(body.call.path["name"], settings, owners=members[owners.OWNERS])
 
 
-@resource.get("", roles=READ, scope=OWN_QUEUES, query=PAGING.query)
+@resource.get("", roles=MONITOR, scope=OWN_QUEUES, query=PAGING.query)
 async def list_queues(call: Call, page: PageRequest[str]) -> Reply[types.QueuePage]:
     """List the queues that have tasks or settings, or are paused."""
     answered = await call.service.read(ListQueues(page.limit, page.cursor), page.reading)
@@ -137,7 +137,7 @@ async def list_queues(call: Call, page: PageRequest[str]) -> Reply[types.QueuePa
     )
 
 
-@resource.get("/{name}", roles=READ, scope=OWN_QUEUES, query=READING)
+@resource.get("/{name}", roles=MONITOR, scope=OWN_QUEUES, query=READING)
 async def get_queue(call: Call, name: str, reading: Reading) -> Reply[types.Queue]:
     """Get a queue. An unused queue name returns an empty queue, not an error."""
     answered = await call.service.read(GetQueue(name), reading)

@@ -31,7 +31,7 @@ from quorate.cluster.state_machine.schedules.queries import (
 from quorate.cluster.state_machine.schedules.records import CatchUp, Definition, Overlap, Timing
 from quorate.cluster.state_machine.schedules.sizes import definition_bytes
 from quorate.gateway import time_slices, types
-from quorate.gateway.access.roles import OPERATE, READ
+from quorate.gateway.access.roles import MONITOR, OPERATE
 from quorate.gateway.resources import owners
 from quorate.gateway.responses.options import given_options
 from quorate.gateway.responses.tasks import GONE
@@ -253,7 +253,7 @@ def _rules(service: Service) -> int:
 # Routes.
 
 
-@resource.get("", roles=READ, scope=OWN_QUEUES, query=PAGING.query)
+@resource.get("", roles=MONITOR, scope=OWN_QUEUES, query=PAGING.query)
 async def list_schedules(call: Call, page: PageRequest[str]) -> Reply[types.SchedulePage]:
     """List the schedules."""
     answered = await call.service.read(ListSchedules(page.limit, page.cursor), page.reading)
@@ -270,7 +270,9 @@ async def list_schedules(call: Call, page: PageRequest[str]) -> Reply[types.Sche
     )
 
 
-@resource.get("/{name}", roles=READ, scope=OWN_QUEUES, query=READING, problems=["schedule_unknown"])
+@resource.get(
+    "/{name}", roles=MONITOR, scope=OWN_QUEUES, query=READING, problems=["schedule_unknown"]
+)
 async def get_schedule(call: Call, name: str, reading: Reading) -> Reply[types.Schedule]:
     """Get a schedule."""
     answered = await call.service.read(GetSchedule(name), reading)

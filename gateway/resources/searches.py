@@ -35,7 +35,7 @@ from quorate.cluster.state_machine.searches.failures import (
 )
 from quorate.cluster.state_machine.searches.queries import CountTasks, DeadPage, ListTasks, TaskPage
 from quorate.gateway import time_slices, types
-from quorate.gateway.access.roles import OPERATE, READ
+from quorate.gateway.access.roles import MONITOR, OPERATE
 from quorate.gateway.resources import workers
 from quorate.gateway.resources.operations import started
 from quorate.gateway.resources.tasks import FORCE
@@ -259,7 +259,7 @@ FAILURE_LISTING = QueryParser(
 )
 
 
-@resource.get("", roles=READ, scope=OWN_QUEUES, query=LISTING)
+@resource.get("", roles=MONITOR, scope=OWN_QUEUES, query=LISTING)
 async def list_tasks(call: Call, listing: tuple[ListTasks, Reading]) -> Reply[types.TaskPage]:
     """List tasks, newest first."""
     query, reading = listing
@@ -271,7 +271,7 @@ async def list_tasks(call: Call, listing: tuple[ListTasks, Reading]) -> Reply[ty
     )
 
 
-@resource.get("/failures", roles=READ, scope=OWN_QUEUES, query=FAILURE_LISTING)
+@resource.get("/failures", roles=MONITOR, scope=OWN_QUEUES, query=FAILURE_LISTING)
 async def list_failures(call: Call, members: Members) -> Reply[types.Failures]:
     """Group failed tasks by type and error, newest first."""
     limit, reading = queries.limit_of(members), queries.reading_of(members)

@@ -17,7 +17,7 @@ from quorate.cluster.state_machine.statistics.queries import (
 )
 from quorate.gateway import types
 from quorate.gateway.access.permits import renewed_caller
-from quorate.gateway.access.roles import READ
+from quorate.gateway.access.roles import MONITOR
 from quorate.gateway.resources.searches import QUEUE, TENANT, TYPE
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import OWN_QUEUES, Resource
@@ -34,7 +34,7 @@ from quorate.gateway.validation.fields import Field, Members
 T = TypeVar("T")
 
 resource = Resource("/statistics")
-_get = partial(resource.get, roles=READ, scope=OWN_QUEUES, problems=["upgrade_pending"])
+_get = partial(resource.get, roles=MONITOR, scope=OWN_QUEUES, problems=["upgrade_pending"])
 
 RANGE = Field(
     "range",

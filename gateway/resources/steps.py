@@ -19,7 +19,7 @@ from quorate.cluster.state_machine.workflows.commands import AddSteps, Restart, 
 from quorate.cluster.state_machine.workflows.queries import GetSteps
 from quorate.gateway import types
 from quorate.gateway.access.permits import renewed_caller
-from quorate.gateway.access.roles import OPERATE, READ, SUBMIT, WORK
+from quorate.gateway.access.roles import MONITOR, OPERATE, SUBMIT, WORK
 from quorate.gateway.resources import polls
 from quorate.gateway.resources.attempts import LEASE_PROBLEMS, LEASE_TOKEN, settled
 from quorate.gateway.resources.new_steps import ADDING, KNOWN, REPLAY, Adding, has_newer_fields
@@ -58,7 +58,7 @@ AFTER = polls.cursor_field(
 
 @resource.get(
     "/{id}/steps",
-    roles=READ + SUBMIT + WORK,
+    roles=MONITOR + SUBMIT + WORK,
     scope=OWN_QUEUES,
     query=polls.polling(AFTER),
     problems=["task_unknown", "upgrade_pending"],

@@ -28,7 +28,7 @@ from quorate.cluster.state_machine.tasks.commands import (
 )
 from quorate.cluster.state_machine.tasks.queries import GetCounts, GetTimeline, TaskTimeline
 from quorate.gateway import types
-from quorate.gateway.access.roles import OPERATE, READ, SUBMIT
+from quorate.gateway.access.roles import MONITOR, OPERATE, SUBMIT
 from quorate.gateway.access.scopes import unknown_task
 from quorate.gateway.responses.tasks import (
     shown_task,
@@ -72,7 +72,7 @@ WAITING = queries.query_of(_wait_of, WAIT, *queries.FRESHNESS)
 
 
 @resource.get(
-    "/{id}", roles=READ + SUBMIT, scope=OWN_QUEUES, query=WAITING, problems=["task_unknown"]
+    "/{id}", roles=MONITOR + SUBMIT, scope=OWN_QUEUES, query=WAITING, problems=["task_unknown"]
 )
 async def get_task(call: Call, task_id: str, wait: tuple[float, Reading]) -> Reply[types.Task]:
     """Get a task, or wait until it ends."""
@@ -90,7 +90,7 @@ async def get_task(call: Call, task_id: str, wait: tuple[float, Reading]) -> Rep
 
 
 @resource.get(
-    "/{id}/events", roles=READ, scope=OWN_QUEUES, query=READING, problems=["task_unknown"]
+    "/{id}/events", roles=MONITOR, scope=OWN_QUEUES, query=READING, problems=["task_unknown"]
 )
 async def list_task_events(call: Call, task_id: str, reading: Reading) -> Reply[types.Timeline]:
     """List the events of a task, oldest first."""
@@ -103,7 +103,7 @@ async def list_task_events(call: Call, task_id: str, reading: Reading) -> Reply[
     )
 
 
-@resource.get("/{id}/path", roles=READ, scope=OWN_QUEUES, problems=["task_unknown"])
+@resource.get("/{id}/path", roles=MONITOR, scope=OWN_QUEUES, problems=["task_unknown"])
 async def get_task_path(call: Call, task_id: str) -> Reply[types.TaskPath]:
     """Get the nodes that handled a task's submission. Values that are not known are null.
 

@@ -8,7 +8,7 @@ from quorate.cluster.results import Consistency
 from quorate.cluster.state_machine.searches.waits import ListWaits, WaitGroup, add
 from quorate.gateway import types
 from quorate.gateway.access.permits import renewed_caller
-from quorate.gateway.access.roles import READ
+from quorate.gateway.access.roles import MONITOR
 from quorate.gateway.resources.searches import QUEUE, TYPE, end_of_search, next_step
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import OWN_QUEUES, Resource
@@ -27,7 +27,7 @@ GROUPS_MAX = 10_000  # While it counts. The tasks of further groups are only sum
 _QUERY = queries.query_of(lambda members: members, QUEUE, TYPE, queries.LIMIT, *queries.FRESHNESS)
 
 
-@resource.get("/waits", roles=READ, scope=OWN_QUEUES, query=_QUERY)
+@resource.get("/waits", roles=MONITOR, scope=OWN_QUEUES, query=_QUERY)
 async def list_waits(call: Call, members: Members) -> Reply[types.Waits]:
     """Group blocked tasks by their type and the step at which they wait, largest group first.
 

@@ -28,7 +28,7 @@ from quorate.cluster.state_machine.scheduling.queries import GetWorker, ListWork
 from quorate.cluster.state_machine.step_values import FIRST_REPLAY, NEWEST_REPLAY
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.gateway import time_slices, types
-from quorate.gateway.access.roles import OPERATE, READ, WORK
+from quorate.gateway.access.roles import MONITOR, OPERATE, WORK
 from quorate.gateway.access.scopes import unknown_worker
 from quorate.gateway.delivery.leases import shown_lease
 from quorate.gateway.delivery.long_poll import PollRequest
@@ -291,7 +291,7 @@ def _distinct(items: tuple[T, ...]) -> tuple[T, ...]:
     return tuple(dict.fromkeys(items))
 
 
-@resource.get("", roles=READ, scope=OWN_QUEUES, query=PAGING.query)
+@resource.get("", roles=MONITOR, scope=OWN_QUEUES, query=PAGING.query)
 async def list_workers(call: Call, page: PageRequest[int]) -> Reply[types.WorkerPage]:
     """List workers. Lost workers stay listed for an hour."""
     answered = await call.service.read(ListWorkers(page.limit, page.cursor), page.reading)
@@ -333,7 +333,7 @@ async def register(call: Call, registration: Registration) -> Reply[types.Sessio
     return Reply(registered, 201, headers)
 
 
-@resource.get("/{id}", roles=READ, scope=OWN_QUEUES, query=READING, problems=["worker_unknown"])
+@resource.get("/{id}", roles=MONITOR, scope=OWN_QUEUES, query=READING, problems=["worker_unknown"])
 async def get_worker(call: Call, worker_id: str, reading: Reading) -> Reply[types.Worker]:
     """Get a worker."""
     answered = await call.service.read(GetWorker(worker_id), reading)

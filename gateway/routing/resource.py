@@ -18,7 +18,8 @@ from aiohttp import web
 from prometheus_client.core import Metric
 
 from quorate.gateway.access.permits import check_all_queues
-from quorate.gateway.access.roles import Roles
+from quorate.gateway.access.redaction import check_parameters, hides_content, redactor
+from quorate.gateway.access.roles import Role, Roles
 from quorate.gateway.routing.calls import BodyParser, Call, Handler, HttpCall
 from quorate.gateway.schema.problems import PROBLEM_TYPES, FieldError, Problem, invalid, parse
 from quorate.gateway.schema.queries import IGNORED_QUERY, NO_QUERY, QueryParser
@@ -28,6 +29,7 @@ from quorate.gateway.validation import field_types
 from quorate.gateway.validation.field_types import Invalid, Schema
 from quorate.gateway.validation.fields import Members, Shape
 from quorate.gateway.wire.ids import normalized
+from quorate.gateway.wire.offload import run_on_thread
 from quorate.gateway.wire.retry_safety import RetrySafety
 
 T = TypeVar("T")
@@ -151,6 +153,8 @@ class Route:
             raise TypeError(f"{self.name} must return Reply[the type of its response]")
         if unknown := set(self.problems) - PROBLEM_TYPES.keys():
             raise TypeError(f"{self.name} lists problems that do not exist: {sorted(unknown)}")
+        if Role.MONITOR in self.roles and (self.method != "GET" or self.events is not None):
+            raise TypeError(f"{self.name} is not a plain GET, so it cannot take the role monitor")
 
     @cached_property
     def path_names(self) -> tuple[str, ...]:
@@ -202,7 +206,27 @@ class Route:
                 await call.service.check_rules(first_version, feature)
             return await function(call, *arguments)
 
-        return answer if self.wrapper is None else self.wrapper(answer)
+        wrapper = self._redacting if Role.MONITOR in self.roles else self.wrapper
+        return answer if wrapper is None else wrapper(answer)
+
+    def _redacting(self, handler: Handler) -> Handler:
+        """Let *handler* answer the role `monitor` without content."""
+        redact = redactor(self.response)
+
+        def is_hidden(call: Call) -> bool:
+            hides = hides_content()
+            if hides:
+                check_parameters(self.query.shape, call.query)
+            return hides
+
+        async def answer(call: Call) -> Reply[Any]:
+            was_hidden = is_hidden(call)
+            reply = await handler(call)
+            if not (was_hidden or is_hidden(call)):  # The token may have changed meanwhile.
+                return reply
+            return Reply(await run_on_thread(redact, reply.value), reply.status, reply.headers)
+
+        return answer
 
     @property
     def _passes_query(self) -> bool:
@@ -339,7 +363,10 @@ def stream(
     query: Shape = NO_QUERY.shape,
     problems: Sequence[str] = (),
 ) -> Callable[[StreamHandler], Stream]:
-    """Declare a `Stream`. If it has a *query*, the handler must read it."""
+    """Declare a `Stream`. If it has a *query*, the handler must read it.
+
+    If it takes the role `monitor`, the handler must remove the content itself.
+    """
 
     def declare(function: StreamHandler) -> Stream:
         async def answer(request: web.Request, service: Service) -> web.StreamResponse:
@@ -347,6 +374,8 @@ def stream(
                 check_all_queues()
             if not query.fields:
                 parse(query, HttpCall(service, request).query)
+            elif hides_content():
+                check_parameters(query, request.query)
             return await function(request, service)
 
         return Stream(path, answer, _summary_of(function), media, roles, query, problems)

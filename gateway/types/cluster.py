@@ -6,7 +6,7 @@ from typing import Annotated, Literal, NotRequired, TypedDict
 from quorate.gateway.types.values import ClusterTime, Count, Seconds, Time
 
 NodeRole = Literal["leader", "follower", "candidate"]
-TokenRole = Literal["read", "submit", "work", "store", "topics", "operate", "admin"]
+TokenRole = Literal["monitor", "read", "submit", "work", "store", "topics", "operate", "admin"]
 TroubleKind = Literal["halted", "diverged", "disputed"]
 
 

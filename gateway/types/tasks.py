@@ -100,6 +100,9 @@ class OptionalTaskFields(TypedDict):
         Annotated[Time, "When a sleep, a timeout or a backoff in `blocked_on` ends the wait."]
     ]
     children: NotRequired[Annotated[Count, "Set if some of its steps are children: how many."]]
+    content_hidden: NotRequired[
+        Annotated[Literal[True], "For the role `monitor`: content is shown as `(hidden)`."]
+    ]
     body_unavailable: NotRequired[
         Annotated[Literal[True], "Only in lists: values that could not be read are shown as null."]
     ]

@@ -12,6 +12,7 @@ from collections.abc import Collection
 from itertools import chain, product
 
 from quorate.cluster.constants import DEFAULT_QUEUE
+from quorate.cluster.errors import ConfigurationError
 from quorate.gateway import types
 from quorate.gateway.client.calls import TaskFilters
 from quorate.gateway.client.client import Client
@@ -73,7 +74,10 @@ class Survey:
 
     async def run(self) -> None:
         """Look at everything. The caller must have made the process `read_only`."""
-        if (await self._client.call("access", {}))["queues"] is not None:
+        access = await self._client.call("access", {})
+        if "read" not in access["roles"]:  # The role `monitor` would get tasks without their data.
+            raise ConfigurationError(f"the token {access['name']} does not have the role read")
+        if access["queues"] is not None:
             self.leftovers.add_unseen("the token is not valid for all queues")
         queues = await self._client.queues()
         schedules: list[Object] = [{**each} for each in await self._client.schedules()]

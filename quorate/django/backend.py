@@ -156,7 +156,7 @@ class QuorateBackend(BaseTaskBackend):
         """
         try:
             stored = self.client.task(result_id)
-            if "data_bytes" in stored:
+            if "data_bytes" in stored or "content_hidden" in stored:
                 stored["data"] = self.client.data(result_id)
             if "result_bytes" in stored:
                 stored["result"] = self.client.result(result_id)

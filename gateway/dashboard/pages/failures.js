@@ -1,5 +1,6 @@
 // Failed tasks, grouped by type and error, with the number and the time of the failures.
 
+import { isMonitor } from "../access.js";
 import { read } from "../api.js";
 import { spark } from "../chart.js";
 import { h } from "../dom.js";
@@ -66,7 +67,7 @@ export const failures = {
 				"Failures",
 				COLUMNS,
 				groups.map((group) => ({
-					key: `${group.type}\n${group.error}`,
+					key: isMonitor() ? group.last_task_id : `${group.type}\n${group.error}`,
 					cells: cells(group, filter),
 				})),
 			),
@@ -85,7 +86,7 @@ function cells(
 	const name = `${type}: ${brief(error, 60)}`;
 	return [
 		h("span.tag.bad", `${number(count)} ×`),
-		count === 1 ? rowLink(["tasks", id], reason) : rowLink(["tasks"], reason, same),
+		count === 1 || isMonitor() ? rowLink(["tasks", id], reason) : rowLink(["tasks"], reason, same),
 		link(["failures"], type, { ...filter, type }),
 		spark(steps, `${number(steps.reduce((sum, step) => sum + step))} in the last hour`, "bad"),
 		age(first),

@@ -13,8 +13,9 @@ const LEVELS = new Map([
 	["critical", "bad"],
 ]);
 const NONE = { values: [], earlier: 0, next: null };
-// Older nodes, and clusters that have not been upgraded yet, have no output and no logs.
-const UNSUPPORTED = ["not_found", "upgrade_pending"];
+// Older nodes, and clusters that have not been upgraded yet, have no output and no logs. The role
+// `monitor` may not read them.
+const UNSUPPORTED = ["not_found", "upgrade_pending", "forbidden"];
 
 /** Read the values that follow those in `before`. `earlier` counts the ones that are left out. */
 export async function loadOutput(id, before = NONE) {

@@ -381,7 +381,9 @@ function details(step, other, { tree, retryFrom }) {
 			one?.waiting_detail && fact("Why it waits", one.waiting_detail),
 		),
 		text && h("pre", { tabindex: "0", class: error && "bad" }, text),
-		step.result_bytes && download(tree.one.id, "result", step.result_bytes, name),
+		step.result_bytes &&
+			!tree.one.content_hidden &&
+			download(tree.one.id, "result", step.result_bytes, name),
 		step.exception && exception(step.exception),
 		retryFrom && rowButton("Retry from this step", name, () => retryFrom(name)),
 	];

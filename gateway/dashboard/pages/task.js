@@ -1,6 +1,6 @@
 // One task: why it does not run, its data, its result, its steps, and every attempt.
 
-import { may } from "../access.js";
+import { isMonitor, may } from "../access.js";
 import { get, part, read } from "../api.js";
 import { h } from "../dom.js";
 import { brief, counted, duration, since, time } from "../format.js";
@@ -140,7 +140,7 @@ export const task = {
 					failure(one),
 					outputPart(output, isLive),
 					logsPart(logs, isLive),
-					values(one),
+					!one.content_hidden && values(one),
 					card("What happened", null, timeline(one, events, { path, workers })),
 				),
 				card("Details", null, facts(one, workers, failing)),
@@ -211,7 +211,7 @@ const facts = (one, workers, failing) =>
 		one.deliveries > 0 &&
 			fact("Origin of", link(["tasks"], "Tasks that it submitted", { origin: one.id })),
 		one.tenant && fact("Tenant", link(["tenants", one.tenant], one.tenant)),
-		one.key && fact("Key", link(["tasks"], one.key, { key: one.key })),
+		one.key && fact("Key", isMonitor() ? one.key : link(["tasks"], one.key, { key: one.key })),
 		Object.entries(one.limits ?? {}).map(([name, share]) =>
 			fact("Limit", link(["limits"], share > 1 ? `${share} of ${name}` : name)),
 		),
@@ -341,7 +341,7 @@ function timeline(one, { events, dropped }, { path, workers }) {
 						what(event, workers, versionOf(event), earlier(event)),
 					],
 			event.attempt ?? "",
-			link(["log", event.index], event.index),
+			isMonitor() ? event.index : link(["log", event.index], event.index),
 		],
 	}));
 	return [

@@ -82,7 +82,8 @@ const cells = (task, folding) => [
 				h("span.tag", `attempt ${number(task.attempts + 1)}`),
 			task.body_unavailable &&
 				h("span.tag.bad", { title: "No node can read its data or its result." }, "data lost"),
-			h("code.detail", task.data_bytes ? bytes(task.data_bytes) : brief(dataOf(task) ?? "", 160)),
+			!task.content_hidden &&
+				h("code.detail", task.data_bytes ? bytes(task.data_bytes) : brief(dataOf(task) ?? "", 160)),
 		),
 		h("div.detail", detail(task)),
 		folding && task.children > 0 && toggle(task, folding),
@@ -99,7 +100,8 @@ function detail(task) {
 		return h("span.reason", waitOf(task), " ", awaited(task) && sendButton(task, awaited(task)));
 	if (task.waiting_detail) return h("span.reason", reasonOf(task));
 	if (task.status === "scheduled") return `due ${relative(since(task.run_at))}`;
-	if (task.error && task.status !== "completed") return h("span.bad", brief(task.error, 160));
+	const error = task.error && task.content_hidden ? task.exceptions.at(-1)?.type : task.error;
+	if (error && task.status !== "completed") return h("span.bad", brief(error, 160));
 	return task.status === "processing" && progressBar(task.last_progress);
 }
 

@@ -1,6 +1,6 @@
 // A list of tasks, newest first, with filters. A page has at most 50 rows, however many tasks exist.
 
-import { may } from "../access.js";
+import { isMonitor, may } from "../access.js";
 import { read } from "../api.js";
 import { h } from "../dom.js";
 import { ago, compact } from "../format.js";
@@ -238,7 +238,7 @@ function form(query) {
 		field("type", "Type"),
 		field("queue", "Queue"),
 		field("tenant", "Tenant"),
-		field("text", "Text"),
+		!isMonitor() && field("text", "Text"),
 		h(
 			"details",
 			{ open: Object.keys(wanted).some((name) => /^(created_|finished_|code_|signal)/.test(name)) },
@@ -259,8 +259,8 @@ function form(query) {
 			h(
 				"div",
 				field("code_version", "Version of the code"),
-				field("signal", "Waits for the signal"),
-				field("", "Meta", { placeholder: "name=value", onchange: addMeta }),
+				!isMonitor() && field("signal", "Waits for the signal"),
+				!isMonitor() && field("", "Meta", { placeholder: "name=value", onchange: addMeta }),
 			),
 		),
 		removable(["tasks"], wanted, tags),

@@ -1,5 +1,6 @@
 // Blocked workflows: for each type, how many wait at which step, and for how long.
 
+import { isMonitor } from "../access.js";
 import { read } from "../api.js";
 import { h } from "../dom.js";
 import { age, brief, counted, number, rough, since, time } from "../format.js";
@@ -90,11 +91,11 @@ function ofType(groups, filter) {
 
 function ofStep(group, filter) {
 	const { type, kind, step, count, first_task_id: id } = group;
-	const signal = kind === "signal" && !group.varies ? step : null;
+	const signal = kind === "signal" && !group.varies && !isMonitor() ? step : null;
 	const what = [none(WORDS[kind]), " ", brief(step, 80)];
 	const all = { ...filter, type, status: "blocked", signal };
 	return {
-		key: `${type}\n${kind}\n${step}`,
+		key: isMonitor() ? id : `${type}\n${kind}\n${step}`,
 		cells: [
 			h(
 				"div.indented",

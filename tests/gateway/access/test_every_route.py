@@ -112,7 +112,8 @@ async def test_calls_over_connect_need_the_same_roles(
             body = {"id": new_id(), "task_id": new_id(), "name": "a", "bucket": "a", "key": "a"}
             answer = await connection.call(name, body, timeout_seconds=ANSWER_SECONDS)
             is_allowed = not roles or bool(with_included([role]) & set(roles))
-            assert (answer.status == 403) is not is_allowed, (role, name, answer)
+            is_refused = answer.status == 403 and "have the role" in answer.value["detail"]
+            assert is_refused is not is_allowed, (role, name, answer)
         await connection.close()
 
 

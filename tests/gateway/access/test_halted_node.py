@@ -33,6 +33,7 @@ def raising(_state, command):
 async def test_a_node_that_halts_ends_all_waits_and_answers_nothing_from_its_state(guarded, web):
     token = guarded.issue("all", ["submit", "work", "read", "operate", "admin"])
     team = guarded.issue("team", ["read"], ["shop"])
+    monitor = guarded.issue("support", ["monitor"])
     owner = bearer(token)
     async with Client(guarded.url, token=token, patience_seconds=0) as client:
         task_id = (await client.submit("waits")).id
@@ -53,5 +54,6 @@ async def test_a_node_that_halts_ends_all_waits_and_answers_nothing_from_its_sta
     assert "payroll" not in await (await web.get("/readyz")).text()
     for path in ("/cluster", "/cluster/nodes"):
         assert "KeyError('payroll')" in await (await web.get(path, headers=owner)).text()
-        hidden = await (await web.get(path, headers=bearer(team))).text()
-        assert ("halted at log entry" in hidden, "payroll" in hidden) == (True, False)
+        for other in (team, monitor):
+            hidden = await (await web.get(path, headers=bearer(other))).text()
+            assert ("halted at log entry" in hidden, "payroll" in hidden) == (True, False)

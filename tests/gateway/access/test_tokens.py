@@ -61,7 +61,7 @@ def test_two_tokens_may_share_a_name_while_one_replaces_the_other() -> None:
         (VALID + "role = 1", "token 1: unknown field 'role': the fields are name, sha256"),
         (VALID.replace('"app"', '"an app"'), "token 1: name: must be 1 to 128 letters"),
         (VALID.replace(DIGEST, "quorate_abc"), "sha256 of app: must be the 64 hexadecimal digits"),
-        (VALID.replace('"submit"', '"write"'), "roles of app: each must be one of read, submit"),
+        (VALID.replace('"submit"', '"write"'), "roles of app: each must be one of monitor, read"),
         (VALID.replace('["read", "submit"]', "[]"), "roles of app: must be a list of 1 to 100"),
         (VALID + 'queues = ["a b"]', "queues of app: 'a b' is not the name of a queue"),
         (VALID + "queues = [1]", "queues of app: 1 is not the name of a queue"),

@@ -1,0 +1,124 @@
+"""The texts that the role `monitor` may see and search for. All others are content.
+
+A text belongs here only if a node writes it, or if it names a part of the application, such as a
+queue. Digests of content do not, because they confirm guesses. `docs/operating/access.md` promises
+this list to users.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from quorate.cluster.state_machine.step_values import DEPENDENCY_PREFIX
+from quorate.gateway import types
+
+HIDDEN = "(hidden)"  # Stands in place of content.
+
+# The fields of responses that are shown whole.
+FIELDS: Mapping[type, tuple[str, ...]] = {
+    types.Access: ("name", "queues", "warning"),
+    types.AttemptException: ("type", "code_version"),
+    types.Cluster: ("node_id", "leader", "state_hash", "version", "certificates"),
+    types.DeadLetterPage: ("next",),
+    types.DescribedException: ("type",),
+    types.Event: ("position", "kind", "queue", "status", "node", "schedule", "by"),
+    types.FailureGroup: ("type",),
+    types.Health: ("gateway", "leader"),
+    types.HistoryMark: ("kind", "node"),
+    types.JoiningMember: ("id",),
+    types.Limit: ("name", "paused_tenants", "owners"),
+    types.LimitPage: ("next",),
+    types.Member: ("id", "raft", "http", "waits_for"),
+    types.Node: ("id", "url", "error"),
+    types.Notify: ("type", "queue"),
+    types.Operation: ("queue", "type", "by"),
+    types.Queue: ("name", "owners"),
+    types.QueueFigures: ("queue",),
+    types.QueueHistory: ("waiting",),
+    types.QueuePage: ("next",),
+    types.QueueSettings: ("tenant_weights",),
+    types.QueueThroughput: ("queue",),
+    types.RefusedType: ("type", "by"),
+    types.RunningTask: ("type",),
+    types.Schedule: ("name", "cron", "timezone", "owners"),
+    types.SchedulePage: ("next",),
+    types.Step: ("code_version",),
+    types.StepPage: ("next", "after"),
+    types.Stop: ("by",),
+    types.Task: (
+        "type", "queue", "tenant", "requires", "limits", "schedule", "submitted_by",
+        "code_version", "traceparent", "waiting_for", "step_counts",
+    ),
+    types.TaskEvent: ("position", "kind"),
+    types.TaskPage: ("next",),
+    types.TaskPath: ("received_by", "appended_by"),
+    types.TenantFigures: ("tenant", "queues"),
+    types.Trouble: ("message", "commands", "traceback"),
+    types.TypeFigures: ("type", "queues"),
+    types.UnknownLimit: ("name", "queue", "type"),
+    types.VersionChange: ("code_version", "previous_version"),
+    types.VersionFigures: ("code_version",),
+    types.WaitGroup: ("type",),
+    types.Worker: ("name", "queues", "types", "tags", "code_version", "node"),
+    types.WorkerPage: ("next",),
+}  # fmt: skip
+
+# The parameters of queries.
+PARAMETERS = frozenset({
+    "children", "code_version", "consistency", "created_after", "created_before", "cursor",
+    "finished_after", "finished_before", "from", "kind", "last_event_id", "limit", "min_index",
+    "needs_limit", "origin", "parent", "queue", "range", "schedule", "status", "task", "tenant",
+    "type", "wait", "worker",
+})  # fmt: skip
+
+# The labels of metrics.
+LABELS = frozenset({
+    "code", "code_version", "evictable", "kind", "le", "limit", "member", "method", "node_id",
+    "operation", "option", "outcome", "queue", "route", "status", "token", "type", "version",
+})  # fmt: skip
+
+# For these values of `waiting_for`, a task's `waiting_detail` has only names and numbers.
+_PLAIN_WAITS = frozenset({
+    "earlier_run", "free_worker", "limit", "notifications", "paused", "queue", "rate", "slot",
+    "tenant", "worker",
+})  # fmt: skip
+_OTHER_WAITS = {
+    "": "the task waits for steps or signals",
+    "key": "another task has its key",
+    "snooze": "its handler asked to run again later",
+}
+
+
+def _of_task(task: types.Task) -> dict[str, object]:
+    reason, detail = (task["waiting_for"] or "").partition(":")[0], task["waiting_detail"]
+    if detail is not None and reason not in _PLAIN_WAITS:
+        detail = _OTHER_WAITS.get(reason, HIDDEN)
+    return {"waiting_detail": detail, "content_hidden": True}
+
+
+def _of_step(step: types.Step) -> dict[str, object]:
+    """Workflows often name steps after their items. Readers still need distinct names."""
+    if step["name"] == f"{DEPENDENCY_PREFIX}{step['task_id']}":
+        return {"name": step["name"]}
+    prefix = "child#" if step["kind"] == "task" else f"{step['kind']} "
+    return {"name": f"{prefix}{step['added']}"}
+
+
+def _of_schedule(schedule: types.Schedule) -> dict[str, object]:
+    names = {name: value for name, value in schedule["task"].items() if name in FIELDS[types.Task]}
+    return {"task": {**names, "data": HIDDEN}}
+
+
+def _of_exception(_exception: object) -> dict[str, object]:
+    return {"attributes": {}}
+
+
+# Each returns the fields of a record for which there is a more useful stand-in than `HIDDEN`.
+STAND_INS: Mapping[type, Callable[[Any], dict[str, object]]] = {
+    types.Task: _of_task,
+    types.Step: _of_step,
+    types.Schedule: _of_schedule,
+    types.AttemptException: _of_exception,
+    types.DescribedException: _of_exception,
+}
