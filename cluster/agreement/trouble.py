@@ -12,7 +12,7 @@ from enum import StrEnum
 from quorate.cluster import codec
 from quorate.cluster.agreement.verdicts import Comparison
 from quorate.cluster.errors import QuorateError
-from quorate.cluster.state_machine.commands import Command, Tick
+from quorate.cluster.state_machine.commands import Command, Tick, innermost
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.tasks.commands import Submit, SubmitEach
@@ -45,12 +45,13 @@ class Trouble:
 def halted(machine: StateMachine, raw: bytes, index: int, error: Exception) -> Trouble:
     """Describe that *machine* has raised *error* while it applied the entry *raw*."""
     try:
-        names = [each.op for group in codec.unpack_entry(raw).groups for each in group.commands]
+        groups = codec.unpack_entry(raw).groups
+        names = [innermost(each).op for group in groups for each in group.commands]
     except QuorateError:
         where, names, suspects = "while it was decoded", [], []
     else:
         running = None if isinstance(machine.running, Tick) else machine.running
-        where = "in a timer" if running is None else f"in the command {running.op}"
+        where = "in a timer" if running is None else f"in the command {innermost(running).op}"
         suspects = _suspects(machine, running)
     name = type(error).__name__
     return Trouble(
@@ -71,7 +72,7 @@ def _suspects(machine: StateMachine, running: Command[object] | None) -> list[st
         suspects.append(f"schedule {state.last_schedule}")
     if running is not None:
         with contextlib.suppress(Exception):  # The same bug may be in the way.
-            suspects += _of_command(running)
+            suspects += _of_command(innermost(running))
     return [each[:TEXT_CHARACTERS_MAX] for each in suspects]
 
 

@@ -27,6 +27,7 @@ from quorate.cluster.snapshots import file
 from quorate.cluster.snapshots.file import READ_BYTES, FrameDamaged, FrameReader, SnapshotPoint
 from quorate.cluster.snapshots.targets import write_errors
 from quorate.cluster.state_machine import new_cluster
+from quorate.cluster.state_machine.audit.recording import record_restore
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
@@ -121,6 +122,7 @@ def restore(backup: Backup, data: Path, *, cluster_id: str, wall_ms: int) -> Non
     check_empty(data)
     machine, old = backup
     new_cluster.leap(machine, log_index=old.log_index, wall_ms=wall_ms)
+    record_restore(machine.state, date_ms=wall_ms)
     configuration = Configuration(Stage.UNFORMED, cluster_id, ())
     place = SnapshotPoint(machine.applied_index, old.term, configuration)
     storage = Directory(data)

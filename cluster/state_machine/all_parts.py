@@ -7,6 +7,7 @@ versions depend on it, so add a new part at the end.
 from __future__ import annotations
 
 from quorate.cluster.state_machine.archiving.part import ARCHIVE
+from quorate.cluster.state_machine.audit.part import AUDIT
 from quorate.cluster.state_machine.disk.part import DISK
 from quorate.cluster.state_machine.events_part import EVENTS
 from quorate.cluster.state_machine.flow_control.part import LIMITS, SAVINGS
@@ -60,4 +61,5 @@ PARTS = Parts(
     NOTIFICATION_ROOM,
     MAINTENANCE,
     REFUSED_STARTS,
+    AUDIT,
 )

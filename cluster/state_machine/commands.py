@@ -97,6 +97,13 @@ class Command(Generic[R_co]):
     op: ClassVar[str]
 
 
+def innermost(command: Command[Any]) -> Command[Any]:
+    """*command* without those around it that only add something, such as `Signed`."""
+    while (inner := getattr(command, "command", None)) is not None:
+        command = inner
+    return command
+
+
 class Ticked(NamedTuple):
     """How many due actions, such as timeouts and retries, were processed."""
 

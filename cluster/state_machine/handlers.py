@@ -7,6 +7,8 @@ import quorate.cluster.state_machine.archiving.lost_blocks
 import quorate.cluster.state_machine.archiving.part
 import quorate.cluster.state_machine.archiving.removals
 import quorate.cluster.state_machine.archiving.repairs
+import quorate.cluster.state_machine.audit.part
+import quorate.cluster.state_machine.audit.recording
 import quorate.cluster.state_machine.calendar
 import quorate.cluster.state_machine.disk.part
 import quorate.cluster.state_machine.event_queries

@@ -28,7 +28,7 @@ from typing import Any, NamedTuple, TypeVar
 from quorate.cluster.state_machine import calendar, timers
 from quorate.cluster.state_machine.all_parts import PARTS
 from quorate.cluster.state_machine.bodies import Bodies
-from quorate.cluster.state_machine.commands import Command, NotLookedUp
+from quorate.cluster.state_machine.commands import Command, NotLookedUp, innermost
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.flow_control import usage
 from quorate.cluster.state_machine.handlers import COMMANDS, QUERIES
@@ -205,6 +205,7 @@ class StateMachine:
         fresh, opening, yielded = state.groups.fresh, state.flow.opening, state.groups.yielded
         for command in commands:
             self.running, state.last_task = command, ""
+            was_held = state.maintenance.mode is not None
             try:
                 replies.append(COMMANDS[type(command)].handler(state, command))
             except NotLookedUp as needs:
@@ -212,7 +213,7 @@ class StateMachine:
                 replies.append(needs.with_traceback(None))
             has_work = fresh or opening or (yielded and state.machine_version >= ONE_ORDER_FROM)
             # The timers go first, so that the children of a cancelled workflow do not start.
-            if has_work and not isinstance(command, EndMaintenance):
+            if has_work and not (was_held and isinstance(innermost(command), EndMaintenance)):
                 scheduler.match(state)
         return replies
 

@@ -140,7 +140,9 @@ class DeletionFilters(ActionFilters, total=False):
     damaged: Literal[True]  # Tasks that depend on data which is damaged on all members.
 
 
-_DATES = frozenset({"created_after", "created_before", "finished_after", "finished_before"})
+_DATES = frozenset(
+    {"after", "before", "created_after", "created_before", "finished_after", "finished_before"}
+)
 
 
 def as_parameters(filters: Mapping[str, Any]) -> dict[str, object]:

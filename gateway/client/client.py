@@ -8,6 +8,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, ParamSpec, Self, TypeVar, Unpack, overload
 
+from quorate.gateway.client.audit import Audit
 from quorate.gateway.client.callers import Callers, DefaultCallers
 from quorate.gateway.client.calls import Pages, Queues
 from quorate.gateway.client.connection import Answer
@@ -39,7 +40,9 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 
-class Client(Pages, Queues, FlowControl, Schedules, Buckets, Statistics, Topics, Work, Maintenance):
+class Client(
+    Pages, Queues, FlowControl, Schedules, Buckets, Statistics, Topics, Work, Maintenance, Audit
+):
     """A client for one cluster. Event loops, threads and forked processes can share it.
 
     To close its connections early, use it as an async context manager, or call `close`.

@@ -13,7 +13,7 @@ READS = frozenset({
     "limit", "limits", "livez", "nodes", "operation", "queue", "queues", "readyz", "schedule",
     "schedules", "task", "task_events", "task_logs", "task_output", "task_path", "tasks",
     "steps", "watch_task", "worker", "workers", "buckets", "key", "keys", "read_keys", "subscribe",
-    "later_signals", "maintenance", "operations", "waits",
+    "later_signals", "maintenance", "operations", "waits", "audit",
     "task_chunk", "statistics", "type_statistics", "tenant_statistics", "queue_statistics",
 })  # fmt: skip
 _ALWAYS = READS | {
@@ -21,7 +21,7 @@ _ALWAYS = READS | {
     "pause_queue", "pause_schedule", "progress", "put_schedule", "release", "resume_limit",
     "resume_queue", "resume_schedule", "set_limit", "set_queue", "upgrade_cluster",
     "disown_limit", "disown_queue", "disown_schedule",
-    "add_chunk", "drop_upload",
+    "add_chunk", "drop_upload", "set_audit_retention",
     "begin_maintenance", "end_maintenance", "refuse_type", "accept_type", "cancel_operation",
     "emit", "keep_logs", "set_type_options", "add_steps", "suspend", "restart", "wake",
 }  # fmt: skip

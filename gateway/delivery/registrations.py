@@ -68,12 +68,15 @@ class Registrations:
 
     @asynccontextmanager
     async def registering(
-        self, command: SetTypeOptions | None, worker_id: str
+        self,
+        command: SetTypeOptions | None,
+        worker_id: str,
+        audited: Callable[[Command[Any]], Command[Any]],
     ) -> AsyncIterator[None]:
         """Store the options, if any, of the worker that the body of this context registers.
 
         They are stored first, so that they apply once the worker is listed. The options of a lost
-        worker, whose registration will be refused, are ignored.
+        worker, whose registration will be refused, are ignored. *audited* adds their audit record.
 
         Raises:
             QuorateError: see `Replica.propose`; storing the same options again is safe.
@@ -85,7 +88,7 @@ class Registrations:
             return
         known = self._without_later_options(command)
         if machine.version >= OPTIONS_KEPT_FROM:
-            await self._replica.propose(known)
+            await self._replica.propose(audited(known))
             with after_step("the options of the task types were stored"):
                 yield
         else:

@@ -34,9 +34,10 @@ _log = logging.getLogger(__name__)
     MEDIA,
     roles=ADMIN,
     scope=ALL_QUEUES,
-    problems=["backup_failed", "no_quorum", "not_caught_up", "overloaded"],
+    is_audited=True,
+    problems=["backup_failed", "no_quorum", "not_caught_up", "overloaded", "outcome_unknown"],
 )
-async def download(request: web.Request, service: Service) -> web.StreamResponse:
+async def download_backup(request: web.Request, service: Service) -> web.StreamResponse:
     """Download a consistent copy of all data.
 
     If sending fails halfway, or the token is revoked, abort the connection, so that the client
@@ -46,6 +47,7 @@ async def download(request: web.Request, service: Service) -> web.StreamResponse
     if request.method == "HEAD":
         await response.prepare(request)
         return response
+    await service.announce()
     try:
         async with while_allowed(), service.replica.copy() as copy:
             await response.prepare(request)

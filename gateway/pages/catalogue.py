@@ -4,4 +4,10 @@ from __future__ import annotations
 
 from quorate.gateway.pages import backup, events, metrics, values
 
-STREAMS = (values.task_data, values.task_result, events.follow, backup.download, metrics.scrape)
+STREAMS = (
+    values.task_data,
+    values.task_result,
+    events.follow,
+    backup.download_backup,
+    metrics.scrape,
+)

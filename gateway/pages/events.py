@@ -181,6 +181,7 @@ PACE_SECONDS = 0.05  # Pause after each batch, so that more events collect for t
     EVENT_STREAM,
     roles=MONITOR,
     scope=OWN_QUEUES,
+    is_audited=False,
     query=EVENTS,
     problems=["events_gone", "overloaded"],
 )

@@ -33,7 +33,7 @@ from quorate.gateway.wire.ids import wall_ms
 from quorate.gateway.wire.offload import run_on_thread
 
 
-@stream("/metrics", "text/plain", roles=MONITOR, scope=ALL_QUEUES)
+@stream("/metrics", "text/plain", roles=MONITOR, scope=ALL_QUEUES, is_audited=False)
 async def scrape(request: web.Request, service: Service) -> web.StreamResponse:
     """Get this node's metrics for Prometheus."""
     has_state = service.readiness.has_caught_up and not service.replica.is_out

@@ -35,7 +35,12 @@ _PROBLEMS = (
     "body_unavailable",
 )
 _declared = partial(
-    stream, media=Format.JSON.value, roles=READERS, scope=OWN_QUEUES, problems=_PROBLEMS
+    stream,
+    media=Format.JSON.value,
+    roles=READERS,
+    scope=OWN_QUEUES,
+    is_audited=False,
+    problems=_PROBLEMS,
 )
 
 _log = logging.getLogger(__name__)

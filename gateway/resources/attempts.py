@@ -250,6 +250,7 @@ def _batch_of(body: Body) -> CompleteBatch:
     roles=WORK,
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
+    is_audited=False,
     body=BodyParser(COMPLETION, _result_of, stored=RESULT.name, takes_large=True, uses_rules=True),
     problems=[*LEASE_PROBLEMS, "upload_unknown", "upgrade_pending", "cluster_full"],
 )
@@ -277,6 +278,7 @@ async def complete(call: Call, task_id: str, given: tuple[_Value, bool]) -> Repl
     roles=WORK,
     scope=OWN_QUEUES,
     retry=RetrySafety.NEVER,
+    is_audited=False,
     body=BodyParser(COMPLETIONS, _batch_of),
     since=Feature("complete_batch", BATCHES_FROM),
 )
@@ -292,6 +294,7 @@ async def complete_batch(call: Call, command: CompleteBatch) -> Reply[types.Comp
     roles=WORK,
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
+    is_audited=False,
     body=BodyParser(FAILURE, _failure_of, uses_rules=True),
     problems=[*LEASE_PROBLEMS, "limit_unused", "limit_unknown", "upgrade_pending"],
 )
@@ -311,6 +314,7 @@ async def fail(call: Call, task_id: str, failure: _Failure) -> Reply[types.Settl
     roles=WORK,
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
+    is_audited=False,
     body=members_of(HAND_BACK),
     problems=LEASE_PROBLEMS,
 )
@@ -325,6 +329,7 @@ async def release(call: Call, task_id: str, body: Members) -> Reply[types.Settle
     roles=WORK,
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
+    is_audited=False,
     body=BodyParser(REPORT, _progress_of, stored=PROGRESS.name),
     problems=[*LEASE_PROBLEMS, "cluster_full"],
 )

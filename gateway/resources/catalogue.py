@@ -6,6 +6,7 @@ import re
 
 from quorate.gateway.resources import (
     attempts,
+    audit,
     cluster,
     dead_letters,
     limits,
@@ -51,6 +52,7 @@ RESOURCES = (
     statistics.resource,
     cluster.resource,
     maintenance.resource,
+    audit.resource,
 )
 # The routes of calls over `/connect`, by name, and those of them that HTTP serves too.
 CALLS = {route.name: route for resource in RESOURCES for route in resource.routes}

@@ -311,6 +311,7 @@ _CHANGE_PROBLEMS = ("member_unknown", "change_refused")
     roles=ADMIN,
     scope=ALL_QUEUES,
     retry=RetrySafety.NEVER,
+    is_audited=True,
     body=members_of(MEMBER),
     problems=["change_refused"],
 )
@@ -321,6 +322,7 @@ async def add_member(call: Call, body: Members) -> Reply[types.Success]:
     the request for as long as the leader's `GET /cluster` shows the node as `joining`.
     """
     wait_seconds = min(body[WAIT] / 1000, WAIT_SECONDS_MAX) + _GRACE_SECONDS
+    await call.service.announce()
     await call.service.replica.add_member(body[NODE_ID], body[RAFT], timeout_seconds=wait_seconds)
     await call.service.note_change("member added", body[NODE_ID])
     return _done(call)
@@ -332,10 +334,12 @@ async def add_member(call: Call, body: Members) -> Reply[types.Success]:
     roles=ADMIN,
     scope=ALL_QUEUES,
     retry=RetrySafety.NEVER,
+    is_audited=True,
     problems=_CHANGE_PROBLEMS,
 )
 async def remove_member(call: Call, node_id: str) -> Reply[types.Success]:
     """Remove a node from the cluster."""
+    await call.service.announce_repair()
     await call.service.replica.remove_member(node_id, timeout_seconds=PROPOSE_TIMEOUT_SECONDS)
     await call.service.note_change("member removed", node_id)
     return _done(call)
@@ -347,11 +351,13 @@ async def remove_member(call: Call, node_id: str) -> Reply[types.Success]:
     roles=ADMIN,
     scope=ALL_QUEUES,
     retry=RetrySafety.NEVER,
+    is_audited=True,
     body=members_of(LEADER),
     problems=_CHANGE_PROBLEMS,
 )
 async def change_leader(call: Call, body: Members) -> Reply[types.Success]:
     """Transfer leadership to another node."""
+    await call.service.announce_repair()
     await call.service.replica.change_leader(body.get(TO, None))
     await call.service.note_change("leadership transferred", body.get(TO, None))
     return _done(call)
@@ -363,6 +369,7 @@ async def change_leader(call: Call, body: Members) -> Reply[types.Success]:
     roles=ADMIN,
     scope=ALL_QUEUES,
     retry=RetrySafety.ALWAYS,
+    is_audited=True,
     body=EMPTY_BODY,
     problems=["change_refused"],
 )
@@ -379,6 +386,7 @@ async def upgrade_cluster(call: Call) -> Reply[types.Success]:
     roles=ADMIN,
     scope=ALL_QUEUES,
     retry=RetrySafety.ALWAYS,
+    is_audited=True,
     body=members_of(MISSING),
     problems=_CHANGE_PROBLEMS,
 )
@@ -388,6 +396,7 @@ async def continue_without(call: Call, body: Members) -> Reply[types.Success]:
 
     This needs no leader.
     """
+    await call.service.announce_repair()
     call.service.replica.continue_without(body[MISSING_ID])
     return _done(call)
 

@@ -67,6 +67,7 @@ async def list_dead_letters(
     roles=OPERATE,
     scope=OWN_QUEUES,
     retry=RetrySafety.NEVER,
+    is_audited=True,
     body=EMPTY_BODY,
     statuses=[202],
     problems=["task_unknown", "not_retryable"],
@@ -85,6 +86,7 @@ async def retry_dead_letter(call: Call, task_id: str) -> Reply[types.MovedTask]:
     roles=OPERATE,
     scope=OWN_QUEUES,
     retry=RetrySafety.NEVER,
+    is_audited=True,
     problems=["task_unknown", "not_removable"],
 )
 async def delete_dead_letter(call: Call, task_id: str) -> Reply[types.Success]:
@@ -98,6 +100,7 @@ async def delete_dead_letter(call: Call, task_id: str) -> Reply[types.Success]:
     roles=OPERATE,
     scope=OWN_QUEUES,
     retry=RetrySafety.NEVER,
+    is_audited=True,
     body=members_of(FILTER),
     statuses=[202],
     problems=["operations_full"],

@@ -131,6 +131,7 @@ async def get_limit(call: Call, name: str, reading: Reading) -> Reply[types.Limi
     roles=OPERATE,
     scope=ALL_QUEUES,
     retry=RetrySafety.ALWAYS,
+    is_audited=True,
     body=BodyParser(SETTINGS, _command_of),
     statuses=[200, 201],
     problems=["limits_full", *owners.PROBLEMS],
@@ -153,6 +154,7 @@ async def set_limit(call: Call, name: str, command: SetLimit) -> Reply[types.Lim
     roles=OPERATE,
     scope=ALL_QUEUES,
     retry=RetrySafety.NEVER,
+    is_audited=True,
     problems=["limit_unknown"],
 )
 async def delete_limit(call: Call, name: str) -> Reply[types.Success]:
@@ -166,6 +168,7 @@ async def delete_limit(call: Call, name: str) -> Reply[types.Success]:
     roles=OPERATE,
     scope=ALL_QUEUES,
     retry=RetrySafety.ALWAYS,
+    is_audited=True,
     body=members_of(Shape("LimitResumption", TENANT)),
     problems=["limit_unknown"],
 )
@@ -183,6 +186,7 @@ async def resume_limit(call: Call, name: str, body: Members) -> Reply[types.Limi
     roles=OPERATE,
     scope=ALL_QUEUES,
     retry=RetrySafety.ALWAYS,
+    is_audited=True,
     body=owners.DISOWNING,
     since=owners.FEATURE,
     problems=["limit_unknown"],

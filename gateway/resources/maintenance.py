@@ -51,6 +51,7 @@ async def get_maintenance(call: Call, reading: Reading) -> Reply[types.Maintenan
     roles=ADMIN,
     scope=ALL_QUEUES,
     retry=RetrySafety.ALWAYS,
+    is_audited=True,
     body=members_of(Shape("MaintenanceReason", REASON)),
 )
 async def begin_maintenance(call: Call, body: Members) -> Reply[types.Maintenance]:
@@ -59,7 +60,13 @@ async def begin_maintenance(call: Call, body: Members) -> Reply[types.Maintenanc
 
 
 @resource.route(
-    "POST", "/end", roles=ADMIN, scope=ALL_QUEUES, retry=RetrySafety.ALWAYS, body=EMPTY_BODY
+    "POST",
+    "/end",
+    roles=ADMIN,
+    scope=ALL_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    is_audited=True,
+    body=EMPTY_BODY,
 )
 async def end_maintenance(call: Call) -> Reply[types.Maintenance]:
     """Turn the maintenance mode off. Refused types stay refused."""
@@ -72,6 +79,7 @@ async def end_maintenance(call: Call) -> Reply[types.Maintenance]:
     roles=ADMIN,
     scope=ALL_QUEUES,
     retry=RetrySafety.ALWAYS,
+    is_audited=True,
     body=members_of(Shape("TypeRefusal", TYPE, REASON)),
     problems=["types_full"],
 )
@@ -86,6 +94,7 @@ async def refuse_type(call: Call, body: Members) -> Reply[types.Maintenance]:
     roles=ADMIN,
     scope=ALL_QUEUES,
     retry=RetrySafety.ALWAYS,
+    is_audited=True,
     body=members_of(Shape("TypeAcceptance", TYPE)),
 )
 async def accept_type(call: Call, body: Members) -> Reply[types.Maintenance]:

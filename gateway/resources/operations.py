@@ -53,6 +53,7 @@ async def get_operation(call: Call, operation_id: str, reading: Reading) -> Repl
     roles=OPERATE,
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
+    is_audited=True,
     body=EMPTY_BODY,
     since=Feature("cancelling an operation", MAINTENANCE_FROM),
     problems=["operation_unknown"],

@@ -142,6 +142,7 @@ def _batch_of(members: Members, values: tuple[bytes, ...], name: str) -> _Batch:
     roles=WORK,
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
+    is_audited=False,
     body=BodyParser(EMISSION, _emission_of),
     problems=["task_unknown", "lease_lost"],
 )
@@ -159,6 +160,7 @@ async def emit(call: Call, task_id: str, emission: _Emission) -> Reply[types.App
     roles=WORK,
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
+    is_audited=False,
     body=BodyParser(LOGGED, _logged_of),
     problems=["task_unknown", "lease_lost"],
 )

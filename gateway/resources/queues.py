@@ -151,6 +151,7 @@ async def get_queue(call: Call, name: str, reading: Reading) -> Reply[types.Queu
     roles=OPERATE,
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
+    is_audited=True,
     body=BodyParser(SETTINGS, _command_of),
     since=Feature("settings of queues", FLOW_CONTROL_FROM),
     problems=["queues_full", *owners.PROBLEMS],
@@ -169,6 +170,7 @@ async def set_queue(call: Call, name: str, command: SetQueue) -> Reply[types.Que
     roles=OPERATE,
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
+    is_audited=True,
     body=EMPTY_BODY,
     problems=["queues_full"],
 )
@@ -183,6 +185,7 @@ async def pause_queue(call: Call, name: str) -> Reply[types.Success]:
     roles=OPERATE,
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
+    is_audited=True,
     body=EMPTY_BODY,
 )
 async def resume_queue(call: Call, name: str) -> Reply[types.Success]:
@@ -196,6 +199,7 @@ async def resume_queue(call: Call, name: str) -> Reply[types.Success]:
     roles=OPERATE,
     scope=OWN_QUEUES,
     retry=RetrySafety.NEVER,
+    is_audited=True,
     statuses=[202],
     problems=["operations_full"],
     response_headers=LOCATION,
@@ -211,6 +215,7 @@ async def purge_queue(call: Call, name: str) -> Reply[types.Started]:
     roles=OPERATE,
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
+    is_audited=True,
     body=owners.DISOWNING,
     since=owners.FEATURE,
 )

@@ -40,6 +40,7 @@ AFTER_STEP = Field("from", check_step_name, "The step, as in a retry.", is_requi
     roles=OPERATE,
     scope=OWN_QUEUES,
     retry=RetrySafety.NEVER,
+    is_audited=True,
     body=members_of(Shape("Retry", FROM_STEP, SIGNALS, only_with={"signals": "from"})),
     statuses=[202],
     problems=["task_unknown", "not_retryable", "upgrade_pending"],

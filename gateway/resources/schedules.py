@@ -286,6 +286,7 @@ async def get_schedule(call: Call, name: str, reading: Reading) -> Reply[types.S
     roles=OPERATE,
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
+    is_audited=True,
     # Checking the cron expressions takes milliseconds, and one message may bring a hundred bodies.
     body=BodyParser(SCHEDULE, _put_of, is_slow=True, uses_rules=True),
     since=ANY_VERSION,  # A dry run works under all rules.
@@ -322,6 +323,7 @@ async def put_schedule(call: Call, name: str, put: _Put) -> Reply[types.ChangedS
     roles=OPERATE,
     scope=OWN_QUEUES,
     retry=RetrySafety.NEVER,
+    is_audited=True,
     problems=["schedule_unknown"],
 )
 async def delete_schedule(call: Call, name: str) -> Reply[types.Success]:
@@ -335,6 +337,7 @@ async def delete_schedule(call: Call, name: str) -> Reply[types.Success]:
     roles=OPERATE,
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
+    is_audited=True,
     body=members_of(PAUSE),
     problems=["schedule_unknown"],
 )
@@ -349,6 +352,7 @@ async def pause_schedule(call: Call, name: str, body: Members) -> Reply[types.Sc
     roles=OPERATE,
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
+    is_audited=True,
     body=EMPTY_BODY,
     problems=["schedule_unknown"],
 )
@@ -363,6 +367,7 @@ async def resume_schedule(call: Call, name: str) -> Reply[types.Schedule]:
     roles=OPERATE,
     scope=OWN_QUEUES,
     retry=RetrySafety.IF_NAMED,
+    is_audited=True,
     body=members_of(RUN),
     statuses=[201, 200],
     problems=[
@@ -387,6 +392,7 @@ async def run_schedule(call: Call, name: str, body: Members) -> Reply[types.Subm
     roles=OPERATE,
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
+    is_audited=True,
     body=owners.DISOWNING,
     since=owners.FEATURE,
     problems=["schedule_unknown"],

@@ -430,6 +430,7 @@ def _action_route(
         roles=OPERATE,
         scope=OWN_QUEUES,
         retry=RetrySafety.IF_NAMED,
+        is_audited=True,
         body=parser,
         statuses=[202, 200],
         problems=["upgrade_pending", "operation_conflict", "operations_full"],

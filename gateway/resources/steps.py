@@ -89,6 +89,7 @@ async def get_steps(call: Call, task_id: str, poll: Poll) -> Reply[types.StepPag
     roles=WORK,
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
+    is_audited=False,
     body=ADDING,
     problems=[*LEASE_PROBLEMS, "cluster_full", "upload_unknown"],
 )
@@ -189,6 +190,7 @@ def _restart_of(body: Body) -> _Restarting:
     roles=WORK,
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
+    is_audited=False,
     body=members_of(Shape("Suspension", LEASE_TOKEN, UNTIL, KEPT, REPLAY, SEEN)),
     problems=LEASE_PROBLEMS,
 )
@@ -207,6 +209,7 @@ async def suspend(call: Call, task_id: str, body: Members) -> Reply[types.Settle
     roles=WORK,
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
+    is_audited=False,
     body=BodyParser(RESTART, _restart_of),
     problems=[*LEASE_PROBLEMS, "cluster_full"],
 )
@@ -241,6 +244,7 @@ def _signal_of(body: Body) -> _Sent:
     roles=SUBMIT,
     scope=OWN_QUEUES,
     retry=RetrySafety.IF_NAMED,
+    is_audited=True,
     inner_key=path_name(check_signal_name),
     body=BodyParser(SIGNAL, _signal_of, stored=DATA.name),
     statuses=[201, 200],
@@ -264,6 +268,7 @@ async def signal(call: Call, task_id: str, name: str, sent: _Sent) -> Reply[type
     roles=OPERATE,
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
+    is_audited=True,
     statuses=[202],
     problems=["task_unknown", "task_ended"],
 )

@@ -156,6 +156,7 @@ def _put_of(body: Body) -> _Put:
     roles=STORE,
     scope=OWN_QUEUES,
     retry=RetrySafety.IF_NAMED,
+    is_audited=False,
     inner_key=KEY,
     body=BodyParser(PUT, _put_of, stored=VALUE.name),
     problems=["cluster_full"],
@@ -189,6 +190,7 @@ DELETED_VERSION = Field(
     roles=STORE,
     scope=OWN_QUEUES,
     retry=RetrySafety.IF_NAMED,
+    is_audited=False,
     inner_key=KEY,
     query=_query(DELETED_VERSION, WRITE_ID),
     problems=["cluster_full"],
@@ -207,6 +209,7 @@ async def delete_key(call: Call, bucket: str, key: str, query: Members) -> Reply
     roles=STORE,
     scope=OWN_QUEUES,
     retry=RetrySafety.IF_NAMED,
+    is_audited=True,
     query=_query(WRITE_ID),
     problems=["cluster_full"],
 )
@@ -275,6 +278,7 @@ CHANGE_WAIT = Field("wait", field_types.wait_seconds, WAIT.description, default=
     roles=STORE + READ,
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
+    is_audited=False,
     since=ANY_VERSION,
     body=members_of(Shape("KnownKeys", KNOWN, CHANGE_WAIT)),
 )

@@ -40,6 +40,7 @@ DRY_RUN = Field("dry_run", field_types.boolean, "Only say what would change.", d
     roles=OPERATE,
     scope=ALL_QUEUES,
     retry=RetrySafety.ALWAYS,
+    is_audited=True,
     body=members_of(Shape("OptionsOfTypes", OPTIONS, DRY_RUN)),
 )
 async def set_type_options(call: Call, body: Members) -> Reply[types.TypeChanges]:

@@ -139,6 +139,7 @@ FORCE = Field(
     roles=OPERATE + SUBMIT,
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
+    is_audited=True,
     query=queries.query_of(lambda members: members, FORCE),
     statuses=[202],
     problems=["task_unknown", "not_cancellable", "upgrade_pending"],
@@ -156,6 +157,7 @@ async def cancel(call: Call, task_id: str, query: Members) -> Reply[types.MovedT
     roles=OPERATE,
     scope=OWN_QUEUES,
     retry=RetrySafety.NEVER,
+    is_audited=True,
     problems=["task_unknown", "not_removable", "upgrade_pending"],
 )
 async def delete_task(call: Call, task_id: str) -> Reply[types.Success]:

@@ -48,6 +48,7 @@ def _content_of(body: Body) -> bytes:
     roles=TOPICS,
     scope=OWN_QUEUES,
     retry=RetrySafety.NEVER,
+    is_audited=False,
     body=BodyParser(PUBLICATION, _content_of),
 )
 async def publish(call: Call, name: str, content: bytes) -> Reply[types.Success]:

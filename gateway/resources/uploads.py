@@ -64,6 +64,7 @@ STEP = Field("step", check_step_name, "Read the result of this step, and not tha
     roles=SUBMIT + WORK,
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
+    is_audited=False,
     body=members_of(Shape("NewChunk", ID, NUMBER, CONTENT, RESULT_OF)),
     since=_LARGE,
 )
@@ -86,6 +87,7 @@ async def add_chunk(call: Call, body: Members) -> Reply[types.Upload]:
     roles=SUBMIT + WORK,
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
+    is_audited=False,
     body=members_of(Shape("DroppedUpload", ID)),
     since=_LARGE,
 )
@@ -100,6 +102,7 @@ async def drop_upload(call: Call, body: Members) -> Reply[types.Success]:
     roles=READERS,
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
+    is_audited=False,
     query=queries.query_of(lambda members: members, OF, WANTED, STEP, *queries.FRESHNESS),
 )
 async def task_chunk(call: Call, task_id: str, query: Members) -> Reply[types.Chunk]:

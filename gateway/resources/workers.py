@@ -308,6 +308,7 @@ async def list_workers(call: Call, page: PageRequest[int]) -> Reply[types.Worker
     roles=WORK,
     scope=OWN_QUEUES,
     retry=RetrySafety.IF_NAMED,
+    is_audited=True,
     body=BodyParser(REGISTRATION, _registration_of, uses_rules=True),
     statuses=[201],
     problems=["worker_lost", "id_conflict"],
@@ -317,7 +318,10 @@ async def register(call: Call, registration: Registration) -> Reply[types.Sessio
     """Register a worker, which starts its session."""
     session, options, abilities = registration
     allowed = options and allowed_for_worker(call, options)
-    async with call.service.registrations.registering(allowed, session.worker_id):
+    await call.service.learn_of_audit()
+    async with call.service.registrations.registering(
+        allowed, session.worker_id, call.service.audited
+    ):
         committed = await call.service.propose(session)
     if not abilities.are_known_of(session):
         call.service.registrations.enable(session.worker_id, abilities)
@@ -347,6 +351,7 @@ async def get_worker(call: Call, worker_id: str, reading: Reading) -> Reply[type
     roles=OPERATE,
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
+    is_audited=True,
     body=EMPTY_BODY,
     problems=_SESSION_PROBLEMS,
 )
@@ -363,6 +368,7 @@ async def drain(call: Call, worker_id: str) -> Reply[types.Draining]:
     roles=WORK,
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
+    is_audited=False,
     problems=_SESSION_PROBLEMS,
 )
 async def leave(call: Call, worker_id: str) -> Reply[types.Success]:
@@ -376,6 +382,7 @@ async def leave(call: Call, worker_id: str) -> Reply[types.Success]:
     roles=WORK,
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
+    is_audited=False,
     body=BodyParser(WISH, lambda body: poll_of(body.value)),
     problems=_SESSION_PROBLEMS,
 )
@@ -396,6 +403,7 @@ async def lease(call: Call, worker_id: str, request: PollRequest) -> Reply[types
     roles=WORK,
     scope=OWN_QUEUES,
     retry=RetrySafety.NEVER,
+    is_audited=False,
     body=BodyParser(OFFER, _offering_of),
     query=IGNORED_QUERY,
 )
@@ -416,6 +424,7 @@ async def offer(call: Call, worker_id: str, offering: Offering) -> Reply[types.O
     roles=WORK,
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
+    is_audited=False,
     body=members_of(HEARTBEAT),
     problems=_SESSION_PROBLEMS,
 )

@@ -9,7 +9,8 @@ from __future__ import annotations
 import inspect
 import re
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from dataclasses import dataclass
+from contextlib import nullcontext
+from dataclasses import dataclass, replace
 from enum import Enum, auto
 from functools import cached_property
 from typing import Any, NamedTuple, TypeVar, get_args, get_origin, get_type_hints
@@ -24,6 +25,7 @@ from quorate.gateway.routing.calls import BodyParser, Call, Handler, HttpCall
 from quorate.gateway.schema.problems import PROBLEM_TYPES, FieldError, Problem, invalid, parse
 from quorate.gateway.schema.queries import IGNORED_QUERY, NO_QUERY, QueryParser
 from quorate.gateway.schema.responses import Reply
+from quorate.gateway.server.auditing import Action, performing
 from quorate.gateway.server.service import Service
 from quorate.gateway.validation import field_types
 from quorate.gateway.validation.field_types import Invalid, Schema
@@ -35,6 +37,7 @@ from quorate.gateway.wire.retry_safety import RetrySafety
 T = TypeVar("T")
 
 CALL = "CALL"  # In place of an HTTP method: the route is served only over `/connect`.
+AUDITED_ACTIONS = {"restore"}  # Each audited route and stream adds its name.
 LOCATION: Schema = {
     "Location": {"description": "Path of the new resource.", "schema": {"type": "string"}}
 }
@@ -132,6 +135,7 @@ class Route:
     roles: Roles  # The caller needs one of them. `OPEN` means that no token is required.
     scope: QueueScope
     retry: RetrySafety
+    is_audited: bool
     query: QueryParser[Any]
     body: BodyParser[Any] | None = None
     inner_key: PathParameter | None = None  # Reads the second parameter of the path.
@@ -181,6 +185,8 @@ class Route:
     def handler(self) -> Handler:
         """Checks a call's scope, query, path, body and version, in this order, and answers it."""
         function, query, body = self.function, self.query, self.body
+        if self.is_audited:
+            function, body = self._audited_function, body and _with_fields(body)
         last_to_first = self.path_parameters[::-1]
         needs_all_queues = self.scope is ALL_QUEUES
         passes_query, passes_body = self._passes_query, self._passes_body
@@ -227,6 +233,14 @@ class Route:
             return Reply(await run_on_thread(redact, reply.value), reply.status, reply.headers)
 
         return answer
+
+    async def _audited_function(self, call: Call, *arguments: Any) -> Reply[Any]:
+        fields = call.query
+        if self._passes_body:
+            *others, (parsed, fields) = arguments
+            arguments = (*others, parsed)
+        with performing(Action(self.name, arguments[0] if self.path_names else None, fields)):
+            return await self.function(call, *arguments)
 
     @property
     def _passes_query(self) -> bool:
@@ -276,6 +290,7 @@ class Resource:
                 roles=roles,
                 scope=scope,
                 retry=RetrySafety.ALWAYS,
+                is_audited=False,
                 query=query,
                 inner_key=inner_key,
                 statuses=statuses,
@@ -292,6 +307,7 @@ class Resource:
         roles: Roles,
         scope: QueueScope,
         retry: RetrySafety,
+        is_audited: bool,
         body: BodyParser[T] | None = None,
         query: QueryParser[T] = NO_QUERY,
         inner_key: PathParameter | None = None,
@@ -306,6 +322,7 @@ class Resource:
 
         *since* replaces that of the resource. The headers are objects of OpenAPI, and only describe
         what the handler does. *wrapper* runs around the handler and the parsing of its request.
+        If it *is_audited*, what it proposes through `Service` is recorded under its name.
         """
         since = since or self.since
         return lambda function: self._add(
@@ -318,6 +335,7 @@ class Resource:
                 roles=roles,
                 scope=scope,
                 retry=retry,
+                is_audited=is_audited,
                 query=query,
                 body=body,
                 inner_key=inner_key,
@@ -338,6 +356,8 @@ class Resource:
     def _add(self, route: Route) -> Route:
         if route.path_names and self.key is None:
             raise TypeError(f"{route.path} has a parameter, but its resource has no key")
+        if route.is_audited:
+            AUDITED_ACTIONS.add(route.name)
         self.routes.append(route)
         return route
 
@@ -352,6 +372,7 @@ class Stream(NamedTuple):
     roles: Roles
     query: Shape
     problems: Sequence[str]
+    is_audited: bool
 
 
 def stream(
@@ -360,15 +381,20 @@ def stream(
     *,
     roles: Roles,
     scope: QueueScope,
+    is_audited: bool,
     query: Shape = NO_QUERY.shape,
     problems: Sequence[str] = (),
 ) -> Callable[[StreamHandler], Stream]:
     """Declare a `Stream`. If it has a *query*, the handler must read it.
 
     If it takes the role `monitor`, the handler must remove the content itself.
+    If it *is_audited*, the handler must call `Service.announce` before it sends anything.
     """
 
     def declare(function: StreamHandler) -> Stream:
+        if is_audited:
+            AUDITED_ACTIONS.add(function.__name__)
+
         async def answer(request: web.Request, service: Service) -> web.StreamResponse:
             if scope is ALL_QUEUES:
                 check_all_queues()
@@ -376,11 +402,20 @@ def stream(
                 parse(query, HttpCall(service, request).query)
             elif hides_content():
                 check_parameters(query, request.query)
-            return await function(request, service)
+            with performing(Action(function.__name__, None, {})) if is_audited else nullcontext():
+                return await function(request, service)
 
-        return Stream(path, answer, _summary_of(function), media, roles, query, problems)
+        return Stream(
+            path, answer, _summary_of(function), media, roles, query, problems, is_audited
+        )
 
     return declare
+
+
+def _with_fields(parser: BodyParser[T]) -> BodyParser[Any]:
+    """A parser that also returns the body as it was sent."""
+    paired: BodyParser[Any] = parser
+    return replace(paired, parse=lambda body: (parser.parse(body), body.value))
 
 
 def _summary_of(function: object) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import AbstractAsyncContextManager, contextmanager, nullcontext
+from contextlib import AbstractAsyncContextManager, contextmanager, nullcontext, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Any, Protocol, TypeVar
@@ -14,11 +14,12 @@ from quorate.cluster.errors import QuorateError
 from quorate.cluster.replica import Replica
 from quorate.cluster.replication.upgrade import FIRST_VERSION
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Answered, Committed, Consistency
+from quorate.cluster.state_machine.audit.recording import Announce
 from quorate.cluster.state_machine.commands import Command, NoteChange, Refused
 from quorate.cluster.state_machine.event_queries import GetEventSpan
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.queries import Query
-from quorate.cluster.state_machine.rule_versions import SIGNED_FROM
+from quorate.cluster.state_machine.rule_versions import AUDIT_FROM, SIGNED_FROM
 from quorate.cluster.state_machine.searches.queries import GetTask, TaskView
 from quorate.cluster.state_machine.tasks.commands import Submit, SubmitEach
 from quorate.gateway import time_slices
@@ -36,6 +37,7 @@ from quorate.gateway.schema.outcomes import accepted
 from quorate.gateway.schema.positions import prefix_of
 from quorate.gateway.schema.problems import Problem, of_refusal, upgrade_pending
 from quorate.gateway.schema.queries import FRESH, Reading
+from quorate.gateway.server.auditing import audited, current_action
 from quorate.gateway.server.costly_answers import CostlyAnswers
 from quorate.gateway.server.event_readers import Readers
 from quorate.gateway.server.history import Recorder
@@ -58,6 +60,9 @@ A = TypeVar("A")
 # A request that needs this version waits up to this long for the switch.
 NEW_CLUSTER_SECONDS = 1.0
 NEW_CLUSTER_PAUSE_SECONDS = 0.01
+# How long a repair waits for its audit record, and how long the node keeps trying to write it.
+REPAIR_DELAY_SECONDS = 1.0
+LATE_RECORD_SECONDS = 600.0
 _seconds_allowed = ContextVar("seconds_allowed", default=PROPOSE_TIMEOUT_SECONDS)
 
 
@@ -215,6 +220,9 @@ class Service:
         since = COMMANDS[type(command)].since
         if since > self.rules:
             await self.check_rules(since, command.op)
+        is_audited = current_action() is not None
+        if is_audited:
+            await self.learn_of_audit()
         if self.replica.machine.state.maintenance.is_restricting:
             await self._check_restrictions(command)
         caller = renewed_caller()
@@ -224,6 +232,8 @@ class Service:
         self.lingering.proposing(is_submission=type(command) in (Submit, SubmitEach))
         if caller is not None:
             command = signed(command, caller, rules=self.rules)
+        if is_audited:
+            command = self.audited(command)
         started = self.now()
         committed = await self.replica.propose_nowait(
             command, timeout_seconds=_seconds_allowed.get()
@@ -257,14 +267,49 @@ class Service:
                 each.cancel()
         return results
 
-    async def note_change(self, change: str, node: str | None = None) -> None:
-        """If the caller used a token, add an event that says who changed the cluster."""
-        caller = current_caller()  # The change has been made, even if the token is revoked now.
-        if caller is None or self.rules < SIGNED_FROM:
+    async def learn_of_audit(self) -> None:
+        """Make sure that no record is left out only because this node lags behind an upgrade."""
+        if self.rules < AUDIT_FROM:
+            await self.learn_rules()
+
+    def audited(self, command: Command[R]) -> Command[R]:
+        """Return *command* with the audit record of the current request, if it has one."""
+        return audited(command, rules=self.rules)
+
+    async def announce(self) -> None:
+        """Record the current request before it does something that is no command.
+
+        Raises:
+            QuorateError: as `Replica.propose`. The request must not go on.
+        """
+        await self.learn_of_audit()
+        if self.rules >= AUDIT_FROM:
+            await self.propose(Announce())
+
+    async def announce_repair(self) -> None:
+        """Like `announce`, for what a cluster may need before it can commit anything.
+
+        It raises nothing and waits only briefly. The record is then written as soon as possible.
+        """
+        if self.rules < AUDIT_FROM:
             return
+        note = self.audited(Announce())
+        _log.info("a change of the cluster is requested: %s", COMMANDS[type(note)].describe(note))
+        with suppress(QuorateError):
+            writing = self.replica.propose_nowait(note, timeout_seconds=LATE_RECORD_SECONDS)
+            writing.add_done_callback(_warn_if_failed)
+            await asyncio.wait([writing], timeout=REPAIR_DELAY_SECONDS)
+
+    async def note_change(self, change: str, node: str | None = None) -> None:
+        """Add an event and an audit record that say who has changed the cluster."""
+        caller = current_caller()  # The change has been made, even if the token is revoked now.
+        note: Command[Any] = NoteChange(change, node)
         try:
-            note = signed(NoteChange(change, node), caller, rules=self.rules)
-            await self.replica.propose(note, timeout_seconds=self.timeout_seconds)
+            await self.learn_of_audit()
+            if caller is not None:
+                note = signed(note, caller, rules=self.rules)
+            if self.rules >= (AUDIT_FROM if caller is None else SIGNED_FROM):
+                await self.replica.propose(self.audited(note), timeout_seconds=self.timeout_seconds)
         except QuorateError as error:
             _log.warning(
                 "cannot add the event about a change of the cluster (%s): %s", change, error
@@ -342,3 +387,8 @@ class Service:
         await replica.wait_readable(reading.consistency, reading.min_index, self.timeout_seconds)
         await time_slices.next_step()
         return await replica.read_now(query, self.timeout_seconds)
+
+
+def _warn_if_failed(writing: asyncio.Future[Any]) -> None:
+    if not writing.cancelled() and (error := writing.exception()):
+        _log.warning("the audit trail may lack a request to change the cluster: %s", error)

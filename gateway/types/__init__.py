@@ -11,6 +11,7 @@ are seconds, and fractions are plain numbers. A field that does not apply is Non
 These modules must not postpone their annotations: `__optional_keys__` would then be empty.
 """
 
+from quorate.gateway.types.audit import AuditPage, AuditRecord
 from quorate.gateway.types.cluster import (
     Access,
     Cluster,
@@ -165,7 +166,8 @@ from quorate.gateway.types.workers import (
 )
 
 __all__ = [
-    "Access", "Appended", "AttemptException", "Backoff", "Breakdown", "BriefTask", "Bucket",
+    "Access", "Appended", "AttemptException", "AuditPage", "AuditRecord", "Backoff", "Breakdown",
+    "BriefTask", "Bucket",
     "BucketCleared", "BucketPage", "CatchUp", "ChangedKeys", "ChangedSchedule", "Chunk", "Cluster",
     "ClusterTime", "Completions", "Count", "Cursor", "DeadLetterPage", "DescribedException",
     "Disowned", "Draining", "Ending", "Event", "EventKind", "FailureGroup", "Failures",

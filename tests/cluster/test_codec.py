@@ -17,6 +17,12 @@ from quorate.cluster.state_machine.archiving.removals import (
     RestoreRows,
 )
 from quorate.cluster.state_machine.archiving.repairs import RebuildPage
+from quorate.cluster.state_machine.audit.recording import (
+    Announce,
+    Audited,
+    AuditedSubmission,
+    SetAuditRetention,
+)
 from quorate.cluster.state_machine.commands import (
     NoteChange,
     RaiseVersion,
@@ -157,6 +163,10 @@ WRITTEN = {
     ReleaseChildren(): "913d",
     BeginMaintenance("r"): "9241a172",
     EndMaintenance(): "9142",
+    Audited(Announce(), "a", "b", (("t", "{}"),)): "95479149a161a1629192a174a27b7d",
+    AuditedSubmission(Announce(), "a", None, ()): "95489149a161c090",
+    Announce(): "9149",
+    SetAuditRetention(7): "924a07",
     RefuseType("t", "r"): "9343a174a172",
     AcceptType("t"): "9244a174",
     CancelOperation("o"): "9345a16fa764656661756c74",

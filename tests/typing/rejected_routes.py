@@ -34,6 +34,6 @@ async def with_a_wrong_argument(_call: Call, name: str, reading: int) -> Reply[N
     return Reply({"name": name, "size": reading})
 
 
-@notes.route("DELETE", "/{name}", roles=OPERATE, scope=OWN_QUEUES)  # E: call-arg
+@notes.route("DELETE", "/{name}", roles=OPERATE, scope=OWN_QUEUES, is_audited=True)  # E: call-arg
 async def without_retry_safety(_call: Call, name: str) -> Reply[Note]:
     return Reply({"name": name, "size": 0})

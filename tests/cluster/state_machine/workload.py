@@ -19,6 +19,12 @@ from quorate.cluster.state_machine.archiving.removals import (
     RestoreRows,
 )
 from quorate.cluster.state_machine.archiving.repairs import RebuildPage
+from quorate.cluster.state_machine.audit.recording import (
+    Announce,
+    Audited,
+    AuditedSubmission,
+    SetAuditRetention,
+)
 from quorate.cluster.state_machine.commands import (
     Command,
     NoteChange,
@@ -330,6 +336,7 @@ def draw(rng: random.Random, index: int, machine: StateMachine) -> Command[Any]:
         *flow_draws(rng, index, machine),
         *match_draws(machine),
         *maintenance_draws(index, machine),
+        *audit_draws(index, machine, task_id),
         *retry_draws(rng, machine, leases),
         *([(40, step_draw(rng, index, machine))] if machine.version >= 4 else ()),
     )
@@ -372,6 +379,20 @@ def maintenance_draws(index: int, machine: StateMachine) -> tuple[tuple[int, Com
         (1, RefuseType(TYPES[index % len(TYPES)])),
         *[(8, AcceptType(type_)) for type_ in stopped.refused_types],
         (10, CancelOperation(operations[0].id)) if operations else (1, CancelOperation("act0")),
+    )
+
+
+def audit_draws(
+    index: int, machine: StateMachine, task_id: str
+) -> tuple[tuple[int, Command[Any]], ...]:
+    if machine.version < 5:
+        return ()
+    subjects = ((task_id, "{}"),)
+    return (
+        (2, Audited(Signed(Cancel(task_id), "ann"), "cancel", "ann", subjects)),
+        (1, AuditedSubmission(RunSchedule(SCHEDULES[0], f"run{index}"), "run", None, subjects)),
+        (1, Announce()),
+        (1, SetAuditRetention((5_000, 86_400_000)[index % 2])),
     )
 
 

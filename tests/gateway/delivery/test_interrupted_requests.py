@@ -181,7 +181,7 @@ async def test_a_registration_that_fails_after_its_options_has_an_unknown_outcom
     options = SetTypeOptions(("a",), (TypeOptions("a", queue="elsewhere"),))
 
     with pytest.raises(OutcomeUnknown, match="options of the task types were stored"):
-        async with Registrations(node).registering(options, new_id()):
+        async with Registrations(node).registering(options, new_id(), lambda command: command):
             raise NoQuorum("no leader")
 
 

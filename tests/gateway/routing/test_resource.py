@@ -12,7 +12,7 @@ from quorate.gateway.schema.queries import READING, Reading
 from quorate.gateway.schema.responses import Reply
 from quorate.gateway.wire.retry_safety import RetrySafety
 
-DECISIONS = {"roles": OPERATE, "scope": OWN_QUEUES, "retry": RetrySafety.NEVER}
+DECISIONS = {"roles": OPERATE, "scope": OWN_QUEUES, "retry": RetrySafety.NEVER, "is_audited": False}
 
 
 async def get_note(call: Call, name: str, reading: Reading) -> Reply[types.Success]:

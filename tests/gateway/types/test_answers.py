@@ -110,6 +110,9 @@ async def use_maintenance(client):
     await client.maintenance()
     await client.end_maintenance()
     await client.accept_type("bad")
+    await client.set_audit_retention(days=30)
+    await client.audit_page()
+    await client.audit()
 
 
 async def use_lists(client):

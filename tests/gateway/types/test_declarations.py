@@ -29,6 +29,7 @@ UNTYPED_METHODS = {"call", "data", "result", "output", "submit", "handle"}
 USERS_FIELDS = {
     "data", "result", "value", "progress", "last_progress", "checkpoint", "attributes",
     "task",  # The submission of a schedule.
+    "details",  # The request in an audit record.
 }  # fmt: skip
 
 

@@ -1,0 +1,1 @@
+"""The audit trail: who did which manual or administrative thing, and when."""

@@ -1,0 +1,140 @@
+"""The commands that write to the audit trail.
+
+The gateway decides what a record says. An action and its record are one command, so no crash can
+separate them.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any, ClassVar
+
+from quorate.cluster.state_machine.audit.trail import Record, Trail
+from quorate.cluster.state_machine.commands import Command, Noted, R_co, Refused, innermost
+from quorate.cluster.state_machine.descriptions import all_fields
+from quorate.cluster.state_machine.registry import REGISTRY, SUBMISSION, UPKEEP, handles
+from quorate.cluster.state_machine.rule_versions import AUDIT_FROM
+from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
+from quorate.cluster.state_machine.scope import all_queues
+from quorate.cluster.state_machine.state import State
+
+Subject = tuple[str | None, str]  # The target and the details of one record.
+
+
+@dataclass(frozen=True, slots=True)
+class Audited(Command[R_co]):
+    """Apply another command. Unless it is refused or a repetition, record each of its subjects."""
+
+    op: ClassVar[str] = "audited"
+    command: Command[R_co]
+    action: str
+    by: str | None
+    subjects: tuple[Subject, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class AuditedSubmission(Audited[R_co]):
+    """The same for a command that adds work, which an overloaded node must still refuse first."""
+
+    op: ClassVar[str] = "audited_submission"
+
+
+@dataclass(frozen=True, slots=True)
+class Announce(Command[Noted]):
+    """In `Audited`, stands for an action that is about to happen outside the state machine."""
+
+    op: ClassVar[str] = "announce"
+
+
+@dataclass(frozen=True, slots=True)
+class SetAuditRetention(Command[Noted]):
+    """Set how long records are kept, also those that exist."""
+
+    op: ClassVar[str] = "set_audit_retention"
+    retention_ms: int
+
+
+def _described(outer: Audited[Any]) -> dict[str, Any]:
+    command = outer.command
+    described = REGISTRY.commands[type(command)].describe(command)
+    action = {"action": outer.action} if isinstance(command, Announce) else {}
+    by = {} if outer.by is None else {"by": outer.by}
+    return {"op": command.op, **described, **action, **by}
+
+
+@handles(
+    AuditedSubmission,
+    code=72,
+    since=AUDIT_FROM,
+    traffic=SUBMISSION,
+    scope=all_queues,
+    describe=_described,
+)
+@handles(Audited, code=71, since=AUDIT_FROM, traffic=UPKEEP, scope=all_queues, describe=_described)
+def apply_audited(state: State, outer: Audited[Any]) -> Any:
+    """Apply the inner command, and record it."""
+    subjects, events = changing_subjects(state, outer), len(state.events)
+    reply = REGISTRY.commands[type(outer.command)].handler(state, outer.command)
+    if has_changed(reply, has_events=len(state.events) > events):
+        is_done = not isinstance(outer.command, Announce)
+        for subject in subjects:
+            _record(state, state.now.wall_ms, outer.action, outer.by, subject, is_done=is_done)
+    return reply
+
+
+def changing_subjects(state: State, outer: Audited[Any]) -> tuple[Subject, ...]:
+    """The subjects, without the task types that have the command's options already."""
+    command = innermost(outer)
+    if not isinstance(command, SetTypeOptions):
+        return outer.subjects
+    stated = {each.type: each for each in command.options}
+    return tuple(
+        (type_, details)
+        for type_, details in outer.subjects
+        if type_ and state.type_options.get(command.namespace, type_) != stated.get(type_)
+    )
+
+
+def has_changed(reply: object, *, has_events: bool) -> bool:
+    """False if a command is known to have changed nothing.
+
+    Settings count as a duplicate even if their owners change, but then there is an event.
+    """
+    is_repeated = getattr(reply, "is_duplicate", False) or not getattr(reply, "is_news", True)
+    return not isinstance(reply, Refused) and (has_events or not is_repeated)
+
+
+@handles(Announce, code=73, since=AUDIT_FROM, traffic=UPKEEP, scope=all_queues, describe=all_fields)
+def announce(_state: State, _command: Announce) -> Noted:
+    """Only the record is wanted."""
+    return Noted(is_news=True)
+
+
+@handles(
+    SetAuditRetention,
+    code=74,
+    since=AUDIT_FROM,
+    traffic=UPKEEP,
+    scope=all_queues,
+    describe=all_fields,
+)
+def set_retention(state: State, command: SetAuditRetention) -> Noted:
+    """Set the retention. The timer removes what is older."""
+    trail = state.of(Trail)
+    before, trail.retention_ms = trail.retention_ms, command.retention_ms
+    return Noted(is_news=before != command.retention_ms)
+
+
+def record_restore(state: State, *, date_ms: int) -> None:
+    """Record that this state was restored, which explains the gap in the trail since the backup."""
+    if state.machine_version >= AUDIT_FROM:
+        wall_ms = max(state.now.wall_ms, date_ms - state.calendar_offset_ms)
+        _record(state, wall_ms, "restore", None, (None, "{}"), is_done=True)
+
+
+def _record(
+    state: State, wall_ms: int, action: str, by: str | None, subject: Subject, *, is_done: bool
+) -> None:
+    trail, date_ms = state.of(Trail), wall_ms + state.calendar_offset_ms
+    trail.newest_number += 1
+    trail.append(Record(trail.newest_number, wall_ms, date_ms, action, by, *subject, is_done))

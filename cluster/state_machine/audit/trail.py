@@ -1,0 +1,79 @@
+"""The records of the audit trail, and the rule that bounds them.
+
+Each action has its own room, so no number of cancellations displaces the record of a backup. In a
+full room, the caller with the most records loses its oldest, so an application does not displace
+what a person did.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict, deque
+from typing import NamedTuple
+
+DAY_MS = 86_400_000
+RETENTION_MS = 90 * DAY_MS
+ROOM_BYTES = 1 << 20
+RECORD_BYTES = 400  # The memory of a record without its target and details.
+
+
+class Record(NamedTuple):
+    """One thing that somebody did."""
+
+    number: int  # Counts from 1, without gaps.
+    wall_ms: int  # Its retention counts from here.
+    date_ms: int  # It stays as it is when the clocks are set.
+    action: str
+    by: str | None
+    target: str | None
+    details: str  # A JSON object, in ASCII.
+    is_done: bool  # False: it was requested, and the record does not say what came of it.
+
+    @property
+    def size(self) -> int:
+        """What the record takes of its room."""
+        return RECORD_BYTES + len(self.target or "") + len(self.details)
+
+
+class Room:
+    """The records of one action, by caller, the oldest first."""
+
+    def __init__(self) -> None:
+        self.by_caller: dict[str | None, deque[Record]] = {}
+        self.bytes_used = 0
+
+    def first_to_go(self) -> Record:
+        """The oldest record of the callers that have the most."""
+        return max(self.by_caller.values(), key=lambda own: (len(own), -own[0].number))[0]
+
+
+class Trail:
+    """All records that are kept."""
+
+    def __init__(self) -> None:
+        self.retention_ms = RETENTION_MS
+        self.newest_number = 0
+        self.dropped: dict[str, int] = {}  # By action: how many records went for lack of room.
+        self.by_number: OrderedDict[int, Record] = OrderedDict()
+        self.rooms: dict[str, Room] = {}
+        self.oldest: Record | None = None
+
+    def append(self, record: Record) -> None:
+        """Keep a record that is newer than all others, and make room for it."""
+        self.by_number[record.number] = record
+        self.oldest = self.oldest or record
+        room = self.rooms.setdefault(record.action, Room())
+        room.by_caller.setdefault(record.by, deque()).append(record)
+        room.bytes_used += record.size
+        while room.bytes_used > ROOM_BYTES:
+            self.remove(room.first_to_go())
+            self.dropped[record.action] = self.dropped.get(record.action, 0) + 1
+
+    def remove(self, record: Record) -> None:
+        """Remove a record, which must be its caller's oldest of that action."""
+        del self.by_number[record.number]
+        self.oldest = next(iter(self.by_number.values()), None)
+        room = self.rooms[record.action]
+        room.bytes_used -= record.size
+        room.by_caller[record.by].popleft()
+        if not room.by_caller[record.by]:
+            del room.by_caller[record.by]

@@ -1,0 +1,41 @@
+"""The client's methods for the audit trail."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator
+from typing import TypedDict, Unpack
+
+from quorate.gateway import types
+from quorate.gateway.client.calls import Calls, as_members, page_body
+from quorate.gateway.wire.timestamps import PointInTime
+
+
+class AuditFilters(TypedDict, total=False):
+    """Filters for the audit trail, all optional."""
+
+    action: str
+    by: str  # The name of a token.
+    target: str
+    after: PointInTime  # At this time or later.
+    before: PointInTime
+
+
+class Audit(Calls):
+    """Who did which manual or administrative thing, and when."""
+
+    async def audit_page(
+        self, *, limit: int = 50, cursor: str | None = None, **filters: Unpack[AuditFilters]
+    ) -> types.AuditPage:
+        """Return a page of records, newest first. Its `next` is the *cursor* for the next page."""
+        return await self.call("audit", page_body(limit, cursor, as_members(filters)))
+
+    async def audit(
+        self, **filters: Unpack[AuditFilters]
+    ) -> AsyncGenerator[types.AuditRecord, None]:
+        """Yield every record, newest first. Each page is requested when it is needed."""
+        async for record in self._all("audit", "records", as_members(filters)):
+            yield record
+
+    async def set_audit_retention(self, *, days: int) -> None:
+        """Keep records for this long. Older ones are deleted at once."""
+        await self.call("set_audit_retention", {"days": days})

@@ -1,0 +1,115 @@
+"""`/audit`: who did which manual or administrative thing, and when."""
+
+from __future__ import annotations
+
+import json
+
+from prometheus_client.core import Metric
+
+from quorate.cluster.state_machine.audit.part import ReadTrail
+from quorate.cluster.state_machine.audit.recording import SetAuditRetention
+from quorate.cluster.state_machine.audit.trail import DAY_MS, Record, Trail
+from quorate.cluster.state_machine.rule_versions import AUDIT_FROM
+from quorate.gateway import types
+from quorate.gateway.access.roles import ADMIN, READ
+from quorate.gateway.resources.searches import CREATED_AFTER
+from quorate.gateway.routing.calls import Call
+from quorate.gateway.routing.resource import (
+    ALL_QUEUES,
+    AUDITED_ACTIONS,
+    Feature,
+    Resource,
+    members_of,
+)
+from quorate.gateway.schema import metrics, queries
+from quorate.gateway.schema.outcomes import read_headers, succeeded
+from quorate.gateway.schema.responses import Reply
+from quorate.gateway.server.service import Service
+from quorate.gateway.validation import field_types
+from quorate.gateway.validation.fields import Field, Members, Shape
+from quorate.gateway.wire import timestamps
+from quorate.gateway.wire.retry_safety import RetrySafety
+
+resource = Resource("/audit", since=Feature("the audit trail", AUDIT_FROM))
+
+
+def _read_action(value: object) -> str:
+    """A misspelled action must not look as if nobody had done it."""
+    return field_types.one_of({name: name for name in sorted(AUDITED_ACTIONS)})(value)
+
+
+_check_text = field_types.text(characters_max=256)
+PAGING = queries.paging_by_number("a", limit=queries.LIST_LIMIT)
+ACTION = Field(
+    "action",
+    field_types.Check(_read_action, {"type": "string"}),
+    "Only this action, such as `purge_queue`.",
+)
+BY = Field("by", _check_text, "Only actions of the token with this name.")
+TARGET = Field("target", _check_text, "Only actions on this id or name.")
+AFTER = Field("after", CREATED_AFTER.check, "Only actions at this time or later.")
+BEFORE = Field("before", CREATED_AFTER.check, "Only actions before this time.")
+QUERY = queries.query_of(lambda members: members, ACTION, BY, TARGET, AFTER, BEFORE, *PAGING.fields)
+DAYS = Field("days", field_types.integer(7, 3_660), "How long records are kept.", is_required=True)
+
+
+@resource.get("", roles=READ, scope=ALL_QUEUES, query=QUERY, problems=["upgrade_pending"])
+async def get_audit(call: Call, query: Members) -> Reply[types.AuditPage]:
+    """List the records of the audit trail, newest first."""
+    await call.service.check_rules(AUDIT_FROM, resource.since.name)
+    page = PAGING.request_of(query)
+    wanted = ReadTrail(
+        page.limit,
+        page.cursor,
+        action=query.get(ACTION, None),
+        by=query.get(BY, None),
+        target=query.get(TARGET, None),
+        from_ms=query.get(AFTER, None),
+        before_ms=query.get(BEFORE, None),
+    )
+    answered = await call.service.read(wanted, page.reading)
+    found = answered.value
+    shown: types.AuditPage = {
+        "records": [_shown(record) for record in found.records],
+        "count": len(found.records),
+        "next": PAGING.written(found.next),
+        "retention_days": found.retention_ms // DAY_MS,
+        "dropped": dict(found.dropped),
+    }
+    return Reply(shown, headers=read_headers(answered, page.reading))
+
+
+@resource.route(
+    "PUT",
+    "/retention",
+    roles=ADMIN,
+    scope=ALL_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    is_audited=True,
+    body=members_of(Shape("AuditRetention", DAYS)),
+)
+async def set_audit_retention(call: Call, body: Members) -> Reply[types.Success]:
+    """Set how long the audit trail keeps its records. Older ones are deleted at once."""
+    return succeeded(await call.service.propose(SetAuditRetention(body[DAYS] * DAY_MS)))
+
+
+@resource.metrics
+def _metrics(service: Service) -> list[Metric]:
+    trail = service.replica.machine.state.of(Trail)
+    dropped = "Audit records that were removed early, for lack of room."
+    return [
+        metrics.gauge("audit_records", "Records in the audit trail.", len(trail.by_number)),
+        metrics.counters("audit_records_dropped", dropped, "operation", trail.dropped),
+    ]
+
+
+def _shown(record: Record) -> types.AuditRecord:
+    return {
+        "number": record.number,
+        "date": timestamps.written(record.date_ms),
+        "by": record.by,
+        "action": record.action,
+        "target": record.target,
+        "details": json.loads(record.details),
+        "outcome": "done" if record.is_done else "requested",
+    }

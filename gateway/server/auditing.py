@@ -1,0 +1,101 @@
+"""What the audit trail says about the request that is being answered.
+
+It must keep no content of tasks and nothing that was searched for, because erasing a tenant leaves
+the trail as it is. So it keeps the values of the listed fields only, and the names of the others.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import Any, NamedTuple, TypeVar
+
+from quorate.cluster.state_machine.audit.recording import Audited, AuditedSubmission, Subject
+from quorate.cluster.state_machine.commands import Command, innermost
+from quorate.cluster.state_machine.handlers import COMMANDS
+from quorate.cluster.state_machine.registry import SUBMISSION
+from quorate.cluster.state_machine.rule_versions import AUDIT_FROM
+from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
+from quorate.gateway.access.permits import current_caller
+
+R = TypeVar("R")
+
+NOT_KEPT = "(not kept)"
+VALUE_CHARACTERS_MAX = 1_000  # As JSON. A longer value is not kept.
+KEPT_FIELDS = frozenset({
+    # Actions on tasks, and their filters.
+    "force", "signals", "all", "status", "queue", "type", "worker", "code_version", "schedule",
+    "tenant", "origin", "parent", "needs_limit", "damaged",
+    "created_after", "created_before", "finished_after", "finished_before",
+    # Queues and limits.
+    "max_concurrency", "rate", "max_length", "weight", "tenant_concurrency", "tenant_rate",
+    "tenant_weights", "concurrency", "per", "only_if_missing", "owners",
+    # Schedules, and the options of their tasks and of types.
+    "cron", "every", "timezone", "overlap", "catch_up", "jitter", "starts_at", "ends_at",
+    "priority", "max_attempts", "backoff", "timeout", "ttl", "retention", "requires", "limits",
+    "notify",
+    # The cluster.
+    "raft", "to", "reason", "days",
+})  # fmt: skip
+_OF_THE_REQUEST = ("id", "dry_run", "wait")  # These say nothing about the action.
+_TARGETS = ("id", "to", "type", "queue")  # The first is the target if the path has none.
+
+
+class Action(NamedTuple):
+    """A valid request to an audited route."""
+
+    name: str
+    path_parameter: str | None
+    fields: Mapping[str, Any]  # Those of the query or the body, as they were sent.
+
+
+_current: ContextVar[Action | None] = ContextVar("action", default=None)
+current_action = _current.get
+
+
+@contextmanager
+def performing(action: Action) -> Iterator[None]:
+    """Record the commands of this context as *action*."""
+    token = _current.set(action)
+    try:
+        yield
+    finally:
+        _current.reset(token)
+
+
+def audited(command: Command[R], *, rules: int) -> Command[R]:
+    """Add the record of the current action to *command*, unless it is a worker's own."""
+    action, caller, inner = current_action(), current_caller(), innermost(command)
+    declared = COMMANDS[type(inner)]
+    if action is None or rules < AUDIT_FROM or not declared.is_signed:
+        return command
+    wrapper = AuditedSubmission if declared.traffic is SUBMISSION else Audited
+    by = None if caller is None else caller.name
+    return wrapper(command, action.name, by, _subjects(action, inner))
+
+
+def _subjects(action: Action, command: Command[Any]) -> tuple[Subject, ...]:
+    fields = action.fields
+    if isinstance(command, SetTypeOptions):
+        options = fields.get("options") or {}
+        types = dict.fromkeys([*command.types, *options])
+        return tuple((each, _json(_kept(options.get(each, {})))) for each in types)
+    target = next(filter(None, [action.path_parameter, *map(fields.get, _TARGETS)]), None)
+    return ((target, _json(_kept(fields))),)
+
+
+def _kept(fields: Mapping[str, Any]) -> dict[str, object]:
+    kept: dict[str, object] = {}
+    for name, value in fields.items():
+        if name == "task":
+            kept[name] = _kept(value)
+        elif value not in (None, []) and name not in _OF_THE_REQUEST:
+            is_kept = name in KEPT_FIELDS and len(_json(value)) <= VALUE_CHARACTERS_MAX
+            kept[name] = value if is_kept else NOT_KEPT
+    return kept
+
+
+def _json(value: object) -> str:
+    return json.dumps(value, separators=(",", ":"))

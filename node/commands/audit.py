@@ -1,0 +1,86 @@
+"""`quorate audit`: who did which manual or administrative thing, and when."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from quorate.gateway import types
+from quorate.gateway.client.calls import PAGE_LIMIT
+from quorate.gateway.client.client import Client
+from quorate.node.commands.calls import hand_down, with_client
+from quorate.node.commands.options import client_options
+from quorate.node.commands.output import Row, as_json, print_table
+from quorate.node.terminal import echo
+
+COLUMNS = ("date", "by", "action", "target", "details")
+
+
+@click.group(invoke_without_command=True)
+@click.option("--action", help="Only this action, such as purge_queue.")
+@click.option("--by", metavar="NAME", help="Only actions of the token with this name.")
+@click.option("--target", metavar="ID|NAME", help="Only actions on this task, queue or other item.")
+@click.option("--after", metavar="DATE", help="Only actions at this time or later.")
+@click.option("--before", metavar="DATE", help="Only actions before this time.")
+@click.option(
+    "--limit", type=click.IntRange(1), default=50, show_default=True, help="The most to list."
+)
+@click.option("--all", "wants_all", is_flag=True, help="List all records that match.")
+@client_options
+@click.pass_context
+def audit(
+    context: click.Context,
+    /,
+    *,
+    limit: int,
+    wants_all: bool,
+    url: str,
+    patience: float,
+    wants_json: bool,
+    **filters: Any,
+) -> int:
+    """List who did which manual or administrative thing, newest first."""
+    if hand_down(context, url=url, patience=patience, wants_json=wants_json):
+        return 0
+    given = {name: value for name, value in filters.items() if value is not None}
+
+    async def work(client: Client) -> int:
+        records: list[types.AuditRecord] = []
+        cursor = None
+        while wanted := PAGE_LIMIT if wants_all else limit - len(records):
+            page = await client.audit_page(limit=wanted, cursor=cursor, **given)
+            records += page["records"]
+            if (cursor := page["next"]) is None:
+                break
+        print_table(records if wants_json else map(_row, records), COLUMNS, wants_json=wants_json)
+        if cursor is not None:
+            echo("quorate: there are older records; --all lists them", err=True)
+        for action, count in page["dropped"].items():
+            if filters["action"] in (None, action):
+                echo(f"quorate: records of {action} dropped for lack of room: {count:,}", err=True)
+        return 0
+
+    return with_client(url, patience, work)
+
+
+@audit.command()
+@click.option("--days", type=int, help="Keep records this long. Older ones are deleted at once.")
+@client_options
+def retention(*, days: int | None, url: str, patience: float, wants_json: bool) -> int:
+    """Show or set how long records are kept."""
+
+    async def work(client: Client) -> int:
+        if days is not None:
+            await client.set_audit_retention(days=days)
+        kept = (await client.audit_page(limit=1))["retention_days"]
+        echo(as_json({"days": kept}) if wants_json else f"records are kept for {kept} days")
+        return 0
+
+    return with_client(url, patience, work)
+
+
+def _row(record: types.AuditRecord) -> Row:
+    action = record["action"] + ("" if record["outcome"] == "done" else " (requested)")
+    details = " ".join(f"{name}={as_json(value)}" for name, value in record["details"].items())
+    return {**record, "action": action, "details": details}
