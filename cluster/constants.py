@@ -36,6 +36,6 @@ EVENT_KINDS: Final = (
     "cluster_changed", "output",
     "blocked", "step", "restarted", "scheduled", "warning", "woken",
     "maintenance_began", "maintenance_ended", "type_refused", "type_accepted",
-    "notification_refused", "operation_cancelled",
+    "notification_refused", "operation_cancelled", "tenant_erased",
     *KEY_EVENT_KINDS,
 )  # fmt: skip

@@ -479,6 +479,11 @@ class Replica:
         """This part of `status` is quick to get. `leader_listeners` are called when it changes."""
         return self._engine.term, self._engine.leader
 
+    @property
+    def erased_before(self) -> int:
+        """This node's files have nothing of the tenants that were erased before this entry."""
+        return self._snapshots.eraser.erased_before
+
     def usage(self) -> Usage:
         """Return how much memory and disk space this node uses."""
         return usage(

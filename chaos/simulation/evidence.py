@@ -20,6 +20,7 @@ from quorate.chaos.simulation.history import Attempt, History, Outcome, RequestK
 from quorate.chaos.simulation.hosts.cluster import Cluster
 from quorate.chaos.simulation.invariants.workflows import Change
 from quorate.cluster.state_machine.commands import Command, Refused
+from quorate.cluster.state_machine.erasing.erasures import EraseTenant
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.new_task import NewTask
@@ -171,6 +172,8 @@ def _purged(attempts: Sequence[Attempt], events: Sequence[Event]) -> set[str | N
         for each in attempts
         if isinstance(each.asked, ActOnTasks) and each.asked.action is OperationKind.DELETE
     }
+    # A customer's queue has the name of its erasure.
+    queues |= {each.asked.operation_id for each in attempts if isinstance(each.asked, EraseTenant)}
     named = {each.asked.task_id for each in attempts if isinstance(each.asked, DeleteTask)}
     removals = [event for event in events if event.kind == "removed"]
     return {each.task_id for each in removals if each.queue in queues or each.task_id in named}

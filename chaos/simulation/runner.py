@@ -25,6 +25,7 @@ from quorate.chaos.simulation.bugs.catalogue import plant
 from quorate.chaos.simulation.clients.archivist import Archivist
 from quorate.chaos.simulation.clients.attempt_worker import AttemptWorker
 from quorate.chaos.simulation.clients.clients import Client, Reader, Submitter
+from quorate.chaos.simulation.clients.customer import Customer
 from quorate.chaos.simulation.clients.deployer import Deployer
 from quorate.chaos.simulation.clients.historian import Historian
 from quorate.chaos.simulation.clients.idle_fleet import IdleFleet
@@ -269,12 +270,14 @@ class Simulation:
                 self.cluster.retire(node)
 
     def _finish_maintenance(self) -> None:
-        """Wait until the operators have lifted all that they have stopped."""
-        maintainers = [each for each in self.clients if isinstance(each, Maintainer)]
+        """Wait until operators have lifted what they have stopped, and erasures are over."""
+        maintainers = [each for each in self.clients if isinstance(each, Maintainer | Customer)]
         deadline = self.world.now + CHANGE_SECONDS
         while not (all(each.is_done for each in maintainers) or self.world.is_halted):
             if self.world.now >= deadline:
-                self.judge.broken("maintenance can be ended once faults are healed", "it lasts")
+                self.judge.broken(
+                    "maintenance and erasures end once faults are healed", "one lasts"
+                )
             self._run_until(self.world.now + 0.2)
 
     def _converge(self) -> None:
@@ -354,6 +357,7 @@ class Simulation:
             (LimitAdmin, plan.limiters),
             (Deployer, plan.deployers),
             (Maintainer, plan.maintainers),
+            (Customer, plan.customers),
             (Broadcaster, plan.broadcasters),
             (Emitter, plan.emitters),
             (Follower, plan.followers),
@@ -386,13 +390,13 @@ class Simulation:
         client.has_long_errors = plan.maximizers > 0
         if kind is IdleFleet:
             client.lease_seconds = plan.lease_seconds
-        if kind in (Broadcaster, IdleFleet):
+        if kind in (Broadcaster, IdleFleet, Customer):
             client.on_broken = self.judge.broken
         if kind is Archivist:
             client.on_backup = self.cluster.bodies.backed_up
-        if kind is Maintainer:
+        if kind in (Maintainer, Customer):
             client.until_seconds = plan.seconds
-        if kind is Historian:
+        if kind in (Historian, Customer):
             client.ledger = self.judge.ledger
         if issubclass(kind, Submitter):
             client.burst, client.payload_bytes = plan.burst, plan.payload_bytes

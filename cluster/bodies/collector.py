@@ -65,6 +65,12 @@ class Collector:
             self._is_running = True
             self._run(self._work())
 
+    async def erase(self) -> bool:
+        """Delete all dead bodies. Return whether none is left, and no older snapshot either."""
+        self._erasures_due += 1
+        await self._repair()
+        return not self._erasures_due and not self._packs.damaged
+
     async def _repair(self) -> None:
         """Wait for a round that knows all the damage that has been found until now."""
         next_round = self._next_round

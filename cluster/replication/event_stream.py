@@ -22,9 +22,11 @@ from quorate.cluster.state_machine.event_queries import (
     EventsAfter,
     EventsGone,
     GetEventSpan,
+    as_kept,
 )
 from quorate.cluster.state_machine.events import Event, Position
 from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.operations.records import Operations
 
 
 class From(Enum):
@@ -80,8 +82,10 @@ class Watch:
         self._next = history.first - 1
         self._arrived = asyncio.Event()
         self.is_closed = False
+        self._opened_at = history.newest
         found = history.find(after)
-        if found is None:
+        # Only the state's own events have lost what an erasure has removed.
+        if found is None or after.index < machine.state.of(Operations).erase_before - 1:
             self._catch_up()
         else:
             self._next = found
@@ -143,6 +147,8 @@ class Watch:
                 continue
             events = self._history[self._next]
             self._next += 1
+            if events[0].position <= self._opened_at:
+                events = tuple([as_kept(self._machine.state, event) for event in events])
             self._extend(events)
         return bool(self._events)
 

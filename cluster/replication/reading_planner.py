@@ -14,6 +14,7 @@ from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS
 from quorate.cluster.state_machine.archiving import lost_blocks, removals, repairs
 from quorate.cluster.state_machine.archiving.awaited import PlanAwaited
 from quorate.cluster.state_machine.commands import Command
+from quorate.cluster.state_machine.erasing import erasures
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.operations import archived_tasks, text_matches
 from quorate.cluster.state_machine.payloads import Stored
@@ -49,6 +50,12 @@ def all_work(
             Duty.ARCHIVE_ACTIONS,
             archived_tasks.waiting,
             lambda: lost_blocks.PlanOperation(lost, is_paused),
+        ),
+        ReadingWork(
+            "finishing an erasure",
+            Duty.ARCHIVE_ACTIONS,
+            erasures.ready,
+            lambda: erasures.PlanErasure(is_paused),
         ),
         ReadingWork(
             "removing archived tasks",

@@ -38,6 +38,7 @@ from quorate.cluster.snapshots.sender import SnapshotSender
 from quorate.cluster.snapshots.turns import IDLE, WAITING, WRITING, SnapshotTurns
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.memory.disk_quota import stored_bytes
+from quorate.cluster.state_machine.operations.records import Operations
 from quorate.cluster.state_machine.rule_versions import STORED_FROM
 
 logger = logging.getLogger(__name__)
@@ -131,10 +132,11 @@ class Snapshots:
             on_damage=self.scrubber.found,
             run=self.run,
         )
-        self._eraser = Eraser(
+        self.eraser = Eraser(
             self._engine,
             seconds=settings.erase_seconds,
             new_segment=self.scrubber.new_segment,
+            erase_bodies=self.collector.erase,
             run=self.run,
         )
         self._sender = SnapshotSender(driver=driver, kept=self.kept, run=self.run)
@@ -167,7 +169,7 @@ class Snapshots:
             return
         self.scrubber.look()
         if self._machine.version >= STORED_FROM:
-            self._eraser.look()
+            self.eraser.look(self._machine.state.of(Operations).erase_before)
         if not self._has_compared and self._engine.leader is not None:
             self._has_compared = True  # The node has joined its peers, from which it can fetch.
             self.collect()
@@ -183,7 +185,7 @@ class Snapshots:
                 self._pace.hurry()
         elif growth > OVERDUE_GROWTH:
             self.take()
-        elif growth > 1 or self._eraser.wants_snapshot:
+        elif growth > 1 or self.eraser.wants_snapshot:
             self._turns.report(WAITING)
             if self._turns.has_turn:
                 self._start()
@@ -266,8 +268,8 @@ class Snapshots:
             return
         place = self._place()
         index = place.log_index
-        erases, self._eraser.wants_snapshot = self._eraser.wants_snapshot, False
-        erased_index = self._eraser.keep_from
+        erases, self.eraser.wants_snapshot = self.eraser.wants_snapshot, False
+        keep_from = self.eraser.keep_from
         # An unwatched follower may lack entries that this snapshot is about to replace.
         self._engine.replicate_soon()
         self._driver.wake()
@@ -288,7 +290,7 @@ class Snapshots:
         reach("snapshot.taken")
         await self._cut(self._first_to_keep(index))
         if erases:
-            self._eraser.erased_index = min(erased_index, self._log.first_index)
+            self.eraser.snapshot_taken(keep_from)
             self.collect(erases=True)
 
     def _place(self) -> SnapshotPoint:
@@ -384,7 +386,7 @@ class Snapshots:
         tail = self._log.tail_of(
             index, bytes_max=settings.tail_bytes, entries_max=settings.tail_entries
         )
-        tail = max(tail, min(index, self._eraser.keep_from))
+        tail = max(tail, min(index, self.eraser.keep_from))
         needed = self._engine.start_for_followers(tail, oldest=self._log.first_index)
         if needed == tail:
             return tail

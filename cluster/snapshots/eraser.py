@@ -2,6 +2,8 @@
 
 In each round, the node begins a new log segment, takes a snapshot, deletes all dead bodies, and
 deletes the log from before the previous round. So a deleted task is gone after two rounds.
+
+After the erasure of a tenant, a round begins at once, and keeps none of the earlier log.
 """
 
 from __future__ import annotations
@@ -13,35 +15,69 @@ from quorate.cluster.bodies.peers import Run
 from quorate.cluster.raft.engine import Engine
 
 ROUNDS = 3  # Within the promised time. The third is the margin for the work itself.
+RETRY_SECONDS = 30.0  # Until an erasure asks again for a snapshot that has not cut the log.
+PAUSE_SECONDS = 2.0  # Until it looks again at packs that a reader of an older snapshot has needed.
 
 
 class Eraser:
     """Asks for a snapshot at intervals, unless nothing has happened since everything was erased."""
 
     def __init__(
-        self, engine: Engine, *, seconds: float, new_segment: Callable[[], Awaitable[int]], run: Run
+        self,
+        engine: Engine,
+        *,
+        seconds: float,
+        new_segment: Callable[[], Awaitable[int]],
+        erase_bodies: Callable[[], Awaitable[bool]],
+        run: Run,
     ) -> None:
         self._engine = engine
         self._round_seconds = seconds / ROUNDS
         self._new_segment = new_segment
+        self._erase_bodies = erase_bodies
         self._run = run
         self._loop = asyncio.get_running_loop()
         self._next_at = self._loop.time() + self._round_seconds
         self._task: asyncio.Task[None] | None = None
         self._segment_index = 0  # The entry with which the last round's segment began.
         self.keep_from = 0  # The log before this entry must go.
-        self.erased_index = 0  # The log before this entry has gone.
+        self._erased_index = 0  # The log before this entry has gone.
+        self._cut_index = 0  # The segments before this entry have gone.
+        self._retry_at = 0.0
+        self.erased_before = 0  # The newest `erase_before` that is done. A restart repeats it.
         self.wants_snapshot = False
 
-    def look(self) -> None:
-        """Begin a round if one is due. Called often."""
-        if self._loop.time() >= self._next_at and (self._task is None or self._task.done()):
-            self._next_at = self._loop.time() + self._round_seconds
-            if self.erased_index < self._engine.applied_index:
-                self._task = self._run(self._begin_round())
+    def look(self, erase_before: int) -> None:
+        """Begin a round if one is due. Called often, with `Operations.erase_before`."""
+        now = self._loop.time()
+        if self._task is not None and not self._task.done():
+            return
+        if now >= self._next_at:
+            self._next_at = now + self._round_seconds
+            if self._erased_index < self._engine.applied_index:
+                self._task = self._run(self._begin_round(keeps_last=True))
+        elif self.erased_before < erase_before <= self._engine.applied_index:
+            if self._cut_index >= erase_before:
+                self._task = self._run(self._finish(erase_before))
+            elif self.keep_from < erase_before or now >= self._retry_at:
+                self._task = self._run(self._begin_round(keeps_last=False))
 
-    async def _begin_round(self) -> None:
+    def snapshot_taken(self, keep_from: int) -> None:
+        """Note that a round's snapshot is durable, and that the log was cut as far as possible."""
+        self._erased_index = min(keep_from, self._engine.log.first_index)
+        if self._erased_index == keep_from:  # Otherwise a follower has needed the older segments.
+            self._cut_index = keep_from
+
+    async def _begin_round(self, *, keeps_last: bool) -> None:
         index = await self._new_segment()
         # The first round keeps nothing, because a restart may have interrupted earlier rounds.
-        self.keep_from, self._segment_index = self._segment_index or index, index
+        self.keep_from = self._segment_index if keeps_last and self._segment_index else index
+        self._segment_index, self._retry_at = index, self._loop.time() + RETRY_SECONDS
         self.wants_snapshot = True
+
+    async def _finish(self, erase_before: int) -> None:
+        # The first collection can miss a pack that is being written.
+        if await self._erase_bodies() and await self._erase_bodies():
+            self.erased_before = erase_before
+        else:
+            await asyncio.sleep(PAUSE_SECONDS)

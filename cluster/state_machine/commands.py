@@ -57,6 +57,7 @@ class Refusal(StrEnum):
     UPLOAD_CONFLICT = "upload_conflict"  # A chunk is out of order, or differs from the stored one.
     FORBIDDEN = "forbidden"  # The submitter may not see the queue of the task's type.
     IN_MAINTENANCE = "in_maintenance"  # The cluster takes no new work in maintenance mode.
+    TENANT_ERASING = "tenant_erasing"  # An operation is erasing the tenant of a new task.
     TYPE_REFUSED = "type_refused"  # An operator has refused new tasks of this type.
     TYPES_FULL = "types_full"  # Too many types are refused.
     OPERATION_UNKNOWN = "operation_unknown"

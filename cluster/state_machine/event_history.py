@@ -27,6 +27,7 @@ EVENTS_MAX = 10_000
 BYTES_MAX = 4 * 1024 * 1024
 EVENT_BYTES: Final = 300  # The memory that one event takes, excluding its error message.
 
+ERASED: Final = "(erased)"  # It takes the place of a text.
 START: Final = Position(0, 0)  # The position before all events: the log starts at index 1.
 
 _position = itemgetter(0, 1)
@@ -35,10 +36,12 @@ _position = itemgetter(0, 1)
 class Ring:
     """The newest events, in order."""
 
-    __slots__ = ("_events", "bytes_used", "dropped")
+    __slots__ = ("_events", "_first", "_texts", "bytes_used", "dropped")
 
     def __init__(self) -> None:
         self._events: deque[Event] = deque()
+        self._first = 0  # The number of the oldest event. These numbers differ between nodes.
+        self._texts: dict[str | None, list[int]] = {}  # The events with a text, by their task.
         self.bytes_used = 0
         self.dropped = START  # The position of the event that was dropped last.
 
@@ -67,28 +70,65 @@ class Ring:
         events = islice(self._events, start, None)
         return takewhile(lambda event: event.index == index, events)
 
-    def extend(self, events: list[Event]) -> None:
-        """Add the events of a log entry. If a limit is then exceeded, drop the oldest events."""
+    def at(self, position: Position) -> Event:
+        """The event at a position after `dropped`."""
+        return self._events[bisect_right(self._events, position, key=_position) - 1]
+
+    def extend(self, events: list[Event], *, erases: bool = False) -> None:
+        """Add the events of a log entry. If a limit is then exceeded, drop the oldest events.
+
+        With *erases*, the event `removed` erases the texts in its task's earlier events.
+        """
+        texts, start = self._texts, self._first + len(self._events)
         self._events.extend(events)
-        self.bytes_used += _bytes_of_all(events)
+        self.bytes_used += EVENT_BYTES * len(events)
+        for number, event in enumerate(events, start):
+            if texts and erases and event.kind == "removed":
+                self._erase(texts.pop(event.task_id, []))
+            error = event.error
+            if error is not None:
+                self.bytes_used += _error_bytes(error)
+                if has_text_of_task(event):
+                    texts.setdefault(event.task_id, []).append(number)
         excess = len(self._events) - EVENTS_MAX
         if excess > 0:
             self._drop(excess)
         while self.bytes_used > BYTES_MAX:
             self._drop(1)
 
+    def rewritten(self, change: Callable[[Event], Event]) -> Ring:
+        """A copy in which *change* has replaced each event."""
+        ring = Ring()
+        ring.dropped = self.dropped
+        ring.extend([change(event) for event in self._events], erases=True)
+        return ring
+
+    def _erase(self, numbers: list[int]) -> None:
+        for number in numbers:
+            event = self._events[number - self._first]
+            erased = self._events[number - self._first] = event._replace(error=ERASED)
+            self.bytes_used += bytes_of(erased) - bytes_of(event)
+
     def _drop(self, count: int) -> None:
         popleft = self._events.popleft
         gone = [popleft() for _ in range(count)]
-        self.bytes_used -= _bytes_of_all(gone)
+        self._first += count
+        self.bytes_used -= EVENT_BYTES * count
+        for event in gone:
+            error = event.error
+            if error is not None:
+                self.bytes_used -= _error_bytes(error)
+                if has_text_of_task(event):
+                    del self._texts[event.task_id][0]
+                    if not self._texts[event.task_id]:
+                        del self._texts[event.task_id]
         self.dropped = gone[-1].position
 
 
-def _bytes_of_all(events: list[Event]) -> int:
-    size = 0
-    for event in events:
-        size += bytes_of(event)
-    return size
+def has_text_of_task(event: Event) -> bool:
+    """Whether *event* has a text that goes with its task, such as an error or a step's name."""
+    is_of_task = event.task_id is not None and event.kind != "removed"
+    return is_of_task and event.error is not None and event.error != ERASED
 
 
 def bytes_of(event: Event) -> int:

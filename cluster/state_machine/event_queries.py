@@ -7,8 +7,10 @@ from typing import NamedTuple
 
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.events import Event, Position
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.registry import answers
+from quorate.cluster.state_machine.rule_versions import ERASING_FROM
 from quorate.cluster.state_machine.scope import (
     Hides,
     all_queues,
@@ -64,3 +66,17 @@ def events_after(state: State, query: EventsAfter) -> Events | EventsGone:
     if query.position < state.ring.dropped:
         return EventsGone(state.ring.dropped)
     return Events(state.ring.after(query.position, query.limit))
+
+
+def as_kept(state: State, event: Event) -> Event:
+    """A node's own copy of an earlier event, without the text of a task that has gone since.
+
+    If the state no longer has the event, an archived task counts as gone.
+    """
+    if state.machine_version < ERASING_FROM or not event_history.has_text_of_task(event):
+        return event
+    if event.position > state.ring.dropped:
+        return state.ring.at(event.position)
+    task = state.task(DEFAULT_NAMESPACE, event.task_id or "")
+    is_kept = task is not None and task.created.index <= event.index
+    return event if is_kept else event._replace(error=event_history.ERASED)

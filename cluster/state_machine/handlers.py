@@ -11,6 +11,7 @@ import quorate.cluster.state_machine.audit.part
 import quorate.cluster.state_machine.audit.recording
 import quorate.cluster.state_machine.calendar
 import quorate.cluster.state_machine.disk.part
+import quorate.cluster.state_machine.erasing.erasures
 import quorate.cluster.state_machine.event_queries
 import quorate.cluster.state_machine.flow_control.changes
 import quorate.cluster.state_machine.flow_control.pauses

@@ -38,7 +38,7 @@ from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.sizes import UNBOUNDED_BYTES
 from quorate.cluster.state_machine.records.tasks import EntryStamp
-from quorate.cluster.state_machine.rule_versions import ONE_ORDER_FROM, TERMS_FROM
+from quorate.cluster.state_machine.rule_versions import ERASING_FROM, ONE_ORDER_FROM, TERMS_FROM
 from quorate.cluster.state_machine.scheduling import scheduler
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.statistics import sampling
@@ -194,7 +194,7 @@ class StateMachine:
         timers.run_timers(state)
         if state.groups.reporting:
             scheduler.lease_ahead(state)
-        state.ring.extend(state.events)
+        state.ring.extend(state.events, erases=state.machine_version >= ERASING_FROM)
         return Applied(tuple(replies), tuple(state.events))
 
     def _apply_commands(self, commands: Sequence[Command[Any]]) -> list[Any]:

@@ -245,6 +245,8 @@ class Extras(NamedTuple):
     step: str | None = None
     depends_on: tuple[str, ...] = ()
     runs_anyway: bool = False  # Whether the task runs even if a dependency does not complete.
+    # Only the state machine sets this, for a derived task without a tenant: see `origins.py`.
+    origin_tenant: str | None = None
 
     @classmethod
     def of_plain(cls, values: tuple[Any, ...]) -> Extras:
@@ -264,6 +266,7 @@ NO_EXTRAS = Extras()
 _UNIQUE: Final = Extras._fields.index("unique")
 _TRACEPARENT: Final = Extras._fields.index("traceparent")
 _PARENT: Final = Extras._fields.index("parent")
+_ORIGIN_TENANT: Final = Extras._fields.index("origin_tenant")
 _EXTRAS_FIELDS: Final[int] = 3  # The number of leading `Extras` fields that every release can read.
 EXTRAS_FIELDS_V3: Final[int] = 5  # The number of those that state machine version 3 has.
 # A repeated submission may have another origin, but must be equal in all fields after it.
@@ -281,6 +284,16 @@ def values_of_extras(extras: Extras | None) -> tuple[Any, ...] | None:
     if extras[EXTRAS_FIELDS_V3:] == NO_NEWER_EXTRAS:
         return extras[:EXTRAS_FIELDS_V3]
     return without_defaults(extras, NO_EXTRAS, keep=EXTRAS_FIELDS_V3)
+
+
+def with_origin_tenant(extras: Extras, tenant: str | None) -> Extras:
+    """*extras* with another `origin_tenant`."""
+    if extras.origin_tenant == tenant:
+        return extras
+    values: list[Any] = list(extras)
+    values[_ORIGIN_TENANT] = tenant
+    changed: Extras = _new(Extras, values)
+    return changed
 
 
 def as_child(extras: Extras, parent: str, step: str, traceparent: str | None) -> Extras:

@@ -83,6 +83,10 @@ DAMAGED_FROM: Final = 5
 AUDIT_FROM: Final = 5
 # A retry from a step can discard the signals that arrived after it (`later_signals.py`).
 DISCARDED_SIGNALS_FROM: Final = 5
+# An operation erases a tenant (`erasing/`). A derived task records the tenant from which it comes
+# (`tasks/origins.py`), and the events of a removed task lose their texts (`event_history.py`).
+# Deletions count the tasks that they skip, and a finished operation keeps no filter.
+ERASING_FROM: Final = 5
 # An operator can hold the cluster in maintenance mode, refuse a task type (`maintenance/`), and
 # cancel an operation (`bulk_operations.cancel`).
 MAINTENANCE_FROM: Final = 5

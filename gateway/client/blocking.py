@@ -300,6 +300,8 @@ class BlockingClient(BlockingSchedules):
     maintenance = blocking(Client.maintenance)
     begin_maintenance = blocking(Client.begin_maintenance)
     end_maintenance = blocking(Client.end_maintenance)
+    erase_tenant = blocking(Client.erase_tenant)
+    erasure = blocking(Client.erasure)
     refuse_type = blocking(Client.refuse_type)
     accept_type = blocking(Client.accept_type)
     set_queue = blocking(Client.set_queue)

@@ -493,3 +493,13 @@ class Queues(Calls):
     async def cancel_operation(self, operation_id: str) -> types.Operation:
         """Stop an operation, and return it. The tasks that it has changed stay changed."""
         return await self.call("cancel_operation", {"id": operation_id})
+
+    async def erase_tenant(self, tenant: str) -> str:
+        """Start to end and delete all that a tenant has. Returns the id for `erasure`."""
+        return str(
+            (await self.call("erase_tenant", {"tenant": tenant, "id": new_id()}))["operation"]
+        )
+
+    async def erasure(self, operation_id: str) -> types.Erasure:
+        """Return an erasure's progress. Its `stage` is "finished" once every node has erased."""
+        return await self.call("erasure", {"id": operation_id})

@@ -13,7 +13,7 @@ READS = frozenset({
     "limit", "limits", "livez", "nodes", "operation", "queue", "queues", "readyz", "schedule",
     "schedules", "task", "task_events", "task_logs", "task_output", "task_path", "tasks",
     "steps", "watch_task", "worker", "workers", "buckets", "key", "keys", "read_keys", "subscribe",
-    "later_signals", "maintenance", "operations", "waits", "audit",
+    "later_signals", "maintenance", "operations", "waits", "audit", "erasure",
     "task_chunk", "statistics", "type_statistics", "tenant_statistics", "queue_statistics",
 })  # fmt: skip
 _ALWAYS = READS | {
@@ -27,7 +27,7 @@ _ALWAYS = READS | {
 }  # fmt: skip
 _IF_NAMED = (
     "cancel_tasks", "delete_tasks", "register", "retry_tasks", "run_schedule", "signal", "submit",
-    "clear_bucket", "delete_key", "put_key", "wake_tasks",
+    "clear_bucket", "delete_key", "put_key", "wake_tasks", "erase_tenant",
 )  # fmt: skip
 _RETRY_SAFETY = {
     **dict.fromkeys(_ALWAYS, RetrySafety.ALWAYS),

@@ -90,9 +90,14 @@ async def get_cluster(call: Call) -> Reply[types.Cluster]:
 @resource.get("/cluster/nodes", roles=MONITOR, scope=OWN_QUEUES)
 async def list_nodes(call: Call) -> Reply[types.Nodes]:
     """Get each node's own view of the cluster."""
-    replica, own_view = call.service.replica, _own_view(call.service)
+    return Reply({"nodes": await all_nodes(call.service)})
+
+
+async def all_nodes(service: Service) -> list[types.Node]:
+    """Ask each node for its view."""
+    replica, own_view = service.replica, _own_view(service)
     shown: dict[str, types.Node] = {}
-    for id_, url, answer, error in await call.service.member_views.ask():
+    for id_, url, answer, error in await service.member_views.ask():
         view = cast("types.Cluster | None", answer)
         if view is not None and (trouble := view.get("trouble")):
             view = {**view, "trouble": as_allowed(trouble)}
@@ -100,7 +105,7 @@ async def list_nodes(call: Call) -> Reply[types.Nodes]:
     for member in replica.status().members:
         if (id_ := member.id) == replica.node_id:
             shown[id_] = {"id": id_, "url": url_of(member), "cluster": own_view, "error": None}
-    return Reply({"nodes": [shown[id_] for id_ in sorted(shown)]})
+    return [shown[id_] for id_ in sorted(shown)]
 
 
 @resource.get("/cluster/history", roles=MONITOR, scope=ALL_QUEUES)
@@ -154,6 +159,7 @@ def _own_view(service: Service) -> types.Cluster:
         "trouble": shown_trouble(status.trouble),
         "heals": status.heals,
         "evidence_files": usage.evidence_files,
+        "erased_before": service.replica.erased_before,
         "sync_seconds": service.recorder.recent_syncs().percentile(0.99),
         "uptime_seconds": round(status.uptime_seconds, 3),
     }

@@ -93,6 +93,8 @@ def _shown(view: OperationView) -> types.Operation:
         shown["cut_short"] = True
     if view.is_cancelled:
         shown["cancelled"] = True
+    if view.skipped:
+        shown["skipped"] = view.skipped
     if view.is_held:
         shown["held"] = True
     if view.by is not None:

@@ -377,6 +377,7 @@ async def resume_schedule(call: Call, name: str) -> Reply[types.Schedule]:
         "queue_full",
         "in_maintenance",
         "type_refused",
+        "tenant_erasing",
     ],
     response_headers=LOCATION,
 )

@@ -166,7 +166,7 @@ ERROR = Field(
 )
 _DATES = (CREATED_AFTER, CREATED_BEFORE, FINISHED_AFTER, FINISHED_BEFORE)
 SCHEDULE = Field("schedule", check_name, "Only tasks that this schedule submitted.")
-TENANT = Field("tenant", check_tenant, "Only tasks of this tenant.")
+TENANT = Field("tenant", check_tenant, "Only tasks of this tenant, and those derived from them.")
 KEY = Field("key", OPTIONS["key"].check, "Only tasks with this key.")
 ORIGIN = Field("origin", field_types.uuid, "Only tasks that the handler of this task submitted.")
 PARENT = Field("parent", field_types.uuid, "Only the children of this task.")

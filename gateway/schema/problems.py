@@ -85,6 +85,7 @@ PROBLEM_TYPES: Mapping[str, ProblemType] = {
     "expectation_failed": ProblemType(417, "The Expect header is not supported"),
     "invalid": ProblemType(422, "Invalid fields in the request"),
     # An outbox would give up a row after a 409, and a client would retry a 503.
+    "tenant_erasing": ProblemType(409, "The task's tenant is being erased"),
     "type_refused": ProblemType(423, "An operator has refused tasks of this type"),
     "upgrade_required": ProblemType(426, "This path accepts only WebSocket connections"),
     "cluster_full": ProblemType(429, "The memory or disk quota is used up"),

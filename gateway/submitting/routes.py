@@ -56,6 +56,7 @@ _SUBMISSION_PROBLEMS = (
     "cluster_full",
     "in_maintenance",
     "type_refused",
+    "tenant_erasing",
     "idempotency_full",
     "queue_full",
     "upload_unknown",

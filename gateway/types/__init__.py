@@ -41,6 +41,8 @@ from quorate.gateway.types.events import Event, EventKind, TaskEvent, TaskPath, 
 from quorate.gateway.types.output import Appended, LogLine, Logs, Output, OutputItem, TaskChange
 from quorate.gateway.types.searches import (
     DeadLetterPage,
+    ErasedNode,
+    Erasure,
     FailureGroup,
     Failures,
     Matching,
@@ -170,7 +172,8 @@ __all__ = [
     "BriefTask", "Bucket",
     "BucketCleared", "BucketPage", "CatchUp", "ChangedKeys", "ChangedSchedule", "Chunk", "Cluster",
     "ClusterTime", "Completions", "Count", "Cursor", "DeadLetterPage", "DescribedException",
-    "Disowned", "Draining", "Ending", "Event", "EventKind", "FailureGroup", "Failures",
+    "Disowned", "Draining", "Ending", "ErasedNode", "Erasure", "Event", "EventKind",
+    "FailureGroup", "Failures",
     "FigureSeries", "Figures", "Health", "History", "HistoryMark", "HistorySeries", "Id",
     "JoiningMember", "KeyCount", "KeyDeleted", "KeyPage", "KeyWritten", "LargeSize", "LastRun",
     "LaterSignals", "LeaseToken", "LeasedTask", "Leases", "Life", "Limit", "LimitPage", "Load",

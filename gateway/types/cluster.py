@@ -96,6 +96,7 @@ class Cluster(TypedDict):
     trouble: Trouble | None
     heals: Count
     evidence_files: Count
+    erased_before: Annotated[Count, "Its files have nothing that was erased before this log entry."]
     sync_seconds: Seconds | None
     uptime_seconds: Seconds
 

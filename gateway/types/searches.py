@@ -5,7 +5,7 @@ from typing import Annotated, Literal, NotRequired, TypedDict
 from quorate.gateway.types.tasks import Task
 from quorate.gateway.types.values import Count, Cursor, Id, Keywords, Named, Time
 
-OperationKind = Literal["purge", "retry_dead", "retry", "cancel", "delete", "wake"]
+OperationKind = Literal["purge", "retry_dead", "retry", "cancel", "delete", "wake", "erase"]
 
 
 class TaskPage(TypedDict):
@@ -74,12 +74,35 @@ class Operation(TypedDict):
         Annotated[bool, "Set if a retry ended early because the cluster was full."]
     ]
     cancelled: NotRequired[Annotated[bool, "Set if it ended early because it was cancelled."]]
+    skipped: NotRequired[
+        Annotated[
+            Count,
+            "Set if matching tasks are left: a deletion skips those that run or have ended since "
+            "the request, and a purge skips started workflows.",
+        ]
+    ]
     held: NotRequired[Annotated[bool, "Set while it waits for the end of the maintenance mode."]]
     by: NotRequired[Annotated[str, "The name of the token that started it."]]
 
 
 class Operations(TypedDict):
     operations: list[Operation]
+
+
+class ErasedNode(TypedDict):
+    id: str
+    erased: Annotated[bool, "Whether its log, snapshots and packs have none of the erased data."]
+    problem: Annotated[str | None, "Why it cannot erase now, or cannot be asked."]
+    kept: Annotated[list[str], "Its files that may have the data, and that only you can delete."]
+
+
+class Erasure(TypedDict):
+    id: Id
+    stage: Literal["tasks", "handlers", "records", "maintenance", "files", "finished", "cancelled"]
+    deleted: Annotated[Count, "How many tasks it has deleted."]
+    workers: Annotated[list[str], "The workers whose handlers have yet to stop."]
+    nodes: Annotated[list[ErasedNode], "Empty before the stage `files`."]
+    not_reached: Annotated[list[str], "Where copies may be that no erasure can remove."]
 
 
 class Started(TypedDict):

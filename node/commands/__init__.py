@@ -56,7 +56,7 @@ COMMANDS = {
     "failures": Home("tasks", "list_failures", "List failed tasks by type and error"),
     "workflows": Home("workflows", "list_waits", "Count blocked workflows by type and step"),
     "types": Home("statistics", "types", "Show failures and durations by type and code version"),
-    "tenants": Home("statistics", "tenants", "Show failures and durations by tenant"),
+    "tenants": Home("tenants", "tenants", "Show failures and durations by tenant, or erase one"),
     "signal": Home("workflows", "send_signal", "Send a signal to a task"),
     "cancel": Home("task_actions", "cancel", "Cancel tasks"),
     "retry": Home("task_actions", "retry", "Retry failed, cancelled or expired tasks"),

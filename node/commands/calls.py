@@ -75,6 +75,10 @@ def confirm(question: str) -> None:
         ) from None
 
 
+SKIPPED = {
+    "delete": "a task that is running is not deleted; cancel it or wait, and delete again",
+    "purge": "a workflow that has started is not purged; cancel or delete it",
+}
 PAUSE_SECONDS = 0.2  # The pause between two requests for an operation's progress.
 
 wait_option = click.option(
@@ -115,6 +119,9 @@ async def operated(
         return 1
     if operation.get("cut_short"):
         echo("the cluster is full; run this command again when tasks have ended", err=True)
+        return 1
+    if skipped := operation.get("skipped"):
+        echo(f"{number_of_tasks(skipped)} skipped: {SKIPPED[operation['kind']]}", err=True)
         return 1
     return 0
 

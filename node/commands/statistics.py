@@ -73,7 +73,7 @@ def types(
     return with_client(url, patience, work)
 
 
-@click.command()
+@click.command("list", short_help="List the busiest, or show one. This is the default command.")
 @_selecting
 @client_options
 def tenants(

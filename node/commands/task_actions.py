@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Awaitable, Callable
+from contextlib import aclosing
 from functools import partial
 from typing import Any, Literal, NamedTuple
 
@@ -154,7 +155,10 @@ def wake(**given: Any) -> int:
 @wait_option
 @client_options
 def delete(*, damaged: bool, **given: Any) -> int:
-    """Permanently delete tasks by their IDs or by filters, except running ones."""
+    """Permanently delete tasks by their IDs or by filters, except running ones.
+
+    The exit status is 1 if a matching task is left.
+    """
     if damaged:
         given["filters"]["damaged"] = True
     return _run(_DELETE, **given)
@@ -185,18 +189,31 @@ def _run(
             return await each(task_ids, partial(action.one, client), wants_json=wants_json)
         if dry_run or not yes:
             count = await client.count_tasks(action.name, **filters)
+            skips = action is _DELETE and await _warn_of_running(client, filters)
             if dry_run:
                 told = f"{number_of_tasks(count)} would be {action.done}"
                 echo(as_json({"matching": count}) if wants_json else told)
                 return 0
             if count == 0:
                 echo(f"no task can be {action.done}", err=True)
-                return 0
+                return int(skips)
             confirm(f"{action.name.capitalize()} {number_of_tasks(count)}?")
         operation_id = await action.many(client, **filters)
         return await operated(client, operation_id, action.done, waits=waits, wants_json=wants_json)
 
     return with_client(url, patience, work)
+
+
+async def _warn_of_running(client: Client, filters: Any) -> bool:
+    """Say so if a deletion would skip tasks, and return whether it would."""
+    if filters.keys() & {"status", "damaged"}:
+        return False
+    wanted = {name: value for name, value in filters.items() if name != "all"}
+    async with aclosing(client.tasks(**wanted, status="processing")) as running:
+        task = await anext(running, None)
+    if task is not None:
+        echo(f"running tasks match, such as {task['id']}; they are not deleted", err=True)
+    return task is not None
 
 
 async def each(

@@ -103,6 +103,7 @@ UNSEEN = {
         for name, bug in bugs().items()
         if bug.profile == "corrupted"
     },
+    **{name: "real runs never erase" for name, bug in bugs().items() if bug.profile == "erased"},
     **{name: "real runs are never held" for name, bug in bugs().items() if bug.profile == "held"},
     **{name: "real runs use no topics" for name, bug in bugs().items() if bug.profile == "flooded"},
     **{

@@ -31,6 +31,7 @@ from quorate.cluster.state_machine.commands import (
     Tick,
 )
 from quorate.cluster.state_machine.disk.part import SetDiskQuota
+from quorate.cluster.state_machine.erasing.erasures import EraseTenant, FinishErasure
 from quorate.cluster.state_machine.flow_control.commands import (
     DeleteLimit,
     ResumeLimit,
@@ -170,6 +171,8 @@ WRITTEN = {
     RefuseType("t", "r"): "9343a174a172",
     AcceptType("t"): "9244a174",
     CancelOperation("o"): "9345a16fa764656661756c74",
+    EraseTenant("o", "t"): "934ba16fa174",
+    FinishErasure("o"): "924ca16f",
     RestoreRows(): "913e",
     DropBlocks("o", (1,)): "933fa16f9101",
     RebuildPage(1, 2, 3, 4, 5, 6, b"p"): "9840010203040506c40170",

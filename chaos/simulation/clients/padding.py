@@ -10,7 +10,7 @@ from zlib import crc32
 
 from quorate.cluster.state_machine.payloads import INLINE_BYTES_MAX
 
-_SEPARATOR = b"~"
+SEPARATOR = b"~"
 
 
 def padded(label: bytes, bytes_max: int) -> bytes:
@@ -19,9 +19,9 @@ def padded(label: bytes, bytes_max: int) -> bytes:
     size = min(bytes_max, (INLINE_BYTES_MAX, INLINE_BYTES_MAX + 1, *[size] * 8)[kind % 10])
     if size <= len(label):
         return label
-    return (label + _SEPARATOR + shake_128(label).hexdigest(size // 2).encode())[:size]
+    return (label + SEPARATOR + shake_128(label).hexdigest(size // 2).encode())[:size]
 
 
 def label_of(body: bytes) -> bytes:
     """The label from which `padded` has made *body*."""
-    return body.partition(_SEPARATOR)[0]
+    return body.partition(SEPARATOR)[0]

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 from quorate.chaos.checkers.events import KEEPS_STATUS, shows_steps
 from quorate.chaos.simulation.invariants.disk_quota import DiskPromises
 from quorate.chaos.simulation.invariants.duplicates import DuplicatePromises
+from quorate.chaos.simulation.invariants.erasing import SKIPS, ErasurePromises
 from quorate.chaos.simulation.invariants.flow_control import FlowPromises
 from quorate.chaos.simulation.invariants.lost_workers import Finding, Losses
 from quorate.chaos.simulation.invariants.maintenance import MaintenancePromises
@@ -36,6 +37,7 @@ from quorate.cluster.state_machine.operations.commands import (
     Started,
 )
 from quorate.cluster.state_machine.operations.records import OperationKind, Operations
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.scheduling.commands import (
     Drain,
@@ -165,6 +167,7 @@ class Promises:
         self._owners = OwnerPromises(machine)
         self._uploads = UploadPromises(machine)
         self._maintenance = MaintenancePromises(machine)
+        self._erasures = ErasurePromises(machine)
         self._disk = DiskPromises(machine)
         self._refusals = RefusalPromises(machine)
 
@@ -184,6 +187,7 @@ class Promises:
             if is_new and isinstance(command, _STARTING):
                 self._begun[command.operation_id] = _Begun(command, index)
         yield from self._maintenance.after(answered, events)
+        yield from self._erasures.after(answered, events)
         yield from self._duplicates.after(answered, events)
         yield from self._types.after(answered, events)
         yield from self._schedules.after(answered, events)
@@ -243,6 +247,8 @@ class Promises:
         place = self._places.get(event.task_id or "")
         if place is None:
             return False
+        if self._erasures.removes(event.task_id or ""):
+            return True
         if event.task_id in entry.deleted and place.status != TaskStatus.PROCESSING:
             return True
         if event.task_id in entry.removed and place.status == TaskStatus.FAILED:
@@ -292,12 +298,25 @@ class Promises:
                 continue
             if known is not None and known.is_cut_short and self._machine.state.disk.quotas:
                 continue  # Archived tasks are retried only while there is room.
+            if known is not None and known.digest and known.skipped < self._running(begun):
+                yield SKIPS, f"{id_} has counted {known.skipped} of {self._running(begun)}"
             for task_id, place in self._places.items():
                 if place.moved < begun.began and begun.selects(place, place.spec.queue):
                     yield (
                         "a bulk operation covers every task it selects",
                         f"{begun.command.op} {id_} ended at {index}, {task_id} is {place.status}",
                     )
+
+    def _running(self, begun: _Begun) -> int:
+        """How many tasks have run throughout the deletion of their queue's tasks."""
+        command = begun.command
+        if not (isinstance(command, ActOnTasks) and begun.removes):
+            return 0
+        return sum(
+            place.moved < begun.began and command.filter == TaskFilter(queue=place.spec.queue)
+            for place in self._places.values()
+            if place.status == TaskStatus.PROCESSING
+        )
 
     def _workers(self) -> Iterator[Worker]:
         for space in self._machine.state.namespaces.values():

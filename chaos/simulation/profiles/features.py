@@ -84,6 +84,25 @@ PROFILES: dict[str, WorkloadProfile] = {
         },
         is_drawn=False,
     ),
+    "erased": WorkloadProfile(
+        "tenants are erased while their tasks run or are archived, and nodes fail",
+        (generators.change_leader, generators.kill, generators.isolate, generators.power_cut),
+        (2.0, 5.0),
+        {
+            **SMALL_BLOCKS,
+            **LARGE_BODIES,
+            "nodes": (3,),
+            "seconds": (12.0,),
+            "customers": (2,),
+            "submitters": (1,),
+            "workers": (1,),
+            "readers": (0,),
+            "pause_seconds": (0.3,),
+            "burst": (1,),
+            "erase_seconds": (45.0,),  # Few ordinary rounds help an erasure.
+        },
+        is_drawn=False,
+    ),
     "snoozed": WorkloadProfile(
         "handlers choose their retries and pause limits while leaders and other nodes fail",
         (generators.change_leader, generators.kill, generators.isolate),

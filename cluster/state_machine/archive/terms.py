@@ -41,6 +41,8 @@ def of_tasks(tasks: Iterable[Task]) -> list[str]:
             if extras.key is not None or extras.origin is not None or extras.parent is not None:
                 pairs["\nkey", extras.key] = pairs["\norigin", extras.origin] = None
                 pairs["\nparent", extras.parent] = None
+            if extras.origin_tenant is not None:
+                pairs["\ntenant", extras.origin_tenant] = None
         if run is not None and (run.worker_id != worker or run.code_version != version):
             worker, version = run.worker_id, run.code_version
             pairs["\nworker", worker] = pairs["\nversion", version] = None

@@ -10,6 +10,8 @@ from collections.abc import Iterator
 
 from quorate.cluster.state_machine.commands import Noted, Refusal, Refused
 from quorate.cluster.state_machine.descriptions import all_fields
+from quorate.cluster.state_machine.event_history import ERASED
+from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
 from quorate.cluster.state_machine.flow_control import usage
 from quorate.cluster.state_machine.flow_control.commands import ResumeLimit, unknown_limit
 from quorate.cluster.state_machine.parts import Clock, Loading, Part, Row, Section, Timer, batches
@@ -69,6 +71,13 @@ def drop_all(state: State, limit: Limit) -> None:
     """Remove the pauses of a limit whose limiters are no longer used."""
     for pause in limit.pauses.values():
         _forget(state, pause)
+
+
+def without_tenant(text: str, tenant: str) -> str:
+    """The text of an event about a pause, without the name *tenant*."""
+    name = text.split(" ")[1]
+    is_meant = text == _subject(name, tenant)[:EVENT_ERROR_MAX]
+    return _subject(name, ERASED) if is_meant else text
 
 
 def _next_ms(state: State) -> int | None:

@@ -4,6 +4,7 @@ Once the archive may have a match, the leader does the operation's search, in me
 proposes the next tasks with their rows. The state machine checks each of them again.
 
 Only the leader knows which bodies no member has, so it also searches for the filter `is_damaged`.
+It always searches for an erasure.
 """
 
 from __future__ import annotations
@@ -18,7 +19,11 @@ from quorate.cluster.state_machine.archive.search import Search, classes_of
 from quorate.cluster.state_machine.commands import Command, Noted
 from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
-from quorate.cluster.state_machine.operations.filtered_actions import ACTIONS, Action, is_meant
+from quorate.cluster.state_machine.operations.filtered_actions import (
+    action_of,
+    concerns,
+    is_meant,
+)
 from quorate.cluster.state_machine.operations.records import Operation, OperationKind, Operations
 from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query
@@ -36,16 +41,18 @@ from quorate.cluster.state_machine.tasks import restoring
 
 BYTES_MAX: Final = 400_000  # Of the tasks that one command changes: about 400 small ones.
 ROWS_BYTES_MAX: Final = 4 << 20  # Of their rows, which repeat what tasks share in memory.
+_REMOVING: Final = (OperationKind.DELETE, OperationKind.ERASE)
 
 
 def may_match(state: State, operation: Operation) -> bool:
     """Whether the archive may have a task that *operation* would change."""
-    if operation.filter is not None and operation.filter.is_damaged:
+    is_erasure = operation.kind is OperationKind.ERASE
+    if is_erasure or (operation.filter is not None and operation.filter.is_damaged):
         return True
     if not state.archive.tasks or operation.kind is OperationKind.PURGE:
         return False
     classes = classes_of(state, operation.namespace, _wanted(state, operation))
-    return any(map(_action(operation).applies_to_archived, classes))
+    return any(map(action_of(operation).applies_to_archived, classes))
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,13 +83,16 @@ def act_on_found(state: State, command: ActOnFound) -> Noted:
         return Noted(is_news=False)
     # One may have been archived since the search. The leader then searches again.
     lookups.require(state, DEFAULT_NAMESPACE, [task_id for task_id, _ in command.tasks])
-    action, wanted, end = _action(operation), _wanted(state, operation), command.end
+    action, wanted, end = action_of(operation), _wanted(state, operation), command.end
     state.actor = operation.by
     for task_id, number in command.tasks:
         task = lookups.known_task(state, DEFAULT_NAMESPACE, task_id)
-        if task is None or task.number != number or not _matches(operation, wanted, task):
+        if task is None or task.number != number or not _matches(wanted, task):
             continue
-        if operation.kind is not OperationKind.DELETE and restoring.refuse_retry(state, task):
+        if not is_meant(action, task, operation.end):
+            operation.skipped += concerns(state, operation, task)
+            continue
+        if operation.kind not in _REMOVING and restoring.refuse_retry(state, task):
             operation.is_cut_short, end = True, None
             break
         restoring.restore(state, task)
@@ -90,10 +100,12 @@ def act_on_found(state: State, command: ActOnFound) -> Noted:
         operation.done += 1
     state.actor = None
     operation.total = max(operation.total, operation.done)
-    if end is None:
-        state.of(Operations).finish(operation, state.now.cluster_ms)
-    else:
+    if end is not None:
         operation.cursor = end
+    elif operation.kind is OperationKind.ERASE:
+        operation.emptied_ms = state.now.wall_ms
+    else:
+        state.of(Operations).finish(operation, state.now.cluster_ms)
     return Noted(is_news=True)
 
 
@@ -117,12 +129,12 @@ def plan_action(state: State, query: PlanAction) -> Command[Noted] | None:
     operation = waiting(state)
     if operation is None:
         return None
-    action, wanted = _action(operation), _wanted(state, operation)
+    wanted = _wanted(state, operation)
     search = search_of(state, operation, query.lost())
     tasks: list[Task] = []
     end, examined, size, carried = None, 0, 0, 0
     for look in with_text(_looks(search, operation), wanted.text, state.read):
-        if look.task is not None and is_meant(action, look.task, operation.end):
+        if look.task is not None and concerns(state, operation, look.task):
             tasks.append(look.task)
             size += sizes.task_bytes(look.task)
             carried += _carried_bytes(search.rows.get(look.task.number))
@@ -132,6 +144,9 @@ def plan_action(state: State, query: PlanAction) -> Command[Noted] | None:
             break
     if end is None and tasks and wanted.is_damaged:
         end = tasks[-1].number  # Their blocks must still be rewritten.
+    if operation.kind is OperationKind.ERASE and (tasks or end is not None):
+        # Until they have gone, its tasks may get children, which the next search must find.
+        end = state.newest_number if end is None else min(end, state.newest_number)
     named = tuple([(task.id, task.number) for task in tasks])
     newest = state.archive.newest_block
     found = [search.rows.get(task.number) or Found(task.id, newest, ()) for task in tasks]
@@ -140,7 +155,7 @@ def plan_action(state: State, query: PlanAction) -> Command[Noted] | None:
 
 def search_of(state: State, operation: Operation, lost: Collection[Stored]) -> Search:
     """The search for the tasks of *operation*."""
-    among = _action(operation).applies_to_archived
+    among = action_of(operation).applies_to_archived
     return Search(state, operation.namespace, _wanted(state, operation), among=among, lost=lost)
 
 
@@ -154,20 +169,15 @@ def _looks(search: Search, operation: Operation) -> Iterator[Look]:
             if look.cursor > operation.end:
                 return
             yield look
-    elif _action(operation).is_oldest_first:
+    elif action_of(operation).is_oldest_first:
         yield from search.oldest_first(operation.cursor)
     else:
         yield from search.newest_first(operation.cursor)
 
 
-def _matches(operation: Operation, wanted: TaskFilter, task: Task) -> bool:
+def _matches(wanted: TaskFilter, task: Task) -> bool:
     wanted = wanted._replace(is_damaged=False)  # The leader has checked that.
-    is_found = any(look.task for look in with_error(wanted.select((task,)), wanted))
-    return is_found and is_meant(_action(operation), task, operation.end)
-
-
-def _action(operation: Operation) -> Action:
-    return ACTIONS[OperationKind.RETRY if operation.filter is None else operation.kind]
+    return any(look.task for look in with_error(wanted.select((task,)), wanted))
 
 
 def _wanted(state: State, operation: Operation) -> TaskFilter:

@@ -29,10 +29,17 @@ from quorate.cluster.state_machine.operations.records import (
     OperationKind,
     Operations,
 )
+from quorate.cluster.state_machine.packing import Packer
+from quorate.cluster.state_machine.payloads import digest_of
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.registry import UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import FILTERS_FROM, MAINTENANCE_FROM, WAKING_FROM
+from quorate.cluster.state_machine.rule_versions import (
+    ERASING_FROM,
+    FILTERS_FROM,
+    MAINTENANCE_FROM,
+    WAKING_FROM,
+)
 from quorate.cluster.state_machine.scope import (
     ChoosesName,
     Scope,
@@ -56,7 +63,7 @@ def purge_queue(state: State, command: PurgeQueue) -> Started | Refused:
     """
     queue = state.namespace(command.namespace).queues.by_name.get(command.queue)
     total = 0 if queue is None else queue.waiting
-    return _start(
+    return start(
         state,
         Operation(
             id=command.operation_id,
@@ -75,7 +82,7 @@ def purge_queue(state: State, command: PurgeQueue) -> Started | Refused:
 def retry_dead(state: State, command: RetryDead) -> Started | Refused:
     """Start retrying dead letters, in the order in which they failed."""
     dead = state.namespace(command.namespace).dead
-    return _start(
+    return start(
         state,
         Operation(
             id=command.operation_id,
@@ -117,7 +124,7 @@ def act_on_tasks(state: State, command: ActOnTasks) -> Started | Refused:
         return too_early(state.machine_version, "waking", WAKING_FROM)
     wanted = command.filter
     action = filtered_actions.ACTIONS[command.action]
-    return _start(
+    return start(
         state,
         Operation(
             id=command.operation_id,
@@ -160,12 +167,13 @@ def cancel(state: State, command: CancelOperation) -> Noted | Refused:
     if operation.finished_ms is not None:
         return Noted(is_news=False)
     operation.is_cancelled = True
+    state.maintenance.erasing.pop(operation.id, None)
     state.of(Operations).finish(operation, state.now.cluster_ms)
     state.happened_to_cluster("operation_cancelled", queue=operation.queue, error=operation.id)
     return Noted(is_news=True)
 
 
-def _start(state: State, operation: Operation) -> Started | Refused:
+def start(state: State, operation: Operation) -> Started | Refused:
     """Add *operation*, unless it exists already.
 
     Refused: OPERATION_CONFLICT when another operation has its id; OPERATIONS_FULL when too many
@@ -187,17 +195,27 @@ def _start(state: State, operation: Operation) -> Started | Refused:
             ("operations_full", OPEN_MAX),
         )
     operation.by = state.actor
+    if state.machine_version >= ERASING_FROM:
+        operation.digest = _digest(operation)
     state.of(Operations).add(operation)
     return Started(operation.id, is_duplicate=False)
 
 
 def _meaning(operation: Operation) -> tuple[object, ...]:
-    return operation.kind, operation.queue, operation.type, operation.filter
+    return operation.kind, operation.queue, operation.type, _digest(operation)
+
+
+def _digest(operation: Operation) -> bytes | None:
+    wanted = operation.filter
+    return operation.digest if wanted is None else digest_of(Packer().pack(wanted.plain))
 
 
 def next_step_ms(state: State) -> int | None:
-    """The current cluster time, if an operation can go on."""
-    operation = state.of(Operations).current
+    """The current cluster time, if an operation can go on, or an erasure needs one more entry."""
+    operations = state.of(Operations)
+    if operations.erase_before > state.now.index:
+        return state.now.cluster_ms
+    operation = operations.current
     is_idle = operation is None or operation.awaits_matches or operation.reads_archive
     return None if is_idle else state.now.cluster_ms
 
@@ -261,8 +279,11 @@ class _Scan(NamedTuple):
 def _waiting(state: State, operation: Operation) -> Iterator[tuple[int, Task | None]]:
     listing = state.namespace(operation.namespace).listing
     for number, task in listing.before(operation.cursor, TaskFilter(queue=operation.queue)):
-        is_meant = task is not None and task.status in WAITING and not task.spec.has_steps
-        yield number, task if is_meant else None
+        waits = task is not None and task.status in WAITING
+        has_steps = task is not None and task.spec.has_steps
+        if waits and has_steps and state.machine_version >= ERASING_FROM:
+            operation.skipped += 1
+        yield number, task if waits and not has_steps else None
 
 
 def _dead(state: State, operation: Operation) -> Iterator[tuple[int, Task | None]]:

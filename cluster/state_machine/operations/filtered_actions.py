@@ -1,4 +1,4 @@
-"""Actions on the tasks that match a filter: retry, cancel, delete and wake.
+"""Actions on the tasks that match a filter: retry, cancel, delete, wake and erase.
 
 An action checks each task against the filter when it reaches that task. It skips the tasks that
 were submitted or ended after the action was requested.
@@ -20,7 +20,7 @@ from quorate.cluster.state_machine.records.archive import TaskClass
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.task_index import Look
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
-from quorate.cluster.state_machine.rule_versions import SHORT_SEARCHES_FROM
+from quorate.cluster.state_machine.rule_versions import ERASING_FROM, SHORT_SEARCHES_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import cancellation, retries, steps, transitions, waking
 
@@ -35,7 +35,7 @@ class Action(NamedTuple):
     applies: Callable[[Task], bool]
     act: Callable[[State, Task], object]
     applies_to_archived: Callable[[TaskClass], bool]
-    # `retry` starts with the oldest tasks, so that they run again in the order of submission. The
+    # `retry` starts with the oldest tasks, so that they run again in the order of submission. Most
     # other actions start with the newest tasks, because workers keep taking the oldest ones.
     is_oldest_first: bool = False
 
@@ -64,6 +64,8 @@ def advance(state: State, operation: Operation, wanted: TaskFilter) -> None:
             found.append(look.task)
             if own := steps_of(look.task):
                 examined += len(own.by_name) * EXAMINED_A_UNIT // steps.STEPS_A_UNIT
+        elif look.task is not None and concerns(state, operation, look.task):
+            operation.skipped += 1
         if len(found) == changes_max or examined >= changes_max * EXAMINED_A_UNIT:
             break
     else:
@@ -97,7 +99,7 @@ def _searched(state: State, operation: Operation, look: Look, text: str | None) 
     if task.number in operation.with_text or text_search.is_in_error(task, text):
         return look
     is_known = task.number in operation.without_text
-    if is_known or not is_meant(ACTIONS[operation.kind], task, operation.end):
+    if is_known or not concerns(state, operation, task):
         return look._replace(task=None)
     return None
 
@@ -105,6 +107,29 @@ def _searched(state: State, operation: Operation, look: Look, text: str | None) 
 def is_meant(action: Action, task: Task, end: int) -> bool:
     """Whether the action changes *task*, which matches the filter. *end* is `Operation.end`."""
     return action.applies(task) and not (task.status.is_final and task.sort_key > end)
+
+
+def concerns(state: State, operation: Operation, task: Task) -> bool:
+    """Whether *operation* changes a task that matches, or must report that it has skipped it.
+
+    A deletion skips the tasks that run, or that have ended since it was requested. With the filter
+    `status`, it was not asked for either.
+    """
+    wanted, is_deletion = operation.filter, operation.kind is OperationKind.DELETE
+    reports = is_deletion and wanted is not None and wanted.status is None
+    if reports and state.machine_version >= ERASING_FROM:
+        return True
+    return is_meant(action_of(operation), task, operation.end)
+
+
+def action_of(operation: Operation) -> Action:
+    """The action of any operation but a purge."""
+    return ACTIONS[OperationKind.RETRY if operation.filter is None else operation.kind]
+
+
+def _erase(state: State, task: Task) -> None:
+    cancellation.force(state, task)
+    transitions.delete(state, task)
 
 
 ACTIONS: Mapping[OperationKind, Action] = MappingProxyType(
@@ -122,5 +147,9 @@ ACTIONS: Mapping[OperationKind, Action] = MappingProxyType(
             lambda task: task.status is not PROCESSING, transitions.delete, lambda _of: True
         ),
         OperationKind.WAKE: Action(waking.is_wakeable, waking.request, lambda _of: False),
+        # A parent goes before its children, whose end would let it run again.
+        OperationKind.ERASE: Action(
+            lambda _task: True, _erase, lambda _of: True, is_oldest_first=True
+        ),
     }
 )

@@ -40,6 +40,16 @@ def _load(loading: Loading, *rows: Row) -> None:
         loading.state.of(Operations).add(operation)
 
 
+def _dump_erasures(state: State) -> Contents:
+    before, erasing = state.of(Operations).erase_before, state.maintenance.erasing
+    return [(before, *erasing.items())] if before or erasing else []
+
+
+def _load_erasures(loading: Loading, before: int, *erasing: tuple[str, str]) -> None:
+    loading.state.of(Operations).erase_before = before
+    loading.state.maintenance.erasing.update(erasing)
+
+
 def _check(state: State) -> Iterator[str]:
     """Unfinished and finished operations are in separate lists. Neither list exceeds its limit."""
     known = state.of(Operations)
@@ -67,7 +77,10 @@ def _check(state: State) -> Iterator[str]:
 
 OPERATIONS = Part(
     records=Operations,
-    sections=(Section("operations", _dump, _load),),
+    sections=(
+        Section("operations", _dump, _load),
+        Section("erasures", _dump_erasures, _load_erasures),
+    ),
     free=None,
     check=_check,
     bytes_used=None,

@@ -35,6 +35,7 @@ class OperationView(NamedTuple):
     is_held: bool = False
     is_cancelled: bool = False
     by: str | None = None
+    skipped: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,4 +86,5 @@ def _operation(operation: Operation) -> OperationView:
         is_held=operation.is_held,
         is_cancelled=operation.is_cancelled,
         by=operation.by,
+        skipped=operation.skipped,
     )

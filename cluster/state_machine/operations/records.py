@@ -30,6 +30,7 @@ class OperationKind(StrEnum):
     CANCEL = "cancel"
     DELETE = "delete"
     WAKE = "wake"
+    ERASE = "erase"  # See `erasing/`.
 
 
 @dataclass(slots=True, eq=False)
@@ -64,6 +65,13 @@ class Operation:
     is_cut_short: bool = False  # Whether a retry has ended early, because the cluster was full.
     is_held: bool = False  # Whether it waits for the end of the maintenance mode.
     is_cancelled: bool = False
+    skipped: int = 0  # How many matching tasks a deletion or a purge has had to leave.
+    # Of the filter, which may have private text. If this is set, the filter goes at the end.
+    digest: bytes | None = None
+    # For an erasure: the wall time at which its last task had gone, and `Operations.erase_before`
+    # as it has set it.
+    emptied_ms: int | None = None
+    erase_before: int | None = None
 
     @property
     def key(self) -> OperationKey:
@@ -74,11 +82,12 @@ class Operation:
 class Operations:
     """The unfinished and the recently finished operations. Operations run one at a time."""
 
-    __slots__ = ("finished", "open")
+    __slots__ = ("erase_before", "finished", "open")
 
     def __init__(self) -> None:
         self.open: OrderedDict[OperationKey, Operation] = OrderedDict()
         self.finished: OrderedDict[OperationKey, Operation] = OrderedDict()
+        self.erase_before = 0  # Nodes must now delete what was dead before this log entry.
 
     def __iter__(self) -> Iterator[Operation]:
         """All operations, the finished ones first."""
@@ -87,10 +96,10 @@ class Operations:
 
     @property
     def current(self) -> Operation | None:
-        """The oldest unfinished operation that is not held."""
+        """The oldest unfinished operation that is not held, and has tasks to examine."""
         if self.open:
             for operation in self.open.values():
-                if not operation.is_held:
+                if not operation.is_held and operation.emptied_ms is None:
                     return operation
         return None
 
@@ -115,6 +124,8 @@ class Operations:
         operation.finished_ms = now_ms
         operation.with_text = operation.without_text = ()
         operation.awaits_matches = operation.is_held = False
+        if operation.digest is not None:
+            operation.filter = None
         self.add(operation)
         if len(self.finished) > REMEMBERED_MAX:
             self.finished.popitem(last=False)

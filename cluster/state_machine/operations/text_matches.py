@@ -13,7 +13,10 @@ from typing import ClassVar
 from quorate.cluster.state_machine.commands import Command, Noted
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
-from quorate.cluster.state_machine.operations.filtered_actions import ACTIONS, candidates, is_meant
+from quorate.cluster.state_machine.operations.filtered_actions import (
+    candidates,
+    concerns,
+)
 from quorate.cluster.state_machine.operations.records import Operation, Operations
 from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query
 from quorate.cluster.state_machine.records import text_search
@@ -66,7 +69,7 @@ def find_matches(state: State, _query: FindMatches) -> ReportMatches | None:
     operation = waiting(state)
     if operation is None:
         return None
-    wanted, action = operation.filter, ACTIONS[operation.kind]
+    wanted = operation.filter
     assert wanted is not None, "only an operation with a filter can wait"
     assert wanted.text is not None, "only a search for a text can wait"
     numbers: dict[bool, list[int]] = {True: [], False: []}
@@ -74,7 +77,7 @@ def find_matches(state: State, _query: FindMatches) -> ReportMatches | None:
     for look in candidates(state, operation, wanted):
         task = look.task
         examined += look.examined + look.surcharge
-        if task and not text_search.is_inline(task) and is_meant(action, task, operation.end):
+        if task and not text_search.is_inline(task) and concerns(state, operation, task):
             is_found, work, surcharge = text_search.search_payloads(task, wanted.text, state.read)
             numbers[is_found].append(task.number)
             examined += work + surcharge

@@ -1,4 +1,4 @@
-"""What an operator has stopped: the whole cluster, or the submissions of some task types.
+"""What an operator has stopped: the whole cluster, or the submissions of some types or tenants.
 
 `maintenance/` has the commands. The rules that are held read these records themselves.
 """
@@ -23,11 +23,12 @@ class Stop(NamedTuple):
 class Maintenance:
     """The maintenance mode, and the refused types. Each is independent of the other."""
 
-    __slots__ = ("mode", "refused_types")
+    __slots__ = ("erasing", "mode", "refused_types")
 
     def __init__(self) -> None:
         self.mode: Stop | None = None  # None while the mode is off.
         self.refused_types: dict[str, Stop] = {}
+        self.erasing: dict[str, str] = {}  # The tenant of each unfinished erasure, by its id.
 
     def refuse_work(self) -> Refused | None:
         """The refusal of a submission or a signal, if the mode is on."""

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 
 from quorate.cluster.state_machine.model import BLOCKED, FINAL, TaskStatus
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, without_defaults
-from quorate.cluster.state_machine.records.tasks import Task, steps_of
+from quorate.cluster.state_machine.records.tasks import Task, steps_of, tenant_of
 
 Pair = tuple[str, str]
 
@@ -37,7 +37,7 @@ class TaskFilter(NamedTuple):
     error: str | None = None  # The pattern of the error: see `error_patterns.py`.
     code_version: str | None = None  # The code version of the worker that ran the task last.
     schedule: str | None = None  # The schedule that submitted the task.
-    tenant: str | None = None
+    tenant: str | None = None  # It also selects the tasks that are derived from the tenant's.
     key: str | None = None
     origin: str | None = None  # The task whose handler submitted the task.
     parent: str | None = None
@@ -93,7 +93,7 @@ class TaskFilter(NamedTuple):
         if self.schedule is not None:
             tasks = [task for task in tasks if task.spec.schedule == self.schedule]
         if self.tenant is not None:
-            tasks = [task for task in tasks if task.spec.tenant == self.tenant]
+            tasks = [task for task in tasks if tenant_of(task) == self.tenant]
         if self.key is not None:
             tasks = [task for task in tasks if (task.extras or NO_EXTRAS).key == self.key]
         if self.origin is not None:

@@ -18,7 +18,7 @@ from quorate.cluster.state_machine.model import (
     KeptException,
     TaskStatus,
 )
-from quorate.cluster.state_machine.new_task import Extras, TaskSpec
+from quorate.cluster.state_machine.new_task import Extras, NewTask, TaskSpec
 from quorate.cluster.state_machine.payloads import Body, Payload
 from quorate.cluster.state_machine.records.steps import Steps
 from quorate.cluster.state_machine.records.streams import Stream
@@ -312,6 +312,11 @@ def blank_run() -> Run:
 def key_of(task: Task) -> str | None:
     """The ordering key of *task*, if it has one."""
     return None if task.extras is None else task.extras.key
+
+
+def tenant_of(task: Task | NewTask) -> str | None:
+    """The tenant whose data *task* has: its own, or the one from which it is derived."""
+    return task.spec.tenant or (None if task.extras is None else task.extras.origin_tenant)
 
 
 def steps_of(task: Task) -> Steps | None:

@@ -40,7 +40,11 @@ from quorate.cluster.state_machine.records.unique_tasks import (
     scope_of,
     unique_key,
 )
-from quorate.cluster.state_machine.rule_versions import CANCELLED_UNIQUE_FROM, DUPLICATE_SCOPES_FROM
+from quorate.cluster.state_machine.rule_versions import (
+    CANCELLED_UNIQUE_FROM,
+    DUPLICATE_SCOPES_FROM,
+    ERASING_FROM,
+)
 from quorate.cluster.state_machine.state import State
 
 _by_age: Final = attrgetter("created_ms", "task_id")
@@ -59,6 +63,8 @@ def require_looked_up(state: State, news: Sequence[NewTask], visible: Patterns) 
             ids += [each.task_id for each in lookups.known_keys(state, slot)]
         if new.extras is not None:
             ids += new.extras.depends_on
+            if new.extras.origin is not None and state.machine_version >= ERASING_FROM:
+                ids.append(new.extras.origin)
             if new.extras.unique is not None:
                 spec = state.type_options.apply((new,))[0].spec
                 seen = None if visible is None else (*visible, spec.queue)

@@ -39,6 +39,7 @@ def begin(state: State, task: Task, run: Run) -> None:
         holds_retry=_forbids_overlap(state, spec),
         leased_at_ms=run.leased_at_ms,
         until_ms=state.now.cluster_ms + state.lease_ms,
+        origin_tenant=None if task.extras is None else task.extras.origin_tenant,
     )
     state.bytes_used += sizes.OVERRUN_BYTES
     enter(state, overrun)

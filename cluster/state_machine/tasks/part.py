@@ -60,7 +60,7 @@ _RUNS = Layout(
     derived=("steps", "timeout"),  # Steps have their own sections.
     shared=("worker_id", "progress_content_type", "result_content_type", "code_version"),
 )
-_OVERRUNS = Layout(Overrun, last={})
+_OVERRUNS = Layout(Overrun, last={4: "until_ms"})
 
 
 def _dump_tasks(state: State, namespace: Namespace) -> Contents:

@@ -20,6 +20,7 @@ from quorate.cluster.state_machine.new_task import (
     TaskSpec,
     UniqueAmong,
     spec_as_submitted,
+    with_origin_tenant,
 )
 from quorate.cluster.state_machine.queue_patterns import Patterns, matches
 from quorate.cluster.state_machine.records import keys, sizes
@@ -46,6 +47,7 @@ from quorate.cluster.state_machine.tasks import (
     counting,
     dependencies,
     duplicates,
+    origins,
     transitions,
     uploads,
 )
@@ -72,7 +74,8 @@ def submit(state: State, command: Submit) -> Submitted | Refused:
     with a different body, or the id by a hidden task; IDEMPOTENCY_FULL when too many idempotency
     keys are stored; QUEUE_FULL when a queue would get longer than its settings allow; CLUSTER_FULL
     when the new tasks exceed the memory quota; FORBIDDEN when a task would get a hidden queue or
-    option from its type; DEPENDENCY_UNKNOWN; UPLOAD_UNKNOWN; IN_MAINTENANCE; TYPE_REFUSED.
+    option from its type; DEPENDENCY_UNKNOWN; UPLOAD_UNKNOWN; IN_MAINTENANCE; TYPE_REFUSED;
+    TENANT_ERASING.
     """
     if state.maintenance.is_restricting and (refused := _restriction(state, command.tasks)):
         return refused
@@ -166,6 +169,9 @@ def _submit(state: State, news: tuple[NewTask, ...], visible: Patterns) -> Submi
                 return Refused(Refusal.FORBIDDEN, detail)
         # The tasks of one command must find each other, whatever the patterns say.
         visible += tuple(dict.fromkeys([spec.queue for spec in specs]))
+    news = origins.recorded(state, news)
+    if state.maintenance.erasing and (refused := origins.refusal(state, news)):
+        return refused
     are_new = _find_new(state, news, visible)
     if isinstance(are_new, Refused):
         return are_new
@@ -385,7 +391,7 @@ def _body_of(task: Task) -> tuple[object, ...]:
 
 
 def _compared(extras: Extras) -> tuple[object, ...]:
-    return extras.meta, extras.key, extras[EXTRAS_COMPARED_FROM:]
+    return extras.meta, extras.key, with_origin_tenant(extras, None)[EXTRAS_COMPARED_FROM:]
 
 
 def _run_at_ms(new: NewTask, now_ms: int) -> int | None:

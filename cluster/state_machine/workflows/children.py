@@ -13,13 +13,14 @@ from quorate.cluster.state_machine.new_task import (
 )
 from quorate.cluster.state_machine.queue_patterns import Patterns
 from quorate.cluster.state_machine.records.steps import Step, StepOutcome
-from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, key_of
+from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, key_of, tenant_of
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import StepStatus
 from quorate.cluster.state_machine.tasks import (
     dependencies,
     duplicates,
     holds,
+    origins,
     steps,
     submissions,
     uploads,
@@ -61,10 +62,10 @@ def add(state: State, ancestors: list[Task], wanted: list[tuple[Step, NewTask]])
         wanted = [
             (step, new) for step, new in wanted if not _fail_refused(state, parent, step, new)
         ]
-    news = state.type_options.apply(_inheriting(parent, wanted))
+    news = origins.recorded(state, state.type_options.apply(_inheriting(parent, wanted)))
     accepted = []
     for (step, _), new in zip(wanted, news, strict=True):
-        error = _deadlock(state, ancestors, new)
+        error = _deadlock(state, ancestors, new) or _erasure(state, parent, new)
         if error is None:
             step.task_id = new.id
             steps.add_open(state, parent, step)
@@ -83,6 +84,14 @@ def _fail_refused(state: State, parent: Task, step: Step, new: NewTask) -> bool:
     steps.add_ended(state, parent, step, StepStatus.FAILED, StepOutcome(None, None, error))
     steps.announce(state, parent, step)
     return True
+
+
+def _erasure(state: State, parent: Task, new: NewTask) -> str | None:
+    """A parent that is being erased itself gets its child, because a failure would compensate."""
+    is_erased = bool(state.maintenance.erasing) and origins.is_being_erased(state, new)
+    if is_erased and tenant_of(new) != tenant_of(parent):
+        return "tenant_erasing: the child's tenant is being erased"
+    return None
 
 
 def _inheriting(parent: Task, wanted: list[tuple[Step, NewTask]]) -> tuple[NewTask, ...]:

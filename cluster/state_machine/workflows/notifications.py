@@ -18,9 +18,10 @@ from quorate.cluster.state_machine.new_task import (
 )
 from quorate.cluster.state_machine.payloads import Payload
 from quorate.cluster.state_machine.records import sizes
-from quorate.cluster.state_machine.records.tasks import Run, Task
+from quorate.cluster.state_machine.records.tasks import Run, Task, tenant_of
+from quorate.cluster.state_machine.rule_versions import ERASING_FROM
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import steps, submissions, transitions
+from quorate.cluster.state_machine.tasks import origins, steps, submissions, transitions
 
 RESULT_BYTES_MAX: Final = 64 << 10  # Of a larger result, only the size is given.
 ERROR_CHARACTERS_MAX: Final = 16 << 10
@@ -32,7 +33,8 @@ _DAY_MS: Final = 86_400_000
 
 def submit(state: State, task: Task, notify: Notify) -> None:
     """Submit the notification for a task that has just ended. Only an operator can refuse it."""
-    if refused := state.maintenance.refuse_type(notify.type):
+    is_erased = origins.is_being_erased(state, task)
+    if refused := origins.BEING_ERASED if is_erased else state.maintenance.refuse_type(notify.type):
         state.happened("notification_refused", task, error=refused.detail)
         return
     run, extras = transitions.run_of(state, task), task.extras or NO_EXTRAS
@@ -57,7 +59,8 @@ def submit(state: State, task: Task, notify: Notify) -> None:
         namespace=task.spec.namespace,
         left_out=_LEFT_OUT - (LEFT_OUT_BITS["queue"] if notify.queue else 0),
     )
-    given = Extras(traceparent=extras.traceparent, origin=task.id)
+    tenant = tenant_of(task) if state.machine_version >= ERASING_FROM else None
+    given = Extras(traceparent=extras.traceparent, origin=task.id, origin_tenant=tenant)
     new = NewTask(_unused_id(state, task), b"", spec, extras=given)
     (notification,) = submissions.add_unchecked(state, state.type_options.apply((new,)))
     # A `NewTask` can be a part of a command, so it never has a reference.

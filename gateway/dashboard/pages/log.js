@@ -78,6 +78,7 @@ const OTHERS = {
 	type_refused: "The type {error} was refused",
 	type_accepted: "The type {error} was accepted again",
 	operation_cancelled: "The operation {error} was cancelled",
+	tenant_erased: "The operation {error} has erased a tenant",
 	worker_joined: "{worker} joined through {node}",
 	worker_draining: "{worker} gets no more tasks",
 	worker_left: "{worker} left",
@@ -298,7 +299,7 @@ function changes({ events, term }, names, types) {
 					(schedule ? `The schedule {schedule} was ${kind.slice(9)}` : ""),
 				values,
 			),
-			error && !/^(limit_|owners_|type_|operation_|step$)/.test(kind) && h("span.error", error),
+			error && !/^(limit_|owners_|type_|operation_|tenant_|step$)/.test(kind) && h("span.error", error),
 		);
 	});
 }

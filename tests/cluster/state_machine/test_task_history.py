@@ -205,6 +205,7 @@ def test_every_kind_of_event_about_a_task_is_told_or_left_out():
         "maintenance_",
         "type_",
         "operation_",
+        "tenant_",
     )
     about_tasks = {kind for kind in EVENT_KINDS if not kind.startswith(others)}
     told = {

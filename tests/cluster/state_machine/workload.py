@@ -34,6 +34,7 @@ from quorate.cluster.state_machine.commands import (
     Tick,
 )
 from quorate.cluster.state_machine.disk.part import SetDiskQuota
+from quorate.cluster.state_machine.erasing.erasures import EraseTenant, FinishErasure, PlanErasure
 from quorate.cluster.state_machine.flow_control.commands import (
     DeleteLimit,
     ResumeLimit,
@@ -57,7 +58,7 @@ from quorate.cluster.state_machine.new_task import (
     Unique,
     UniqueAmong,
 )
-from quorate.cluster.state_machine.operations.archived_tasks import ActOnFound
+from quorate.cluster.state_machine.operations.archived_tasks import ActOnFound, PlanAction
 from quorate.cluster.state_machine.operations.commands import (
     ActOnTasks,
     CancelOperation,
@@ -243,6 +244,7 @@ def rare_commands(machine: StateMachine) -> list[Command[Any]]:
         new = NewTask.of("rare", "rare", b"{}", "json", queue="rare", limits=(("rare", 1),))
         waiting = {"depends_on": ("rare",), "runs_anyway": True, "delay_ms": 60_000}
         dependant = NewTask.of("dependant", "rare", b"{}", "json", queue="rare", **waiting)
+        unserved = TaskSpec("rare", "json", "none", schedule="busy")
         notify = Notify("refused", ("cancelled",))
         notifier = NewTask.of("notifier", "rare", b"{}", "json", queue="none", notify=notify)
         return [
@@ -252,9 +254,13 @@ def rare_commands(machine: StateMachine) -> list[Command[Any]]:
             PauseSchedule("rare", None),
             ResumeSchedule("rare"),
             DeleteSchedule("rare"),
+            SetLimit("unused", LimitSettings(1)),
+            DeleteLimit("unused"),
             PurgeQueue("rare", "rare"),
             CancelOperation("rare"),
             EndMaintenance(),
+            PutSchedule("busy", Definition(Timing(every_ms=300), b"{}", unserved)),
+            RunSchedule("busy", "busy"),
             RefuseType("refused"),
             Submit((notifier,)),
             Cancel("notifier"),
@@ -337,6 +343,7 @@ def draw(rng: random.Random, index: int, machine: StateMachine) -> Command[Any]:
         *match_draws(machine),
         *maintenance_draws(index, machine),
         *audit_draws(index, machine, task_id),
+        *erasure_draws(index, machine),
         *retry_draws(rng, machine, leases),
         *([(40, step_draw(rng, index, machine))] if machine.version >= 4 else ()),
     )
@@ -367,6 +374,8 @@ def archive_commands(machine: StateMachine) -> Iterator[Command[Any]]:
     if machine.version >= 5:
         yield from (ReleaseChildren(), RestoreRows(), DropBlocks("act0", ()))
         yield RebuildPage(1, 0, 0, 0, 0, 0, b"")
+        yield EraseTenant("erase", "nobody")
+        yield machine.answer(PlanAction()) or FinishErasure("erase")
 
 
 def maintenance_draws(index: int, machine: StateMachine) -> tuple[tuple[int, Command[Any]], ...]:
@@ -394,6 +403,14 @@ def audit_draws(
         (1, Announce()),
         (1, SetAuditRetention((5_000, 86_400_000)[index % 2])),
     )
+
+
+def erasure_draws(index: int, machine: StateMachine) -> tuple[tuple[int, Command[Any]], ...]:
+    if machine.version < 5:
+        return ()
+    if not machine.state.maintenance.erasing:
+        return ((1, EraseTenant(f"erase{index}", "ab"[index % 2])),)
+    return ((120, machine.answer(PlanAction()) or machine.answer(PlanErasure()) or Tick()),)
 
 
 def match_draws(machine: StateMachine) -> tuple[tuple[int, Command[Any]], ...]:

@@ -50,6 +50,7 @@ SETTINGS = (
     ("set_type_options", {"options": {"x": {"meta": {PRIVATE: PRIVATE}}}}),
     ("register", {"queues": ["x"], "types": ["y"], "options": {"y": {"meta": {"a": PRIVATE}}}}),
     ("clear_bucket", None),
+    ("erase_tenant", {"tenant": "acme"}),
     ("begin_maintenance", {"reason": "a bug"}),
     ("end_maintenance", None),
     ("refuse_type", {"type": "x"}),

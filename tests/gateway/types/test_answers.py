@@ -107,6 +107,7 @@ async def use_maintenance(client):
     await client.operation(operation)
     await client.operations()
     await client.cancel_operation(operation)
+    await client.erasure(await client.erase_tenant("nobody"))
     await client.maintenance()
     await client.end_maintenance()
     await client.accept_type("bad")

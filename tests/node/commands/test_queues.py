@@ -175,6 +175,27 @@ def test_a_limit_is_set_listed_and_deleted(quorate: Quorate) -> None:
     assert (wrong.returncode, quorate.told("limits")) == (2, [])
 
 
+def test_a_deletion_reports_a_running_task_and_an_erasure_removes_it(command_line) -> None:
+    with MemoryCluster() as cluster, BlockingClient(cluster.url) as client:
+        quorate = Quorate(command_line, cluster.url)
+        for _ in range(2):
+            client.submit("t", tenant="acme")
+        worker = client.register(slots=1)["worker_id"]
+        client.lease(worker)
+
+        some = quorate.run("delete", "--tenant", "acme", "--yes")
+        none = quorate.run("delete", "--tenant", "acme")
+        client.leave(worker)
+        declined = quorate.run("tenants", "erase", "acme", given="n\n")
+        erased = quorate.run("tenants", "erase", "acme", given="y\n")
+
+    assert (some.returncode, some.stdout) == (1, "1 task deleted\n")
+    assert "1 task skipped" in some.stderr
+    assert (none.returncode, "running tasks match" in none.stderr) == (1, True)
+    assert declined.returncode != 0
+    assert (erased.returncode, erased.stdout.splitlines()[0].strip()) == (0, "1 task deleted")
+
+
 def test_a_task_is_submitted_with_flow_control(quorate: Quorate, queue: str) -> None:
     options = ("--key", "a", "--key-on-failure", "hold", "--tenant", "acme", "--limit", "db=2")
     (task,) = quorate.told("submit", "t", "--queue", queue, *options, "--unique", "60")

@@ -76,7 +76,7 @@ def test_a_task_that_changes_during_the_search_is_checked_again(driver):
     driver.fail("stops", token)
     driver.do(found)
 
-    assert (lead(driver), left(driver)) == (1, ["starts"])
+    assert (lead(driver), left(driver)) == (0, ["starts"])
     assert not driver.do(found).is_news
 
 

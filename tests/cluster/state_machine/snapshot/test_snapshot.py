@@ -71,7 +71,7 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
         "actor", "events", "units_left",  # These belong to the entry that is being applied.
         "last_task", "last_schedule",
     }  # fmt: skip
-    assert set(Ring.__slots__) == {"dropped", "_events", "bytes_used"}
+    assert set(Ring.__slots__) == {"dropped", "_events", "bytes_used", "_first", "_texts"}
     assert set(Namespace.__slots__) == {
         "listing", "roster", "tally", "tasks", "workers", "queues", "dead", "ended",
         "durations",
@@ -136,7 +136,7 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
         "holds", "released",
     }  # fmt: skip
     assert set(DeadLetters.__slots__) == {"_counts", "_tasks"}
-    assert set(Operations.__slots__) == {"finished", "open"}
+    assert set(Operations.__slots__) == {"erase_before", "finished", "open"}
     assert set(Keys.__slots__) == {"_by_slot", "_later", "expired_ms", "in_order", "retention_ms"}
 
 

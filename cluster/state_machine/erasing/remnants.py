@@ -1,0 +1,115 @@
+"""Removes what the state has of a tenant besides its tasks, which must have gone.
+
+Idempotency keys stay: they are digests, and they keep a late repetition from adding its task again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterator
+from functools import partial
+from itertools import accumulate, chain
+from typing import Final
+
+import msgspec
+
+from quorate.cluster.state_machine.event_history import ERASED
+from quorate.cluster.state_machine.events import Event
+from quorate.cluster.state_machine.flow_control import changes, pauses, usage
+from quorate.cluster.state_machine.flow_control.commands import ResumeLimit, SetQueue
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
+from quorate.cluster.state_machine.records import sizes, statistics
+from quorate.cluster.state_machine.records.uploads import Uploads
+from quorate.cluster.state_machine.schedules.changes import delete
+from quorate.cluster.state_machine.schedules.commands import DeleteSchedule
+from quorate.cluster.state_machine.schedules.records import Schedules
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.tasks import uploads
+
+# The work of one command. Each generator below yields the cost of what it has just removed.
+WORK_MAX: Final = 5_000
+_CHANGE_WORK: Final = 10
+_PERIOD_WORK: Final = 500
+
+
+def remove(state: State, tenant: str) -> bool:
+    """Remove as much as one command may. Return whether that was all."""
+    schedules: dict[str, None] = {}
+    costs = chain(
+        _schedules(state, tenant, schedules),
+        _weights(state, tenant),
+        _limits(state, tenant),
+        _statistics(state, tenant),
+        _uploads(state),
+        _unique_periods(state, tenant),
+    )
+    is_all = all(work < WORK_MAX for work in accumulate(costs))
+    without_names = partial(_without_names, tenant, schedules)
+    state.ring = state.ring.rewritten(without_names)
+    state.events[:] = map(without_names, state.events)
+    return is_all
+
+
+def _schedules(state: State, tenant: str, deleted: dict[str, None]) -> Iterator[int]:
+    for each in [each for each in state.of(Schedules) if each.definition.spec.tenant == tenant]:
+        delete(state, DeleteSchedule(each.name, each.namespace))
+        deleted[each.name] = None
+        yield _CHANGE_WORK
+
+
+def _weights(state: State, tenant: str) -> Iterator[int]:
+    queues = state.namespace(DEFAULT_NAMESPACE).queues
+    for queue in [each for each in queues if tenant in each.tenant_weights]:
+        others = tuple([pair for pair in queue.settings.tenant_weights if pair[0] != tenant])
+        changes.set_queue(
+            state, SetQueue(queue.name, queue.settings._replace(tenant_weights=others))
+        )
+        yield _CHANGE_WORK
+
+
+def _limits(state: State, tenant: str) -> Iterator[int]:
+    """End the tenant's pauses, and forget how much of its rates it has used."""
+    for limit in state.flow.listing:
+        if tenant in limit.pauses:
+            pauses.resume_limit(state, ResumeLimit(limit.key[1], tenant, limit.key[0]))
+            yield _CHANGE_WORK
+    for limiter in [each for each in state.flow.timers if each.tenant == tenant]:
+        limiter.free_from = 0
+        usage.reopen(state, limiter)
+        yield 1
+
+
+def _statistics(state: State, tenant: str) -> Iterator[int]:
+    table, name = state.statistics.tenants, tenant.encode()
+    table.open = {key: row for key, row in table.open.items() if key[1] != tenant}
+    for periods in table.tiers:
+        for at, period in enumerate(periods):
+            rows = statistics.unpack(period.packed) if name in period.packed else []
+            others = [row for row in rows if row[0][1] != tenant]
+            if len(others) < len(rows):
+                periods[at] = period._replace(packed=msgspec.msgpack.encode(others))
+                yield _PERIOD_WORK
+
+
+def _uploads(state: State) -> Iterator[int]:
+    """An upload has no tenant. But if it is the result of a task that has gone, nobody needs it."""
+    for upload in list(state.of(Uploads)):
+        if upload.result_of and state.task(DEFAULT_NAMESPACE, upload.result_of) is None:
+            uploads.remove(state, upload)
+            yield _CHANGE_WORK
+
+
+def _unique_periods(state: State, tenant: str) -> Iterator[int]:
+    """These outlast their tasks. The scope of one without a queue in its key is no tenant."""
+    for each in [each for each in state.unique_tasks if each.scope == tenant and each.key[1]]:
+        state.unique_tasks.forget(each)
+        state.bytes_used -= sizes.KEY_BYTES
+        yield 1
+
+
+def _without_names(tenant: str, schedules: Container[str], event: Event) -> Event:
+    if event.schedule is not None and event.schedule in schedules:
+        error = event.error if event.task_id else event.error and ERASED
+        return event._replace(schedule=ERASED, error=error)
+    if event.kind in ("limit_paused", "limit_resumed"):
+        return event._replace(error=pauses.without_tenant(event.error or "", tenant))
+    return event

@@ -1,0 +1,82 @@
+"""Records from which tenant a task is derived, so that it is found and deleted with that tenant.
+
+Scheduling, limits, statistics and `unique` must not read it.
+
+A task without a tenant gets that of its parent, or else that of its `origin`, or else the only
+tenant among its dependencies. `Extras.origin_tenant` keeps it, because those tasks may go first.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from quorate.cluster.state_machine.archive import lookups
+from quorate.cluster.state_machine.commands import Refusal, Refused
+from quorate.cluster.state_machine.new_task import Extras, NewTask, with_origin_tenant
+from quorate.cluster.state_machine.records.tasks import Task, tenant_of
+from quorate.cluster.state_machine.rule_versions import ERASING_FROM
+from quorate.cluster.state_machine.state import State
+
+# It names no tenant, because steps and events keep this text.
+BEING_ERASED: Final = Refused(Refusal.TENANT_ERASING, "the task's tenant is being erased")
+
+
+def recorded(state: State, news: tuple[NewTask, ...]) -> tuple[NewTask, ...]:
+    """*news*, with the `origin_tenant` of each derived task."""
+    for new in news:
+        extras = new.extras
+        if extras is not None and (extras.origin or extras.parent or extras.depends_on):
+            return news if state.machine_version < ERASING_FROM else _recorded(state, news)
+    return news
+
+
+def is_being_erased(state: State, task: Task | NewTask) -> bool:
+    """Whether an unfinished erasure concerns *task*."""
+    return tenant_of(task) in state.maintenance.erasing.values()
+
+
+def refusal(state: State, news: Sequence[NewTask]) -> Refused | None:
+    """Refuse tasks that would keep an erasure from ending."""
+    return BEING_ERASED if any(is_being_erased(state, new) for new in news) else None
+
+
+def _recorded(state: State, news: tuple[NewTask, ...]) -> tuple[NewTask, ...]:
+    known: dict[str, str | None] = {}  # The tenant of each task that was looked up or came earlier.
+    changed = []
+    for given in news:
+        new, extras = given, given.extras
+        if extras is not None and new.spec.tenant is None:
+            tenant = _inherited(state, new.spec.namespace, extras, known)
+            if tenant is not None:
+                new = new._replace(extras=with_origin_tenant(extras, tenant))
+        known[new.id] = tenant_of(new)
+        changed.append(new)
+    return tuple(changed)
+
+
+def _inherited(
+    state: State, namespace: str, extras: Extras, known: dict[str, str | None]
+) -> str | None:
+    source = extras.parent or extras.origin
+    tenant = None if source is None else _tenant(state, namespace, source, known)
+    if tenant is not None or not extras.depends_on:
+        return tenant
+    tenants = dict.fromkeys([_tenant(state, namespace, each, known) for each in extras.depends_on])
+    tenants.pop(None, None)
+    return next(iter(tenants)) if len(tenants) == 1 else None
+
+
+def _tenant(state: State, namespace: str, task_id: str, known: dict[str, str | None]) -> str | None:
+    if task_id not in known:
+        task = lookups.known_task(state, namespace, task_id)
+        known[task_id] = _of_overrun(state, namespace, task_id) if task is None else tenant_of(task)
+    return known[task_id]
+
+
+def _of_overrun(state: State, namespace: str, task_id: str) -> str | None:
+    """A handler may still submit tasks after its own was cancelled and deleted."""
+    for overrun in state.flow.overruns.by_deadline:
+        if overrun.task_id == task_id and overrun.spec.namespace == namespace:
+            return overrun.tenant
+    return None

@@ -1,0 +1,105 @@
+"""`quorate tenants`: lists tenants, or erases one."""
+
+from __future__ import annotations
+
+import asyncio
+
+import click
+
+from quorate.gateway import types
+from quorate.gateway.client.client import Client
+from quorate.node.commands import statistics
+from quorate.node.commands.calls import (
+    PAUSE_SECONDS,
+    confirm,
+    number_of_tasks,
+    wait_option,
+    with_client,
+    yes_option,
+)
+from quorate.node.commands.options import client_options
+from quorate.node.commands.output import as_json
+from quorate.node.terminal import echo
+
+_STAGES = {
+    "tasks": "deleting tasks",
+    "handlers": "waiting until handlers have stopped",
+    "records": "rewriting the archive",
+    "maintenance": "waiting for the end of the maintenance mode",
+    "files": "waiting until the nodes have rewritten their files",
+}
+
+
+class _ListingByDefault(click.Group):
+    """Passes arguments that begin with no subcommand to `list`, which takes a name too."""
+
+    def parse_args(self, context: click.Context, arguments: list[str]) -> list[str]:
+        is_own = bool(arguments) and arguments[0] in (*self.commands, *context.help_option_names)
+        return super().parse_args(context, arguments if is_own else ["list", *arguments])
+
+
+@click.group(cls=_ListingByDefault, commands={"list": statistics.tenants})
+def tenants() -> None:
+    """List the busiest tenants, or erase one. The default command is `list`."""
+
+
+@tenants.command(short_help="End and delete all that a tenant has, also on the disks.")
+@click.argument("name")
+@yes_option
+@wait_option
+@client_options
+def erase(*, name: str, yes: bool, waits: bool, url: str, patience: float, wants_json: bool) -> int:
+    """End and permanently delete the tasks and schedules of the tenant NAME.
+
+    This includes the tasks that are derived from them. No compensation runs. The command waits
+    until every node has removed the bytes, and lists what it cannot reach. The exit status is 1 if
+    a node may still have a copy, for example because it is down for longer than --patience.
+    """
+    if not yes:
+        confirm(f"End and permanently delete all tasks and schedules of the tenant {name}?")
+
+    async def work(client: Client) -> int:
+        operation_id = await client.erase_tenant(name)
+        if not waits:
+            echo(as_json(await client.erasure(operation_id)) if wants_json else operation_id)
+            return 0
+        try:
+            erasure = await _follow(client, operation_id, patience)
+        except asyncio.CancelledError:  # Ctrl-C.
+            echo(f"\nthe erasure goes on as the operation {operation_id}", err=True)
+            raise
+        echo(as_json(erasure) if wants_json else _report(erasure))
+        return int(erasure["stage"] != "finished" or any(each["kept"] for each in erasure["nodes"]))
+
+    return with_client(url, patience, work)
+
+
+async def _follow(client: Client, operation_id: str, patience: float) -> types.Erasure:
+    """Wait for the end, or until only nodes with a problem were left for *patience* seconds."""
+    loop, told = asyncio.get_running_loop(), ""
+    deadline = loop.time() + patience
+    while (erasure := await client.erasure(operation_id))["stage"] in _STAGES:
+        left = [each for each in erasure["nodes"] if not each["erased"]]
+        if not left or not all(each["problem"] for each in left):
+            deadline = loop.time() + patience
+        elif loop.time() >= deadline:
+            break
+        doing = _STAGES[erasure["stage"]]
+        if awaited := [each["id"] for each in left] or erasure["workers"]:
+            doing += "" if erasure["stage"] == "tasks" else f": {', '.join(awaited)}"
+        if doing != told:
+            echo(told := doing, err=True)
+        await asyncio.sleep(PAUSE_SECONDS)
+    return erasure
+
+
+def _report(erasure: types.Erasure) -> str:
+    lines = [f"{number_of_tasks(erasure['deleted'])} deleted"]
+    if erasure["stage"] == "cancelled":
+        return f"{lines[0]}\nthe erasure was cancelled before it had finished"
+    for node in erasure["nodes"]:
+        state = "erased" if node["erased"] else f"NOT erased: {node['problem']}"
+        if node["kept"]:
+            state += f"; delete {' and '.join(node['kept'])} in its data directory yourself"
+        lines.append(f"{node['id']}: {state}")
+    return "\n".join([*lines, "not reached:", *(f"  {each}" for each in erasure["not_reached"])])
