@@ -6,14 +6,14 @@ The application's side is one INSERT. It never waits for the cluster.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import weakref
-from collections.abc import Coroutine, Iterator
+from collections.abc import AsyncIterator, Coroutine, Iterator
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, NamedTuple, Self, overload
 
 import sqlalchemy as sa
-from sqlalchemy.exc import UnboundExecutionError
 from sqlalchemy.orm import Session, scoped_session
 
 from quorate.gateway.client.blocking import BlockingClient
@@ -23,6 +23,8 @@ from quorate.gateway.client.outbox.rows import TABLE, Row, new_row
 from quorate.gateway.client.submissions import Submission
 from quorate.gateway.wire.ids import normalized, unix_ms_of, wall_ms
 from quorate.gateway.wire.timestamps import Duration, seconds_to_wait
+from quorate.sqlalchemy.binds import connection_for
+from quorate.sqlalchemy.connections import has_connector
 from quorate.sqlalchemy.store import Executed, TableStore, table_in
 
 if TYPE_CHECKING:
@@ -135,6 +137,7 @@ class Outbox:
 
     async def adeliver(self, task_id: str) -> None:
         """`deliver`, without blocking the event loop."""
+        self._store(self._engine).connections.note_loop()
         await asyncio.to_thread(self.deliver, task_id)
 
     def flush(self, *, timeout: Duration = FLUSH_SECONDS) -> bool:
@@ -176,8 +179,8 @@ class Outbox:
 
     def discard(self, first: str, /, *others: str) -> int:
         """Delete these rows, and return their number. A waiting row may have its task already."""
-        are_named = self.table.c.id.in_((first, *others))
-        return self._execute(self.table.delete().where(are_named)).changed
+        with self._briefly() as store:
+            return store.discard((first, *others))
 
     def __quorate_resource__(self) -> Resource[Self]:
         from quorate.node.worker.resources import Resource  # noqa: PLC0415 - Only workers need it.
@@ -186,10 +189,23 @@ class Outbox:
             with self._relay(self._engine).sweeping():
                 yield self
 
-        return Resource(sweeping, name=repr(self), is_outbox=True)
+        async def sweeping_on_loop() -> AsyncIterator[Self]:
+            self._store(self._engine).connections.note_loop()
+            steps: Iterator[object] = sweeping()
+            await asyncio.to_thread(next, steps, self)
+            try:
+                yield self
+            finally:
+                await asyncio.to_thread(next, steps, self)
+                await asyncio.to_thread(self._store(self._engine).release)  # While the loop runs.
 
-    def _add(self, session: Session | sa.Connection, task_id: str, row: Row) -> str:
-        connection = self._connection_of(session) if isinstance(session, Session) else session
+        function = sweeping_on_loop if has_connector(self._engine) else sweeping
+        return Resource(function, name=repr(self), is_outbox=True)
+
+    def _add(self, connection: Session | sa.Connection, task_id: str, row: Row) -> str:
+        if isinstance(connection, Session):
+            connection = connection_for(connection, self._insert, self._engine)
+        self._store(connection.engine).connections.note_loop()
         values = {"id": row.id, "submission": row.submission, "trace": row.trace}
         connection.execute(self._insert, values, execution_options=self._options)
         # SQLAlchemy has no event for the moment after a connection's commit, so the relay asks.
@@ -198,12 +214,6 @@ class Outbox:
             row.id, lambda: getattr(transaction(), "is_active", False)
         )
         return task_id
-
-    def _connection_of(self, session: Session) -> sa.Connection:
-        try:
-            return session.connection(bind_arguments={"clause": self._insert})
-        except UnboundExecutionError:  # The session has an engine for each of its own models.
-            return session.connection(bind_arguments={"bind": self._engine})
 
     def _relay(self, engine: sa.Engine) -> Relay:
         """The relay for an engine. Tests often give their sessions another one than the outbox."""
@@ -220,13 +230,23 @@ class Outbox:
         # The copies that `execution_options` makes of an engine share its dialect.
         return relay_of((self, engine.dialect), create)
 
-    def _execute(self, statement: sa.Executable) -> Executed:
-        store = self._relay(self._engine).store
+    def _store(self, engine: sa.Engine) -> TableStore:
+        store = self._relay(engine).store
         assert isinstance(store, TableStore)
+        return store
+
+    @contextlib.contextmanager
+    def _briefly(self) -> Iterator[TableStore]:
+        """The store, whose connection is closed afterwards."""
+        store = self._store(self._engine)
         try:
-            return store.execute(statement)
+            yield store
         finally:
             store.release()
+
+    def _execute(self, statement: sa.Executable) -> Executed:
+        with self._briefly() as store:
+            return store.execute(statement)
 
     def _are_refused(self, ids: tuple[str, ...]) -> sa.ColumnElement[bool]:
         is_refused = self.table.c.refusal.is_not(None)

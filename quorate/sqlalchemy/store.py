@@ -5,18 +5,14 @@ It never uses a connection that the application has checked out, unless the data
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 import sqlalchemy as sa
 from sqlalchemy.dialects import mysql
 
-from quorate.gateway.client.outbox.courier import portal
-from quorate.gateway.client.outbox.rows import ID_CHARACTERS, Row
-
-if TYPE_CHECKING:
-    from sqlalchemy.ext.asyncio import AsyncEngine
+from quorate.gateway.client.outbox.rows import ID_CHARACTERS, Row, groups_to_write
+from quorate.sqlalchemy.connections import Connections
 
 
 def table_in(metadata: sa.MetaData, name: str) -> sa.Table:
@@ -43,21 +39,16 @@ class TableStore:
 
     def __init__(self, engine: sa.Engine, table: sa.Table, options: Mapping[str, Any]) -> None:
         """*options* are the execution options of all statements."""
-        self.is_private = _is_in_memory(engine.url)
-        # An async connection works only on the event loop that has opened it, and a `StaticPool`
-        # gives the same connection to everybody.
-        is_unsuited = engine.dialect.is_async or isinstance(engine.pool, sa.StaticPool)
-        self._has_own_pool = is_unsuited and not self.is_private
-        if self._has_own_pool:
-            engine = sa.Engine(engine.pool.recreate(), engine.dialect, engine.url)
-        self._engine = engine
+        self.connections = Connections(engine)
+        self.is_private = self.connections.is_private
+        self._is_mysql = engine.name in ("mysql", "mariadb")
         self._table = table
         self._options = options
-        self._lock = threading.Lock()  # So that a relay takes only one connection from the pool.
         self._waits = table.c.refusal.is_(None)
         are_named = table.c.id.in_(sa.bindparam("ids", expanding=True))
         self._read = sa.select(*table.c[Row._fields]).where(are_named, self._waits)
         self._delete = table.delete().where(are_named)
+        self._update = table.update().where(are_named)
 
     def waiting(self, *, after: str, limit: int) -> list[str]:
         row_id = self._table.c.id
@@ -68,44 +59,44 @@ class TableStore:
         return [Row(*each) for each in self.execute(self._read, {"ids": ids}).rows]
 
     def delete(self, ids: Sequence[str]) -> None:
-        self.execute(self._delete, {"ids": ids})
+        self.discard(ids)
+
+    def discard(self, ids: Sequence[str]) -> int:
+        """Delete those of the rows that exist, and return their number."""
+        return self._write(self._delete, ids)
 
     def refuse(self, row_id: str, reason: str) -> None:
-        self.execute(self._table.update().where(self._table.c.id == row_id).values(refusal=reason))
+        self._write(self._update.values(refusal=reason), [row_id])
 
     def explain(self, ids: Sequence[str], reason: str) -> None:
-        rows = self._table.update().where(self._table.c.id.in_(ids))
-        self.execute(rows.values(last_error=reason))
+        self._write(self._update.values(last_error=reason), ids)
 
     def release(self) -> None:
-        if not self._has_own_pool:
-            return
-        with self._lock:
-            if self._engine.dialect.is_async:
-                portal.run(_as_async(self._engine).dispose())
-            else:
-                self._engine.dispose()
+        self.connections.close()
 
-    def execute(
-        self, statement: sa.Executable, values: Mapping[str, Any] | None = None
-    ) -> Executed:
-        """Run *statement* in a transaction of its own."""
+    def execute(self, statement: sa.Executable, *values: Mapping[str, Any]) -> Executed:
+        """Run *statement* in a transaction of its own: once, or once for each of the *values*."""
 
         def run(connection: sa.Connection) -> Executed:
-            result = connection.execute(statement, values, execution_options=self._options)
-            if result.returns_rows:
-                return Executed(result.all(), 0)
-            return Executed((), result.rowcount)
+            if self._is_mysql:  # Its other levels lock gaps between rows, or read uncommitted ones.
+                connection.rollback()  # A listener may have begun a transaction.
+                connection.execution_options(isolation_level="READ COMMITTED")
+            rows: list[Any] = []
+            changed = 0
+            for each in values or ({},):
+                result = connection.execute(statement, each, execution_options=self._options)
+                if result.returns_rows:
+                    rows += result.all()
+                else:
+                    changed += result.rowcount
+            connection.commit()
+            return Executed(rows, changed)
 
-        async def run_async() -> Executed:
-            async with _as_async(self._engine).begin() as connection:
-                return await connection.run_sync(run)
+        return self.connections.run(run)
 
-        with self._lock:
-            if self._engine.dialect.is_async:
-                return portal.run(run_async())
-            with self._engine.begin() as connection:
-                return run(connection)
+    def _write(self, statement: sa.Executable, ids: Sequence[str]) -> int:
+        groups = groups_to_write(ids, is_mysql=self._is_mysql)
+        return self.execute(statement, *({"ids": each} for each in groups)).changed
 
 
 class Executed(NamedTuple):
@@ -113,15 +104,3 @@ class Executed(NamedTuple):
 
     rows: Sequence[Any]
     changed: int
-
-
-def _as_async(engine: sa.Engine) -> AsyncEngine:
-    # This module needs greenlet, which a program without async engines may lack.
-    from sqlalchemy.ext.asyncio import AsyncEngine  # noqa: PLC0415
-
-    return AsyncEngine(engine)
-
-
-def _is_in_memory(url: sa.URL) -> bool:
-    is_memory = not url.database or ":memory:" in url.database or url.query.get("mode") == "memory"
-    return url.get_backend_name() == "sqlite" and is_memory

@@ -1,4 +1,4 @@
-"""Real databases: SQLite in a file, and a PostgreSQL server that the tests start."""
+"""Real databases: SQLite in a file, and PostgreSQL and MariaDB servers that the tests start."""
 
 from __future__ import annotations
 
@@ -6,8 +6,13 @@ import pytest
 import sqlalchemy as sa
 
 from benchmarks.postgres import postgres, programs
+from quorate import BlockingClient
 from quorate.gateway.client.outbox.relays import stop_relays
+from tests.mariadb import mariadb
 from tests.ports import next_port
+from tests.sqlalchemy.ordering import created
+
+SERVERS = [pytest.param(each, marks=pytest.mark.integration) for each in ("postgresql", "mysql")]
 
 
 @pytest.fixture(scope="session")
@@ -27,16 +32,49 @@ def postgresql(postgres_server):
     return postgres_server
 
 
+@pytest.fixture(scope="session")
+def mariadb_server():
+    with mariadb(next_port()) as url:
+        yield url
+
+
+@pytest.fixture
+def mysql(mariadb_server):
+    """The URL of an empty database."""
+    with sa.create_engine(mariadb_server, poolclass=sa.NullPool).begin() as connection:
+        connection.exec_driver_sql("CREATE OR REPLACE DATABASE shop")
+    return mariadb_server
+
+
 @pytest.fixture
 def sqlite(tmp_path):
     """The URL of an empty database."""
     return f"sqlite:///{tmp_path / 'shop.sqlite3'}"
 
 
-@pytest.fixture(params=["sqlite", pytest.param("postgresql", marks=pytest.mark.integration)])
+@pytest.fixture(params=["sqlite", *SERVERS])
 def database(request):
     """The URL of an empty database of each kind."""
     return request.getfixturevalue(request.param)
+
+
+@pytest.fixture
+def engine(database):
+    engine = sa.create_engine(database)
+    yield engine
+    stop_relays()
+    engine.dispose()
+
+
+@pytest.fixture
+def client(quorate_cluster):
+    with BlockingClient(quorate_cluster.url) as client:
+        yield client
+
+
+@pytest.fixture
+def outbox(engine, quorate_cluster):  # noqa: ARG001 - It becomes the default cluster.
+    return created(engine)
 
 
 @pytest.fixture(autouse=True)

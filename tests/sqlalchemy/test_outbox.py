@@ -19,67 +19,23 @@ from sqlalchemy.schema import CreateTable
 from quorate import BlockingClient, Client, Context, QueueFull, Submission, configure, task
 from quorate.gateway.client.defaults import cluster_of_test
 from quorate.gateway.client.outbox.relays import stop_relays
-from quorate.gateway.client.outbox.rows import new_row
 from quorate.gateway.wire.ids import new_id, uuid7, wall_ms
 from quorate.node.testing.cluster import MemoryCluster
 from quorate.sqlalchemy import Outbox
 from tests.fixtures.outboxes import load_outbox
+from tests.sqlalchemy.ordering import (
+    commit,
+    confirm,
+    created,
+    leave_behind,
+    orders,
+    rows_in,
+    with_async_driver,
+)
 from tests.tokens import write_tokens
 from tests.waiting import until
 
 TRACE = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
-
-
-@task("confirm")
-def confirm(order: int) -> int:
-    return order
-
-
-@pytest.fixture
-def engine(database):
-    engine = sa.create_engine(database)
-    yield engine
-    stop_relays()
-    engine.dispose()
-
-
-@pytest.fixture
-def client(quorate_cluster):
-    with BlockingClient(quorate_cluster.url) as client:
-        yield client
-
-
-@pytest.fixture
-def outbox(engine, quorate_cluster):  # noqa: ARG001 - It becomes the default cluster.
-    return created(engine)
-
-
-def created(engine, **options):
-    outbox = Outbox(engine, sa.MetaData(), **options)
-    outbox.table.metadata.create_all(engine)
-    return outbox
-
-
-def commit(outbox, engine, *submissions):
-    with engine.begin() as connection:
-        return [outbox.add(connection, each) for each in submissions]
-
-
-def leave_behind(outbox, engine, *submissions):
-    """Commit rows as a process does that dies before it submits them."""
-    rows = [new_row(each, Client())[1] for each in submissions]
-    with engine.begin() as connection:
-        connection.execute(outbox.table.insert(), [row._asdict() for row in rows])
-    return rows
-
-
-def rows_in(outbox, engine):
-    with engine.connect() as connection:
-        return connection.execute(outbox.table.select()).all()
-
-
-def orders(client):
-    return sorted(each["data"] for each in client.tasks())
 
 
 def test_a_committed_task_is_submitted_and_its_row_deleted(outbox, engine, client):
@@ -137,7 +93,7 @@ def test_a_commit_that_postgresql_turns_into_a_rollback_submits_nothing(postgres
 
 @pytest.mark.usefixtures("quorate_cluster")
 async def test_async_sessions_and_connections_add_tasks(database, engine):
-    async_engine = create_async_engine(database.replace("sqlite:", "sqlite+aiosqlite:"))
+    async_engine = create_async_engine(with_async_driver(database))
     outbox = Outbox(async_engine, sa.MetaData())
     outbox.table.create(engine)
 

@@ -83,6 +83,8 @@ class Relay:
         finally:
             if self._courier.has_delivered:
                 self.expect(row_id)  # So that the rows are deleted.
+            with self._changed:  # When that thread ends, it frees the store's connection.
+                self._follower = self._follower or self._start(self._follow)
 
     def flush(self, timeout: float = FLUSH_SECONDS, *, with_retries: bool = False) -> bool:
         """Wait until the rows of ended transactions have been tried once, or *with_retries*.

@@ -33,7 +33,8 @@ class Row(NamedTuple):
 class Store(Protocol):
     """The table of an outbox. Each call is a short transaction, and any thread may make it.
 
-    A row *waits* unless it has a refusal.
+    A row *waits* unless it has a refusal. A call must neither see nor wait for the rows of open
+    transactions, whatever isolation level the application has chosen.
     """
 
     # Whether only the application's own connection can see the table, as with SQLite in memory. A
@@ -57,6 +58,14 @@ class Store(Protocol):
 
     def release(self) -> None:
         """Close the connections that were opened for the calling thread. Later calls still work."""
+
+
+def groups_to_write(ids: Sequence[str], *, is_mysql: bool) -> list[Sequence[str]]:
+    """Split *ids* into those that one UPDATE or DELETE may name.
+
+    For several keys MySQL may scan the table, and then waits for each row of an open transaction.
+    """
+    return [[each] for each in sorted(ids)] if is_mysql else [ids]
 
 
 def new_row(submission: Submission[Any], client: Client) -> tuple[str, Row]:
