@@ -10,10 +10,11 @@ from typing import TYPE_CHECKING, Any
 
 from django.db import connections, router, transaction
 
+from quorate.django.commits import on_commit
 from quorate.django.models import OutboxRow
 from quorate.gateway.client.blocking import BlockingClient
 from quorate.gateway.client.outbox.relays import Relay, relay_of
-from quorate.gateway.client.outbox.rows import Row, new_row
+from quorate.gateway.client.outbox.rows import Row, groups_to_write, new_row
 from quorate.gateway.client.submissions import Submission
 
 if TYPE_CHECKING:
@@ -40,15 +41,8 @@ class Outbox:
         return task_id
 
     def on_commit(self, callback: Callable[[], object]) -> None:
-        """Call *callback* after the commit, or at once if the project has turned autocommit off.
-
-        Django then does not know about commits, and the task is submitted by a worker.
-        """
-        connection = connections[self._database]
-        if connection.in_atomic_block or connection.get_autocommit():
-            transaction.on_commit(callback, using=self._database)
-        else:
-            callback()
+        """Call *callback* after the commit in the outbox's database."""
+        on_commit(callback, self._database)
 
     def find(self, task_id: str) -> OutboxRow | None:
         """Return the row of a task, if the current transaction can see one."""
@@ -86,24 +80,41 @@ class _ModelStore:
         # In Django's test database, a second connection would make the first fail at random.
         self.is_private = connection.vendor == "sqlite" and connection.is_in_memory_db()
         self._database = database
-        self._rows = OutboxRow.objects.using(database).filter(backend=backend, refusal=None)
+        self._is_mysql = connection.vendor == "mysql"
+        self._waiting = OutboxRow.objects.using(database).filter(backend=backend, refusal=None)
 
     def waiting(self, *, after: str, limit: int) -> list[str]:
-        rows = self._rows.filter(id__gt=after).order_by("id")
+        rows = self._rows().filter(id__gt=after).order_by("id")
         return list(rows.values_list("id", flat=True)[:limit])
 
     def read(self, ids: Sequence[str]) -> list[Row]:
-        return [Row(*each) for each in self._rows.filter(id__in=ids).values_list(*Row._fields)]
+        return [Row(*each) for each in self._rows().filter(id__in=ids).values_list(*Row._fields)]
 
     def delete(self, ids: Sequence[str]) -> None:
         # `delete` would load the rows first, if the project listens to the deletion of any model.
-        self._rows.filter(id__in=ids)._raw_delete(self._database)
+        self._write(ids, lambda rows: rows._raw_delete(self._database))
 
     def refuse(self, row_id: str, reason: str) -> None:
-        self._rows.filter(id=row_id).update(refusal=reason)
+        self._write([row_id], lambda rows: rows.update(refusal=reason))
 
     def explain(self, ids: Sequence[str], reason: str) -> None:
-        self._rows.filter(id__in=ids).update(last_error=reason)
+        self._write(ids, lambda rows: rows.update(last_error=reason))
 
     def release(self) -> None:
         connections[self._database].close()
+
+    def _rows(self) -> Any:
+        """The waiting rows. A new connection gets the relay's modes instead of the project's."""
+        connection = connections[self._database]
+        if connection.connection is None and not self.is_private:
+            connection.set_autocommit(True)
+            if self._is_mysql:  # Its other levels lock gaps between rows, or read uncommitted ones.
+                with connection.cursor() as cursor:
+                    cursor.execute("SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED")
+        return self._waiting
+
+    def _write(self, ids: Sequence[str], change: Callable[[Any], object]) -> None:
+        rows = self._rows()
+        with transaction.atomic(self._database):
+            for group in groups_to_write(ids, is_mysql=self._is_mysql):
+                change(rows.filter(id__in=group))

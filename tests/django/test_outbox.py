@@ -23,6 +23,7 @@ from quorate.django.interface import InvalidTask, task_enqueued
 from quorate.django.models import OutboxRow
 from quorate.gateway.client.outbox.relays import flush_relays, stop_relays
 from tests.fixtures.outboxes import load_outbox
+from tests.mariadb import mariadb
 from tests.ports import next_port
 from tests.tokens import with_least_rights
 from tests.waiting import until
@@ -124,49 +125,115 @@ def test_the_migration_makes_the_table_of_the_model(capsys):
     assert "No changes detected" in capsys.readouterr().out
 
 
-PROGRAM = """
-import django, json, sys
+SETUP = """
+import django, json, pymysql, sys, threading
 from django.conf import settings
 
+pymysql.install_as_MySQLdb()
 settings.DATABASES["default"] = json.loads(sys.argv[1])
 django.setup()
 from django.core.management import call_command
-from django.db import transaction
+from django.db import connection, transaction
+from quorate.django.interface import task_enqueued
+from quorate.django.models import OutboxRow
 from shop import tasks
+from tests.waiting import until
 
 call_command("migrate", verbosity=0)
+"""
+
+ATOMIC = """
 for number in range(6):
     with transaction.atomic():
         tasks.pack.enqueue(number)
         transaction.set_rollback(number % 3 == 0)
 """
 
+WITHOUT_AUTOCOMMIT = """
+settings.DATABASES["default"]["AUTOCOMMIT"] = False  # For the connections of other threads.
+transaction.set_autocommit(False)
+signals = []
+task_enqueued.connect(lambda task_result, **_: signals.extend(task_result.args), weak=False)
 
-@pytest.fixture(params=["postgresql", "memory"])
-def other_database(request):
+def is_empty():
+    transaction.rollback()
+    return not OutboxRow.objects.exists()
+
+tasks.pack.enqueue(0)
+transaction.rollback()
+for first in (1, 4):
+    tasks.pack.enqueue(first)
+    for number in (first + 1, first + 2):
+        with transaction.atomic():
+            tasks.pack.enqueue(number)
+            transaction.set_rollback(number % 3 == 0)
+    transaction.commit()
+    until(is_empty)
+assert signals == [1, 2, 4, 5], signals
+"""
+
+BESIDE_OPEN_TRANSACTION = """
+def commit_others():
+    for numbers in (range(50), [50]):
+        with transaction.atomic():
+            ids = [tasks.pack.enqueue(number).id for number in numbers]
+        until(lambda: not OutboxRow.objects.filter(id__in=ids).exists())
+
+with transaction.atomic():
+    tasks.pack.enqueue(-1)
+    with tasks.pack.get_backend().outbox.__quorate_resource__().manager():
+        (others := threading.Thread(target=commit_others)).start()
+        others.join()
+    transaction.set_rollback(True)
+"""
+
+
+@pytest.fixture(params=["postgresql", "mysql", "file", "memory"])
+def other_database(request, tmp_path):
     """The settings of a database that is not the one of the other tests."""
-    if request.param == "memory":
-        yield {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}
+    kind = request.param
+    if name := {"memory": ":memory:", "file": str(tmp_path / "other.sqlite3")}.get(kind):
+        yield {"ENGINE": "django.db.backends.sqlite3", "NAME": name}
         return
-    if programs() is None:
+    if kind == "postgresql" and programs() is None:
         pytest.skip("PostgreSQL is not installed")
-    with postgres(port := next_port()):
-        place = {"HOST": "127.0.0.1", "PORT": port, "USER": "test", "NAME": "postgres"}
-        yield {"ENGINE": "django.db.backends.postgresql", **place}
+    server, name = (mariadb, "shop") if kind == "mysql" else (postgres, "postgres")
+    with server(port := next_port()):
+        place = {"HOST": "127.0.0.1", "PORT": port, "USER": "test", "NAME": name}
+        yield {"ENGINE": f"django.db.backends.{kind}", **place}
 
 
-def test_a_program_submits_its_tasks_before_it_ends(other_database, shop, client):
-    variables = {"SHOP_CLUSTER": shop.url, "SHOP_OUTBOX": "yes"}
-
+def run(program, database, cluster):
+    variables = {
+        "SHOP_CLUSTER": cluster.url,
+        "SHOP_OUTBOX": "yes",
+        "DJANGO_SETTINGS_MODULE": "shop.settings",
+        "PYTHONPATH": str(Path(__file__).parents[2]),
+    }
     subprocess.run(
-        [sys.executable, "-c", PROGRAM, json.dumps(other_database)],
+        [sys.executable, "-c", SETUP + program, json.dumps(database)],
         cwd=Path(__file__).parent,
-        env=os.environ | variables | {"DJANGO_SETTINGS_MODULE": "shop.settings"},
+        env=os.environ | variables,
         timeout=120,
         check=True,
     )
 
+
+@pytest.mark.parametrize("program", [ATOMIC, WITHOUT_AUTOCOMMIT], ids=["atomic", "manual"])
+def test_a_program_submits_its_tasks_before_it_ends(other_database, shop, client, program):
+    run(program, other_database, shop)
+
     assert items(client) == [1, 2, 4, 5]
+
+
+@pytest.mark.parametrize("other_database", ["mysql"], indirect=True)
+@pytest.mark.parametrize("level", ["read committed", "read uncommitted"])
+def test_an_open_transaction_neither_delays_others_nor_is_submitted(
+    other_database, shop, client, level
+):
+    run(BESIDE_OPEN_TRANSACTION, other_database | {"OPTIONS": {"isolation_level": level}}, shop)
+
+    assert items(client) == list(range(51))
 
 
 @pytest.mark.slow

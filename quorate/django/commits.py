@@ -1,0 +1,38 @@
+"""`on_commit` for a connection in any mode.
+
+With autocommit off, Django refuses callbacks or never calls them. This file calls only its own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from django.db import connections, transaction
+
+
+def on_commit(callback: Callable[[], object], database: str) -> None:
+    """Call *callback* when the current transaction has committed, or at once if there is none."""
+    connection = connections[database]
+    if connection.commit_on_exit if connection.in_atomic_block else connection.get_autocommit():
+        connection.on_commit(callback)
+        return
+    if not isinstance(connection.commit, _Own):
+        connection.commit = _Own(_commit_and_call, connection, connection.commit)
+    # Django keeps the callback, and so drops it when its savepoint or transaction is rolled back.
+    with transaction.atomic(database, savepoint=False):
+        connection.on_commit(_Own(callback))
+
+
+class _Own(partial[object]):
+    """Marks a function that this file has given to a connection."""
+
+
+def _commit_and_call(connection: Any, commit: Callable[[], None]) -> None:
+    commit()
+    entries = connection.run_on_commit
+    connection.run_on_commit = [each for each in entries if not isinstance(each[1], _Own)]
+    for _savepoints, callback, *_ in entries:
+        if isinstance(callback, _Own):
+            callback()
