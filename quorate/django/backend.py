@@ -22,7 +22,6 @@ from quorate.django.interface import (
     Task,
     TaskResult,
     TaskResultDoesNotExist,
-    normalize_json,
     task_enqueued,
 )
 from quorate.django.results import (
@@ -35,7 +34,14 @@ from quorate.django.results import (
     result_of,
     runs_from,
 )
-from quorate.django.task import BACKEND_OPTIONS, QuorateTask, mistakes_in, options_of, submission_of
+from quorate.django.task import (
+    BACKEND_OPTIONS,
+    QuorateTask,
+    as_stored,
+    mistakes_in,
+    options_of,
+    submission_of,
+)
 from quorate.gateway.client.before_submit import prepared
 from quorate.gateway.client.blocking import BlockingClient, keep_open_at_exit
 from quorate.gateway.client.defaults import default_settings
@@ -115,8 +121,11 @@ class QuorateBackend(BaseTaskBackend):
         submission = self.submission_of(task, args, kwargs)
         if (outbox := self.outbox) is not None:
             return self._add(outbox, task, submission)
-        answer = self.client.call("submit", prepared(submission).body())
-        stored = {**UNREAD, "data": submission.data, **answer}
+        body = prepared(submission).body()
+        stored = {**UNREAD, "data": submission.data, **self.client.call("submit", body)}
+        if "data_bytes" in stored:  # A duplicate has the data of the earlier task.
+            is_new = stored["id"] == body["id"]
+            stored["data"] = submission.data if is_new else self.client.data(stored["id"])
         result = result_of(stored, task, self._runs(stored))
         task_enqueued.send_robust(type(self), task_result=result)
         return result
@@ -126,7 +135,7 @@ class QuorateBackend(BaseTaskBackend):
     ) -> Submission[Any]:
         """Check the options and the arguments, and return the task's submission."""
         self.validate_task(task)
-        data = normalize_json({"args": args, "kwargs": kwargs})
+        data = as_stored(task.module_path, {"args": args, "kwargs": kwargs})
         check_arguments(task, data["args"], data["kwargs"])
         return submission_of(task, data, self.options)
 

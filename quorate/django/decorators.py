@@ -10,8 +10,8 @@ from dataclasses import fields, replace
 from typing import TYPE_CHECKING, Any, TypeVar, Unpack, cast
 
 from quorate.django.backend import check_arguments
-from quorate.django.interface import Task, normalize_json
-from quorate.django.task import OPTIONS, QuorateTask
+from quorate.django.interface import Task
+from quorate.django.task import OPTIONS, QuorateTask, as_stored
 from quorate.gateway.client.mistakes import suggestion
 from quorate.node.worker.tasks import MatchSteps
 
@@ -69,7 +69,7 @@ def schedule(
     """
     from quorate.node.worker import schedules, tasks  # noqa: PLC0415 - Few projects need them.
 
-    kwargs = normalize_json(arguments or {})
+    kwargs = as_stored("@schedule", arguments or {})
     add = schedules.schedule(cron, name=name, arguments={"args": [], "kwargs": kwargs}, **timing)
 
     def decorate(task: T) -> T:

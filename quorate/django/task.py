@@ -10,7 +10,7 @@ from typing import Any, Literal, Self, cast
 from django.utils import timezone
 
 from quorate.cluster.state_machine.new_task import PRIORITY_NORMAL
-from quorate.django.interface import InvalidTask, Task
+from quorate.django.interface import InvalidTask, Task, normalize_json
 from quorate.gateway.client.declarations import LimitUnits
 from quorate.gateway.client.submissions import (
     ALL_ARGUMENTS,
@@ -22,6 +22,7 @@ from quorate.gateway.client.submissions import (
     SubmitOptions,
     requested,
 )
+from quorate.gateway.conversion.values import from_text, to_text
 from quorate.gateway.validation.fields import Shape
 from quorate.gateway.validation.task_options import OF_TYPE, OF_USERS
 from quorate.gateway.wire.timestamps import Duration
@@ -105,6 +106,18 @@ def _with_paths(notify: object) -> object:
 def mistakes_in(options: Mapping[str, Any]) -> list[str]:
     """Return a message for each invalid option. *options* uses Quorate's option names."""
     return [f"{name} {message}" for name, message in _DEFINITION.read(requested(options)).errors]
+
+
+def as_stored(owner: str, arguments: Mapping[str, Any]) -> Any:
+    """Return *arguments* as a backend that stores JSON reads them back, with strings as keys.
+
+    Raises:
+        TypeError, ValueError: they are not JSON, or the cluster cannot store them.
+    """
+    try:
+        return from_text(to_text(normalize_json(arguments)))
+    except (ValueError, OverflowError) as error:
+        raise ValueError(f"{owner}: the arguments cannot be sent: {error}") from error
 
 
 def submission_of(

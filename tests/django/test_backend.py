@@ -33,6 +33,7 @@ from quorate.django.interface import (
 from quorate.django.task import OPTIONS, QuorateTask, as_quorate_priority
 from quorate.gateway.client.submissions import SubmitOptions
 from quorate.node.testing.cluster import MemoryCluster
+from tests.waiting import until
 
 
 def tasks_setting(**given: Any) -> dict[str, Any]:
@@ -46,6 +47,39 @@ def test_arguments_that_are_not_json_are_refused(shop: MemoryCluster) -> None:
 
     with BlockingClient(shop.url) as client:
         assert list(client.tasks()) == []
+
+
+@pytest.mark.parametrize("has_outbox", [False, True])
+def test_keys_that_are_not_strings_arrive_as_from_a_database(shop, work, has_outbox):
+    basket = {17: {None: 2, 1.5: (), True: "tea"}}
+    work()
+
+    with override_settings(TASKS=tasks_setting(url=shop.url, outbox=has_outbox)):
+        result = tasks.pack.enqueue(basket)
+        shop.run_until_idle()
+
+    assert result.args == [tasks.packed.pop()] == [json.loads(json.dumps(basket))]
+
+
+@pytest.mark.usefixtures("shop")
+def test_the_result_of_enqueue_has_large_arguments_too():
+    assert [len(each) for each in tasks.pack.enqueue("x" * 1_100_000).args] == [1_100_000]
+
+
+@pytest.mark.parametrize("item", [2**64, float("nan"), "\udcff", {1: 1, "1": 2}], ids=ascii)
+def test_arguments_that_the_cluster_cannot_store_are_refused_with_the_task_s_name(item):
+    with pytest.raises(ValueError, match="pack: the arguments cannot be sent: "):
+        tasks.pack.submission(item)
+
+
+def test_data_from_http_that_is_no_object_does_not_become_the_arguments(shop, work):
+    work()
+
+    with BlockingClient(shop.url) as client:
+        handle = client.submit(tasks.pack.module_path, "t")
+        error = until(lambda: handle.task()["error"])
+
+    assert "takes an object with args, kwargs, not str" in error
 
 
 def test_arguments_that_the_function_does_not_take_are_refused() -> None:
