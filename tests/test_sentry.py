@@ -11,6 +11,7 @@ import pytest
 from quorate import BlockingClient
 from quorate.node.testing.cluster import MemoryCluster
 from tests.node.test_everyday_programs import until
+from tests.node.worker.webhook_receiver import receiving
 from tests.tokens import write_tokens
 
 END_SECONDS = 60
@@ -198,3 +199,30 @@ def test_the_worker_reports_for_processes_that_cannot_import_the_setup(
     (raised,) = event["exception"]["values"]
     assert (raised["type"], raised["value"]) == ("ValueError", "declined")
     assert 'raise ValueError("declined")' in event["extra"]["traceback"]
+
+
+HOOK = """
+import os, quorate
+hook = quorate.webhook("hook", url=os.environ["HOOK_URL"], secrets=["a" * 32], max_attempts=1)
+"""
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("own", ["QuorateIntegration()", ""])
+def test_no_event_has_the_address_of_a_webhook(
+    quorate_cluster, command_line, client, monkeypatch, own
+):
+    setup = SETUP.replace("auto_enabling_integrations=False,", "")
+    (command_line.directory / "main.py").write_text(
+        setup.replace("QuorateIntegration()", own) + HOOK
+    )
+
+    with receiving(monkeypatch) as receiver:
+        receiver.answers = ["never", 500]
+        command_line.environment |= {"HOOK_URL": receiver.url, "no_proxy": "*"}
+        with command_line.running("worker", "main", "--url", quorate_cluster.url):
+            for seconds in (1, END_SECONDS):
+                client.submit("hook", 7, timeout=seconds).ended(timeout=END_SECONDS)
+
+    events = json.dumps(events_in(command_line.directory))
+    assert ("DeliveryFailed" in events, "hidden" in events) == (True, False)

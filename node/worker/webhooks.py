@@ -8,15 +8,18 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import contextlib
 import hmac
 import os
 import ssl
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from email.utils import mktime_tz, parsedate_tz
 from http import HTTPStatus
-from typing import Any, Unpack
+from typing import Any, NamedTuple, Unpack
 from urllib.parse import urlsplit
 
 import aiohttp
+from aiohttp.helpers import netrc_from_env
 
 from quorate.gateway.client.send_once import SentOnce
 from quorate.gateway.client.submissions import TaskOptions
@@ -24,9 +27,14 @@ from quorate.gateway.wire import timestamps
 from quorate.gateway.wire.encoding import Format, encode
 from quorate.gateway.wire.ids import new_id, normalized, unix_ms_of, wall_ms
 from quorate.node.worker.context import Context, GiveUp
+from quorate.node.worker.retry import Retry
 from quorate.node.worker.tasks import AsyncHandler, Handler, task
 
 ANSWER_SECONDS = 15
+RETRY_AFTER_SECONDS_MAX = 86_400
+# Limits for an answer. A success that exceeds them counts as a failure, so they are generous.
+HEADER_BYTES_MAX = 64 << 10
+HEADERS_MAX = 512
 # The standard's limits for a secret, after decoding.
 SECRET_BYTES_MIN = 24
 SECRET_BYTES_MAX = 64
@@ -54,9 +62,9 @@ def webhook(
     """
     if not _is_address(url):
         raise ValueError(f"url of the webhook {name!r} must be an http:// or https:// address")
-    receiver = _Receiver(name, url, _keys_of(name, secrets))
     chosen: TaskOptions = {**_DEFAULTS, **options}
     chosen["backoff"] = {**_DEFAULTS["backoff"], **chosen["backoff"]}
+    receiver = _Receiver(name, url, _keys_of(name, secrets), chosen["backoff"])
     return task(name, **chosen)(receiver.deliver)
 
 
@@ -65,13 +73,19 @@ def is_webhook(handler: Handler[..., Any]) -> bool:
     return handler.function.__module__ == __name__
 
 
+class _Answer(NamedTuple):
+    status: int
+    retry_after_seconds: float | None
+
+
 class _Receiver:
     """An address with its keys. Error reports that show local variables do not show attributes."""
 
-    def __init__(self, name: str, url: str, keys: list[bytes]) -> None:
+    def __init__(self, name: str, url: str, keys: list[bytes], backoff: Mapping[str, Any]) -> None:
         self._name = name
         self._url = url
         self._keys = keys
+        self._backoff = backoff
 
     async def deliver(self, context: Context, data: Any) -> None:
         """Post *data* once."""
@@ -80,24 +94,29 @@ class _Receiver:
         answer = await self._post(message_id, encode(message, Format.JSON))
         if isinstance(answer, str):
             raise DeliveryFailed(answer)
-        if answer == HTTPStatus.GONE:
-            raise GiveUp("the receiver answered with the status 410: it wants no more webhooks")
-        if answer // 100 != 2:
-            hint = "; redirects are not followed" if answer // 100 == 3 else ""
-            raise DeliveryFailed(f"the receiver answered with the status {answer}{hint}")
+        if answer.status // 100 == 2:
+            return
+        reason = f"the receiver answered with the status {answer.status}"
+        if answer.status == HTTPStatus.GONE:
+            raise GiveUp(f"{reason}: it wants no more webhooks")
+        if answer.status // 100 == 3:
+            raise DeliveryFailed(f"{reason}; redirects are not followed")
+        if answer.retry_after_seconds is None or context.is_last_attempt:
+            raise DeliveryFailed(reason)
+        # With shorter delays than usual, a brief outage would use up all attempts.
+        usual = self._backoff_seconds(context.attempt)
+        raise Retry(reason, after=max(answer.retry_after_seconds, usual))
 
-    async def _post(self, message_id: str, body: bytes) -> int | str:
-        """The status, or why there is none. An exception raised here would keep aiohttp's."""
+    async def _post(self, message_id: str, body: bytes) -> _Answer | str:
+        """The answer, or why there is none. An exception raised here would keep aiohttp's."""
         headers = self._headers(message_id, body)
         try:
             async with (
                 asyncio.timeout(ANSWER_SECONDS),
-                aiohttp.ClientSession(
-                    cookie_jar=aiohttp.DummyCookieJar(), response_class=SentOnce, trust_env=True
-                ) as http,
+                _session(has_login=await asyncio.to_thread(self._has_login)) as http,
                 http.post(self._url, data=body, headers=headers, allow_redirects=False) as response,
             ):
-                return response.status
+                return _Answer(response.status, _retry_after_seconds(response.headers))
         except TimeoutError:
             return f"the receiver did not answer within {ANSWER_SECONDS} s"
         except aiohttp.ClientConnectorCertificateError:
@@ -106,6 +125,18 @@ class _Receiver:
             return "the host name was not found"
         except Exception as error:  # noqa: BLE001 - Any message may contain the address.
             return f"the request failed: {_cause_of(error)}"
+
+    def _has_login(self) -> bool:
+        """Whether the address has a login, or `.netrc` names its host."""
+        parts, logins = urlsplit(self._url), netrc_from_env()
+        return "@" in parts.netloc or (logins is not None and parts.hostname in logins.hosts)
+
+    def _backoff_seconds(self, attempt: int) -> float:
+        backoff: Any = {name: timestamps.in_seconds(each) for name, each in self._backoff.items()}
+        seconds: float = backoff["initial"]
+        for _ in range(1, attempt):  # A power could overflow.
+            seconds = min(seconds * backoff["multiplier"], backoff["max"])
+        return seconds
 
     def _headers(self, message_id: str, body: bytes) -> dict[str, str]:
         seconds = wall_ms() // 1_000
@@ -118,6 +149,48 @@ class _Receiver:
             "webhook-timestamp": str(seconds),
             "webhook-signature": " ".join(f"v1,{digest.decode()}" for digest in digests),
         }
+
+
+class _WithoutLogin(aiohttp.ClientRequest):
+    """Leaves out the `default` login of `.netrc`, which aiohttp gives to every host."""
+
+    async def send(self, conn: aiohttp.connector.Connection) -> aiohttp.ClientResponse:
+        self.headers.pop("authorization", None)
+        return await super().send(conn)
+
+
+def _session(*, has_login: bool) -> aiohttp.ClientSession:
+    limits: dict[str, Any] = dict.fromkeys(("max_line_size", "max_field_size"), HEADER_BYTES_MAX)
+    if "_max_headers" in aiohttp.ClientSession.ATTRS:  # Older versions take any number.
+        limits["max_headers"] = HEADERS_MAX
+    http = aiohttp.ClientSession(
+        cookie_jar=aiohttp.DummyCookieJar(),
+        request_class=aiohttp.ClientRequest if has_login else _WithoutLogin,
+        response_class=SentOnce,
+        trust_env=True,
+        auto_decompress=False,  # The body is not read, so its encoding must not matter.
+        **limits,
+    )
+    http.trace_configs.clear()  # Sentry and tracers add hooks that record the address.
+    return http
+
+
+def _retry_after_seconds(headers: Mapping[str, str]) -> float | None:
+    """What `Retry-After` asks for (RFC 9110, §10.2.3). A date counts by the receiver's clock."""
+    text = headers.get("retry-after", "").strip()
+    if text.isdecimal():
+        return min(float(text), RETRY_AFTER_SECONDS_MAX)
+    if (until := _unix_seconds(text)) is None:
+        return None
+    now = _unix_seconds(headers.get("date", "")) or wall_ms() / 1_000
+    return min(until - now, RETRY_AFTER_SECONDS_MAX)
+
+
+def _unix_seconds(date: str) -> float | None:
+    with contextlib.suppress(ValueError, OverflowError, IndexError):
+        if parsed := parsedate_tz(date):
+            return float(mktime_tz(parsed))
+    return None
 
 
 def _cause_of(error: Exception) -> str:

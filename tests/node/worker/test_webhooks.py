@@ -109,6 +109,63 @@ def test_an_error_does_not_contain_the_address(deliver, receiver, answer, reques
     assert_nothing_leaks(stored)
 
 
+@pytest.mark.parametrize(
+    "rest",
+    [
+        b"content-security-policy: " + b"x" * 9_000 + b"\r\n\r\n",
+        b"set-cookie: a=b\r\n" * 200 + b"\r\n",
+        b"content-encoding: zstd\r\ncontent-length: 2\r\n\r\nok",
+        b"content-encoding: gzip\r\ncontent-length: 2\r\n\r\nok",
+        b"content-length: 20\r\n\r\nok",
+        b"server: a\r\nserver: b\r\n\r\n",
+    ],
+    ids=["long", "many", "zstd", "bad gzip", "short body", "repeated"],
+)
+async def test_a_success_counts_despite_unusual_headers_or_an_unreadable_body(receiver, rest):
+    receiver.answers = [b"HTTP/1.1 200 OK\r\n" + rest]
+
+    await webhook("hook", url=receiver.url, secrets=[OLD])(Context(), 7)
+
+    assert len(receiver.requests) == 1
+
+
+@pytest.mark.parametrize(
+    ("asked", "hours"),
+    [
+        ("7200", 2),
+        ("Tue, 01 Jan 2030 15:00:00 GMT\r\ndate: Tue Jan  1 12:00:00 2030", 3),
+        pytest.param("9" * 5_000, 24, id="huge"),
+        ("0", 1),
+        ("soon", 1),
+    ],
+)
+def test_retry_after_lengthens_the_delay(deliver, receiver, asked, hours):
+    receiver.answers = [f"HTTP/1.1 429 Slow down\r\nretry-after: {asked}\r\n\r\n".encode()] * 2
+
+    stored = deliver(max_attempts=2, backoff={"initial": timedelta(hours=1)})
+
+    began, ended = (datetime.fromisoformat(stored[at]) for at in ("created_at", "finished_at"))
+    assert round((ended - began) / timedelta(hours=1)) == hours
+    assert stored["error"] == "DeliveryFailed: the receiver answered with the status 429"
+
+
+@pytest.mark.parametrize(
+    ("entry", "in_url", "login"),
+    [("default", "", b""), ("default", "ann:a@", b"ann:a"), ("machine 127.0.0.1", "", b"bob:b")],
+)
+async def test_a_receiver_gets_only_a_login_that_is_meant_for_it(
+    receiver, monkeypatch, tmp_path, entry, in_url, login
+):
+    (tmp_path / "netrc").write_text(f"{entry} login bob password b")
+    monkeypatch.setenv("NETRC", str(tmp_path / "netrc"))
+    url = f"http://{in_url}127.0.0.1:{receiver.server_port}"
+
+    await webhook("hook", url=url, secrets=[OLD])(Context(), 7)
+
+    sent = receiver.requests[0][1].get("Authorization", "")
+    assert base64.b64decode(sent.removeprefix("Basic ")) == login
+
+
 def test_a_refused_connection_is_explained(deliver, receiver):
     receiver.shutdown()
     receiver.server_close()
