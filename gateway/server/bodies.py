@@ -15,6 +15,7 @@ from aiohttp import web
 
 from quorate.cluster.constants import LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
 from quorate.gateway.schema.problems import Problem, too_large
+from quorate.gateway.server.expectations import ask_for_body
 from quorate.gateway.wire.offload import INLINE_BYTES_MAX
 
 B = TypeVar("B", bytes, bytearray)
@@ -102,6 +103,7 @@ class Reader:
             raise too_large(bytes_max)
         if self._request.content.is_eof():  # Small bodies arrive with the headers.
             return self._held(self._request.content.read_nowait())
+        ask_for_body(self._request)
         content = bytearray()
         while len(content) <= wanted and (part := await self.more()):
             content += part

@@ -25,17 +25,15 @@ from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server import streams
 from quorate.gateway.server.admission import ConnectionLimit, StartLimit, check_origin
 from quorate.gateway.server.bodies import Arriving, bodies
+from quorate.gateway.server.expectations import deferring, expecting
 from quorate.gateway.server.shortcuts import ShortcutConnection
 from quorate.gateway.tracing.active import attached
 from quorate.gateway.wire.frames import PACKED_ARRIVING
-
-Handler = Callable[[web.BaseRequest], Awaitable[web.StreamResponse]]
 
 # The time limit for the headers of a request. For the first request, it starts when the connection
 # opens. For later requests, it starts with their first byte.
 HEADERS_SECONDS = 10.0
 _DETAIL_CHARACTERS_MAX = 200
-_CONTINUE = "100-continue"
 _CONTROL_HEADER_BYTES = 6  # Includes the mask of frames from clients (RFC 6455, §5.2).
 
 
@@ -64,19 +62,6 @@ def can_upgrade(request: web.Request, socket: web.WebSocketResponse) -> bool:
         return False
 
 
-def _expecting(handler: Handler) -> Handler:
-    """Wrap *handler* to refuse requests with an unsupported `Expect` header (RFC 9110, §10.1.1)."""
-
-    async def answer(request: web.BaseRequest) -> web.StreamResponse:
-        expected = request.headers.get("Expect", _CONTINUE)
-        if expected.lower() == _CONTINUE:
-            return await handler(request)
-        detail = f"Expect: {expected[:64]!a} is not supported, only {_CONTINUE}"
-        return Problem("expectation_failed", detail).response()
-
-    return answer
-
-
 async def receive(socket: web.WebSocketResponse, counted: Arriving) -> WSMessage:
     """The next message of *socket*. Pings are answered; neither pings nor pongs are returned."""
     while True:
@@ -97,8 +82,8 @@ class HttpServer(web.Server):
     def instead_of(cls, server: web.Server, limit: ConnectionLimit) -> HttpServer:
         """Return a copy of aiohttp's *server* with this module's limits and error handling."""
         listener = cls(
-            _expecting(server.request_handler),
-            request_factory=server.request_factory,
+            expecting(server.request_handler),
+            request_factory=deferring(server.request_factory),
             handler_cancellation=server.handler_cancellation,
             **server._kwargs,
         )
