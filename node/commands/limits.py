@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from typing import Any
 
 import click
@@ -9,6 +10,7 @@ import click
 from quorate.cluster.constants import COUNT_MAX
 from quorate.gateway import types
 from quorate.gateway.client.client import Client
+from quorate.gateway.client.errors import LimitUnknown
 from quorate.gateway.client.failover import Object
 from quorate.node.commands.calls import ListGroup, hand_down, with_client
 from quorate.node.commands.options import client_options, rate
@@ -16,6 +18,7 @@ from quorate.node.commands.output import Row, print_object, print_table
 from quorate.node.terminal import echo
 
 COLUMNS = ("name", "concurrency", "rate", "per", "in_use", "waiting", "owners")
+SETTINGS = ("concurrency", "rate", "per")
 
 COUNT = click.IntRange(1, COUNT_MAX)
 
@@ -64,7 +67,12 @@ def set_limit(*, name: str, url: str, patience: float, wants_json: bool, **optio
     add_burst(options, "rate", "burst")
 
     async def work(client: Client) -> int:
+        try:
+            before: Row = await client.limit(name)
+        except LimitUnknown:
+            before = {}
         _print(await client.set_limit(name, **options), wants_json=wants_json)
+        report_removed({each: before.get(each) for each in SETTINGS}, options)
         return 0
 
     return with_client(url, patience, work)
@@ -130,6 +138,32 @@ def with_rates_in_words(settings: Row) -> Object:
         name: _in_words(value) if name in ("rate", "tenant_rate") and value else value
         for name, value in settings.items()
     }
+
+
+def report_removed(before: Row, given: Row) -> None:
+    """Name the settings that a command has not repeated, as the options that would restore them."""
+    kept = _as_options(given)
+    removed = [
+        f"--{name.replace('_', '-')} {shlex.quote(f'{prefix}{value}')}"
+        for (name, prefix), value in _as_options(before).items()
+        if (name, prefix) not in kept and not (value == 1 and name.endswith(("burst", "weight")))
+    ]
+    if removed:
+        echo(f"Removed these settings: {' '.join(removed)}", err=True)
+
+
+def _as_options(settings: Row) -> dict[tuple[str, str], object]:
+    """The value of each option, by its name and by the `TENANT=` that comes before the value."""
+    options: dict[tuple[str, str], object] = {}
+    for name, value in settings.items():
+        if name == "tenant_weights":
+            options |= {("tenant_weight", f"{tenant}="): each for tenant, each in value.items()}
+        elif name.endswith("rate") and value:
+            options[name, ""] = f"{value['count']}/{value['seconds']}"
+            options[name.replace("rate", "burst"), ""] = value.get("burst")
+        else:
+            options[name, ""] = value
+    return {key: value for key, value in options.items() if value is not None}
 
 
 def _row(limit: types.Limit) -> Object:

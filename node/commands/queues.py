@@ -18,7 +18,7 @@ from quorate.node.commands.calls import (
     with_client,
     yes_option,
 )
-from quorate.node.commands.limits import COUNT, add_burst, with_rates_in_words
+from quorate.node.commands.limits import COUNT, add_burst, report_removed, with_rates_in_words
 from quorate.node.commands.options import client_options, named_number, rate
 from quorate.node.commands.output import print_object, print_table
 
@@ -103,9 +103,11 @@ def set_queue(
         settings["tenant_weights"] = dict(settings["tenant_weights"])
 
     async def work(client: Client) -> int:
+        before = await client.queue(name)
         queue = await client.set_queue(name, **settings)
         shown = queue if wants_json else {"name": name, **with_rates_in_words(queue["settings"])}
         print_object(shown, wants_json=wants_json)
+        report_removed(before["settings"], settings)
         return 0
 
     return with_client(url, patience, work)

@@ -141,6 +141,21 @@ def test_a_queue_s_settings_are_shown_as_they_are_set(quorate: Quorate, queue: s
     assert reset["settings"]["max_concurrency"] is None
 
 
+def test_the_settings_that_a_change_removes_are_named(command_line, quorate_cluster):
+    quorate = Quorate(command_line, quorate_cluster.url)
+    rate = {"count": 10, "seconds": 60, "burst": 3}
+    with BlockingClient() as client:
+        client.set_queue("mail", max_length=9, rate=rate, weight=2, tenant_weights={"a": 2, "b": 3})
+        client.set_limit("crm", concurrency=1, rate=rate, per="tenant")
+
+    queue = quorate.run("queues", "set", "mail", "--max-length", "5", "--tenant-weight", "a=4")
+    limit = quorate.run("limits", "set", "crm", "--rate", "5/60", "--json")
+
+    said = "Removed these settings: "
+    assert queue.stderr == f"{said}--rate 10/60 --burst 3 --weight 2 --tenant-weight b=3\n"
+    assert limit.stderr == f"{said}--concurrency 1 --burst 3 --per tenant\n"
+
+
 def test_a_paused_limit_is_listed_and_resumed(command_line: CommandLine) -> None:
     with MemoryCluster() as cluster, BlockingClient(cluster.url) as client:
         quorate = Quorate(command_line, cluster.url)
