@@ -42,7 +42,8 @@ def mariadb_server():
 def mysql(mariadb_server):
     """The URL of an empty database."""
     with sa.create_engine(mariadb_server, poolclass=sa.NullPool).begin() as connection:
-        connection.exec_driver_sql("CREATE OR REPLACE DATABASE shop")
+        connection.exec_driver_sql("DROP DATABASE shop")
+        connection.exec_driver_sql("CREATE DATABASE shop")
     return mariadb_server
 
 

@@ -129,7 +129,13 @@ def connected_by_connector(engine, *, is_bound=True):
         return await psycopg.AsyncConnection.connect(str(url.set(drivername="postgresql")))
 
     given = url.set(drivername="sqlite+aiosqlite") if engine.name == "sqlite" else url
-    return create_async_engine(given, async_creator=connect, pool_size=1, max_overflow=0)
+    return create_async_engine(
+        given,
+        async_creator=connect,
+        poolclass=sa.AsyncAdaptedQueuePool,
+        pool_size=1,
+        max_overflow=0,
+    )
 
 
 @pytest.mark.parametrize(
