@@ -41,8 +41,14 @@ def die(moment):
 
 
 @sa.event.listens_for(engine, "before_cursor_execute")
-def _die_between_submission_and_deletion(_connection, _cursor, statement, *_others):
-    if statement.startswith("DELETE") and chance.random() < 0.1:
+def _note_deletion(connection, _cursor, statement, *_others):
+    connection.info["deletes"] = statement.startswith("DELETE")
+
+
+# One chance for each transaction, because in MySQL each row has its own statement.
+@sa.event.listens_for(engine, "commit")
+def _die_between_submission_and_deletion(connection):
+    if connection.info.pop("deletes", False) and chance.random() < 0.1:
         die("before a deletion")
 
 
