@@ -1,7 +1,7 @@
 """The process's default cluster and client options, for clients that are given no addresses.
 
-It does no I/O. The addresses come from the first of these that has any: a test's cluster,
-`configure`, the worker that runs in this process, `QUORATE_URL`, and `DEFAULT_URL`.
+The addresses come from the first of these that has any: a test's cluster, `configure`, the worker
+that runs in this process, `QUORATE_URL`, and `local_url`. Only the last one does any I/O.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, TypedDict, Unpack, cast
 
 from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.client.credentials import Credentials
+from quorate.gateway.client.local_address import local_url
 from quorate.gateway.client.mistakes import suggestion
 from quorate.gateway.client.urls import parse_urls
 from quorate.gateway.wire.timestamps import Duration
@@ -25,7 +26,6 @@ from quorate.gateway.wire.timestamps import Duration
 if TYPE_CHECKING:
     from quorate.gateway.client.submissions import Submission
 
-DEFAULT_URL = "http://127.0.0.1:5000"
 URL_VARIABLE = "QUORATE_URL"
 _PARENT_VARIABLE = "QUORATE_PARENT_CLUSTER"
 
@@ -185,7 +185,7 @@ def _chosen(
 
 def _from_variable(text: str | None) -> tuple[str, ...]:
     try:
-        return parse_urls(text or DEFAULT_URL)
+        return parse_urls(text or local_url())
     except ConfigurationError as error:
         raise ConfigurationError(f"{URL_VARIABLE}: {error}") from None
 

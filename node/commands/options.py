@@ -9,14 +9,15 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 import click
+from click.core import ParameterSource
 
 from quorate.gateway.client.declarations import parse_rate
+from quorate.gateway.client.local_address import DEFAULT_URL, local_url
 from quorate.gateway.wire.encoding import Format, Undecodable, decode
 from quorate.node import disk, sizes
 
 F = TypeVar("F", bound=Callable[..., Any])
 
-DEFAULT_URL = "http://127.0.0.1:5000"
 MEMORY_BYTES_MIN = 1 << 20  # With less memory, a task of the maximum size would not fit.
 BYTES_MAX = 1 << 50
 SECONDS_MAX = 30 * 86_400  # The longest duration that an option accepts.
@@ -109,10 +110,16 @@ def option(*names: str, variable: str, **settings: Any) -> Callable[[F], F]:
     return click.option(*names, envvar=variable, show_envvar=True, **settings)
 
 
+def _url_or_local(context: click.Context, _option: click.Parameter, url: str) -> str:
+    is_default = context.get_parameter_source("url") is ParameterSource.DEFAULT
+    return local_url() if is_default and not context.resilient_parsing else url
+
+
 url_option = option(
     "--url",
     variable="QUORATE_URL",
     default=DEFAULT_URL,
+    callback=_url_or_local,
     show_default=True,
     help="HTTP addresses of the nodes, comma-separated; if one fails, the next is used.",
 )

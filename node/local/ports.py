@@ -17,6 +17,7 @@ from quorate.cluster.errors import ConfigurationError
 from quorate.node.config import free_ports
 
 HOST = "127.0.0.1"
+_CONNECT_SECONDS = 1.0
 
 
 class NodePorts(NamedTuple):
@@ -75,7 +76,15 @@ def reserved_ports(first: int, until: ExitStack) -> Iterator[int]:
             reservation.close()
             continue
         until.enter_context(reservation)
-        yield port
+        if not _is_served(port):
+            yield port
+
+
+def _is_served(port: int) -> bool:
+    """macOS lets us bind a port that a program serves on all addresses, and take its clients."""
+    with socket.socket() as probe:
+        probe.settimeout(_CONNECT_SECONDS)
+        return probe.connect_ex((HOST, port)) == 0
 
 
 def passed_over(

@@ -14,12 +14,13 @@ import os
 import signal
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
 from quorate.cluster.errors import ConfigurationError, QuorateError
 from quorate.cluster.raft.identity import is_unclaimed
+from quorate.gateway.client import local_address
 from quorate.node import disk
 from quorate.node.local.application import Application
 from quorate.node.local.cluster import LocalCluster, LocalSettings, ProcessDied, raft_port_for
@@ -110,7 +111,8 @@ async def run_up(settings: UpSettings, narrator: Narrator) -> int:
             reporter,
         )
         reporter.nodes.update(cluster.places)
-        async with cluster:
+        _tell_places(cluster, narrator)
+        async with cluster, _as_default_cluster(cluster, narrator):
             try:
                 living = _live(settings, cluster, reporter, narrator, asked_to_restart)
                 return await unless_set(asked_to_stop, living) or 0
@@ -164,7 +166,6 @@ async def _start(
     settings: UpSettings, cluster: LocalCluster, application: Application, narrator: Narrator
 ) -> None:
     started = time.monotonic()
-    _tell_places(cluster, narrator)
     # Loading takes as long as the data is large, and a node that fails to load ends.
     await cluster.start_nodes(timeout_seconds=math.inf)
     leader = ""
@@ -288,6 +289,23 @@ def _tell_places(cluster: LocalCluster, narrator: Narrator) -> None:
             wanted=first,
             port=passed.instead,
         )
+
+
+@contextlib.asynccontextmanager
+async def _as_default_cluster(cluster: LocalCluster, narrator: Narrator) -> AsyncIterator[None]:
+    """If the cluster has wanted the default port, lead clients to it, or say that this failed."""
+    if cluster.settings.http_port != local_address.PORT:
+        yield
+        return
+    with local_address.offered(cluster.urls[0]) as is_found:
+        if not is_found:
+            narrator.say(
+                "not_default",
+                "Programs without an address do not reach this cluster, and may reach another one."
+                f" Set QUORATE_URL={','.join(cluster.urls)} for them.",
+                urls=list(cluster.urls),
+            )
+        yield
 
 
 def _tell_who_is_missing(cluster: LocalCluster, narrator: Narrator) -> None:

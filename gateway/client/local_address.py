@@ -1,0 +1,82 @@
+"""The address that clients use if they are given none: port 5000, or where `quorate up` has moved.
+
+If a foreign program has the port, `quorate up` leaves its address in a file of this user, which
+counts only while that process holds its lock. The file must never lead a client away from a cluster
+on port 5000. So the client asks that port too, stays in any doubt, and says so if it leaves.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import socket
+from collections.abc import Iterator
+from functools import cache
+from http import HTTPStatus
+from pathlib import Path
+
+from quorate.cluster.system import files
+
+HOST, PORT = "127.0.0.1", 5000
+DEFAULT_URL = f"http://{HOST}:{PORT}"
+_ANSWER_SECONDS = 3.0
+
+_log = logging.getLogger(__name__)
+
+
+@cache
+def local_url() -> str:
+    """Return the address, the same for the life of the process. The first call may block."""
+    moved = _offered_url()
+    if not moved or not _is_port_foreign():
+        return DEFAULT_URL
+    _log.warning(
+        "another program has port %d, so using the cluster of `quorate up` at %s", PORT, moved
+    )
+    return moved
+
+
+@contextlib.contextmanager
+def offered(url: str) -> Iterator[bool]:
+    """Offer *url* in place of port 5000. Yields whether clients without an address will use it."""
+    with contextlib.ExitStack() as stack:
+        is_found = url == DEFAULT_URL
+        if not is_found and _is_port_foreign():
+            # Another `quorate up` may hold the lock, or the user may have no home.
+            with contextlib.suppress(OSError, RuntimeError):
+                _file().parent.mkdir(parents=True, exist_ok=True)
+                file = stack.enter_context(_file().open("ab", buffering=0))
+                files.lock(file.fileno())
+                file.truncate(0)
+                file.write(url.encode())
+                is_found = True
+        yield is_found
+
+
+def _offered_url() -> str | None:
+    with contextlib.suppress(OSError, RuntimeError), _file().open(encoding="utf-8") as file:
+        try:
+            files.lock(file.fileno(), is_shared=True)
+        except BlockingIOError:
+            return file.read()
+    return None
+
+
+def _file() -> Path:
+    return files.state_home() / f"up-{socket.gethostname()}"  # Hosts may share a home directory.
+
+
+def _is_port_foreign() -> bool:
+    """Whether port 5000 answers as no node does. Silence and errors may be a cluster in trouble."""
+    from http.client import HTTPConnection, HTTPException  # noqa: PLC0415 - Few programs need it.
+
+    try:
+        with contextlib.closing(HTTPConnection(HOST, PORT, timeout=_ANSWER_SECONDS)) as connection:
+            connection.request("GET", "/health")
+            with connection.getresponse() as response:
+                status, kind = response.status, response.getheader("Content-Type", "")
+    except (OSError, HTTPException):
+        return False
+    if status == HTTPStatus.OK:
+        return "json" not in kind
+    return status in {HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND} and "problem" not in kind
