@@ -13,6 +13,8 @@ from collections.abc import AsyncIterator, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
+import aiohttp
+
 from quorate.cluster import compiled
 from quorate.cluster.errors import (
     ConfigurationError,
@@ -28,6 +30,7 @@ from quorate.cluster.settings import ReplicaSettings
 from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.access.tls import ServerTls
 from quorate.gateway.app import create_app, open_app
+from quorate.gateway.client.client_socket import NOTICES_PARTS
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.urls import without_password
 from quorate.gateway.proxy.proxy import create_proxy
@@ -107,6 +110,7 @@ async def _run(settings: NodeSettings) -> int:
         announce(listening=str(settings.http))
         _log.info("serving HTTP at %s and Raft at %s", settings.replica.http, _own_raft(settings))
         _warn(settings)
+        _check_aiohttp()
         _log_form()
         comparing = asyncio.create_task(_compare_members(replica, settings.replica.members))
         try:
@@ -143,6 +147,16 @@ def _warn(settings: NodeSettings) -> None:
         _log.warning(
             "with --tokens-file but without --secret-file, the nodes cannot prove to each other who"
             " they are, so no node can show the other nodes' views of the cluster"
+        )
+
+
+def _check_aiohttp() -> None:
+    """Clients and workers do not need a new aiohttp, so the package does not require it."""
+    if not NOTICES_PARTS:
+        _log.warning(
+            "with aiohttp %s, this server is slower, and drops a client whose message takes more"
+            " than 30 s to arrive. For production, run: pip install 'aiohttp>=3.14'",
+            aiohttp.__version__,
         )
 
 
@@ -247,6 +261,7 @@ async def run_gateway(
         AddressUnavailable: the address cannot be bound.
     """
     asked_to_stop = stop_signal()
+    _check_aiohttp()
     with explained(str(http), "--http"):
         limit = connection_limit(files_each=2)  # Each client may need its own connection to a node.
         proxy = create_proxy(urls, allowed_hosts=allowed_hosts, trust=trust)

@@ -48,7 +48,9 @@ def test_celery_sends_a_task():
         app.send_task("from_celery")
 
     with BlockingClient() as client:
-        assert len(list(client.tasks(queue="celery"))) == 1
+        (sent,) = client.tasks(queue="celery")
+        client.cancel(sent["id"])  # `quorate check` would miss its handler.
+    assert sent["type"] == "from_celery"
 
 
 def test_a_task_is_submitted_shown_and_replayed():
@@ -66,8 +68,7 @@ def test_a_task_is_submitted_shown_and_replayed():
         ("cluster", "node1"),
         ("workers", "worker1"),
         ("queues pause idle", "idle"),
-        ("apply my_tasks", ""),
-        ("check my_tasks", ""),
+        ("check my_tasks", "schedules"),
     ],
 )
 def test_a_command_works(command, expected):
@@ -88,13 +89,14 @@ def test_every_other_command_can_be_loaded():
 
 
 def test_events_are_followed():
-    greet.submit("Ada")
+    task_id = greet.submit("Ada").id
+    command = [*QUORATE, "events", "--from-start", "--json", "--task", task_id]
 
-    with subprocess.Popen([*QUORATE, "events", "--from-start"], stdout=subprocess.PIPE) as events:
-        is_shown = any(b"my_tasks.greet" in line for line in events.stdout)
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as events:
+        first = events.stdout.readline().decode()
         events.kill()
 
-    assert is_shown
+    assert task_id in first
 
 
 def test_a_backup_brings_a_deleted_task_back():
