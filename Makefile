@@ -21,7 +21,7 @@ export COMPILE_LIBRARIES := $(PYTHONDONTWRITEBYTECODE)
 .PHONY: help demo test integrations pythons search cover check bench picture compiled wheel clean
 
 help: ## Show this list
-	@sed -n 's/^\([a-z]*\):.*## \(.*\)/  make \1\t\2/p' $(firstword $(MAKEFILE_LIST)) | expand -t 22
+	@awk -F ':.*## ' '/^[a-z]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
 
 demo: $(VENV)/.for-use ## Run three nodes and two workers, submit tasks and kill the leader
 	@$(bin)/quorate up --nodes 3 --workers 2 --demo $(DEMO_FLAGS)
