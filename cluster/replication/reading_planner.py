@@ -23,6 +23,8 @@ from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.workflows import kept_children
 
 PAUSE_SECONDS = 1.0  # After a step that could not read what it needed.
+# While there is no such work, look only this often. Each look delays the answers to clients.
+IDLE_SECONDS = 0.02
 
 
 class ReadingWork(NamedTuple):
@@ -97,6 +99,7 @@ class ReadingPlanner:
         self._steps: dict[Duty, asyncio.Task[None]] = {}
         self._looked_at = -1  # The applied index at the last look.
         self._looks_again_at = 0.0  # Even if no entry is applied until then.
+        self._rests_until = 0.0
 
     def begin(self) -> None:
         """Look again: the state says where the work goes on."""
@@ -105,15 +108,20 @@ class ReadingPlanner:
     def look(self) -> None:
         """Start a step for the work that waits for one."""
         now = self._loop.time()
+        if now < self._rests_until:
+            return
         if self._looked_at == self._machine.applied_index and now < self._looks_again_at:
             return
         self._looked_at, self._looks_again_at = self._machine.applied_index, now + PAUSE_SECONDS
+        is_awaited = False
         for work in self._work:
             if work.duty in self._steps or self._sequencer.is_busy(work.duty):
-                continue
-            if self._failures.attempt(work.name, partial(work.is_due, self._machine.state)):
+                is_awaited = True
+            elif self._failures.attempt(work.name, partial(work.is_due, self._machine.state)):
                 self._steps[work.duty] = asyncio.create_task(self._try_step(work))
                 self._steps[work.duty].add_done_callback(self._ended)
+        if not (is_awaited or self._steps):
+            self._rests_until = now + IDLE_SECONDS
 
     def stop(self) -> None:
         """Cancel the steps."""
