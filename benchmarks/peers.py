@@ -41,7 +41,9 @@ class System(NamedTuple):
 SYSTEMS = {
     "quorate": System(WORKLOADS),
     "released": System(SMALL),
-    "rabbitmq": System({*SMALL, *report.COLUMNS}, "rabbitmq-server", ("pika", "aio_pika")),
+    "rabbitmq": System(
+        {*SMALL, "blocking", *report.COLUMNS}, "rabbitmq-server", ("pika", "aio_pika")
+    ),
     "nats": System({*SMALL, *report.COLUMNS}, "nats-server", ("nats",)),
     "celery": System(report.COLUMNS, "redis-server", ("celery", "redis")),
     "dramatiq": System(report.COLUMNS, "redis-server", ("dramatiq", "redis")),

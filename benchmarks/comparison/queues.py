@@ -64,6 +64,11 @@ class BaseQueue(ABC):
         for number in numbers:
             await self.submit(number)
 
+    async def call_blocking(self, numbers: Iterator[int]) -> None:
+        """Be the only caller, with the client that a view of Django or Flask would use."""
+        for number in numbers:
+            await self.submit_alone(number)
+
 
 class BlockingQueue(BaseQueue):
     """A client without coroutines. Each caller is a thread."""

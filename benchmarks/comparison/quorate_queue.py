@@ -6,6 +6,7 @@ import asyncio
 import os
 import signal
 import sys
+from collections.abc import Iterator
 from importlib.metadata import version
 from pathlib import Path
 from typing import Any
@@ -14,7 +15,7 @@ from comparison import task_log
 from comparison.processes import HOST
 from comparison.queues import BaseQueue
 
-from quorate import Client, Context, task
+from quorate import BlockingClient, Client, Context, task
 
 SLOTS = 64
 
@@ -32,6 +33,7 @@ class Queue(BaseQueue):
     async def open(self) -> str:
         self._urls = [f"http://{HOST}:{port}" for port in self.ports]
         self._client = self._operator = Client(self._urls)
+        self._blocking = BlockingClient(self._urls)
         if self.is_realistic:
             token = self.worker_environment["QUORATE_TOKEN"] = os.environ["LIMITED_TOKEN"]
             self._client = Client(self._urls, token=token)
@@ -40,9 +42,17 @@ class Queue(BaseQueue):
     async def close(self) -> None:
         await self._client.close()
         await self._operator.close()
+        self._blocking.close()
 
     async def submit(self, number: int) -> None:
         await self._client.submit(self._handler(number), number, self.data)
+
+    async def call_blocking(self, numbers: Iterator[int]) -> None:
+        def call() -> None:
+            for number in numbers:
+                self._blocking.submit(note, number, self.data)
+
+        await asyncio.to_thread(call)
 
     async def submit_and_wait(self, number: int) -> None:
         await (await self._client.submit(self._handler(number), number, self.data)).result()

@@ -47,6 +47,7 @@ class Target(NamedTuple):
 
 TARGETS = (
     Target("single", "rabbitmq", "≥", 1.2),
+    Target("blocking", "rabbitmq", "≥", 1),
     Target("callers", "rabbitmq", "≥", 4),
     Target("callers", "nats", "≥", 0.8),
     Target("batches", "nats", "≥", 2),

@@ -32,7 +32,7 @@ from comparison.queues import CALLERS, BaseQueue
 
 REALISTIC = "real_"  # With this prefix, a workload has realistic tasks instead of small ones.
 WORKLOADS = (
-    *("start", "single", "callers", "batches", "drain", "drain_default"),
+    *("start", "single", "blocking", "callers", "batches", "drain", "drain_default"),
     *("real_single", "real_callers", "real_drain", "memory"),
 )
 WORKERS = 2
@@ -92,6 +92,9 @@ class Workloads:
                 await self.queue.submit_alone(number)
 
         return await self._submit(call)
+
+    async def blocking(self) -> Figures:
+        return await self._submit(self.queue.call_blocking)
 
     async def callers(self) -> Figures:
         # Threads and pools open their connections on first use.
