@@ -27,7 +27,9 @@ LAYERS = {
         "events", "event_history", "commands", "queries", "paging", "scope", "descriptions",
     ),
     "records": ("records",),
-    "the state": ("parts", "state", "layouts", "registry", "calendar", "memory", "archive"),
+    "the state": (
+        "parts", "state", "layouts", "registry", "calendar", "event_dates", "memory", "archive",
+    ),
     "a task's life": ("flow_control", "tasks", "scheduling"),
     "features": (
         "events_part", "event_queries", "operations", "searches", "schedules", NEW_FEATURES,

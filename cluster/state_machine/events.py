@@ -53,3 +53,17 @@ def values_of_event(event: Event) -> tuple[Any, ...]:
     if event.by is not None:
         return event
     return event[:-1] if event.schedule is not None else event[:-2]
+
+
+def with_actor(worker_id: str | None, actor: str) -> str:
+    """The worker's field in a task's timeline, if a user has caused the entry.
+
+    Few entries have a user, and a field of its own would make every task larger.
+    """
+    return f"{worker_id or ''}\n{actor}"
+
+
+def worker_and_actor(field: str | None) -> tuple[str | None, str | None]:
+    """Read the worker's field in a task's timeline."""
+    worker_id, _, actor = (field or "").partition("\n")
+    return worker_id or None, actor or None

@@ -25,7 +25,7 @@ from hashlib import blake2b
 from types import MappingProxyType
 from typing import Any, NamedTuple, TypeVar
 
-from quorate.cluster.state_machine import calendar, timers
+from quorate.cluster.state_machine import calendar, event_dates, timers
 from quorate.cluster.state_machine.all_parts import PARTS
 from quorate.cluster.state_machine.bodies import Bodies
 from quorate.cluster.state_machine.commands import Command, NotLookedUp, innermost
@@ -191,6 +191,7 @@ class StateMachine:
         state.units_left = timers.UNITS_MAX
         replies = self._apply_commands(commands)
         self.running, state.last_task = None, ""
+        event_dates.note_lead(state)
         timers.run_timers(state)
         if state.groups.reporting:
             scheduler.lease_ahead(state)

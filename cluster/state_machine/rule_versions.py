@@ -79,7 +79,8 @@ TERMS_FROM: Final = 4
 # A deletion can select the tasks whose bodies no member has, and counts those of the lost blocks
 # that it drops (`lost_blocks.py`).
 DAMAGED_FROM: Final = 5
-# Manual and administrative actions are recorded (`audit/`).
+# Manual and administrative actions are recorded (`audit/`), timelines name the caller
+# (`events.with_actor`), and events keep their dates after an outage (`event_dates.py`).
 AUDIT_FROM: Final = 5
 # A retry from a step can discard the signals that arrived after it (`later_signals.py`).
 DISCARDED_SIGNALS_FROM: Final = 5

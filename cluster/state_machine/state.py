@@ -15,7 +15,7 @@ from typing import Final, TypeVar
 from quorate.cluster.state_machine import event_history, payloads
 from quorate.cluster.state_machine.bodies import Bodies, Reader
 from quorate.cluster.state_machine.event_history import Ring
-from quorate.cluster.state_machine.events import EVENT_ERROR_MAX, Event
+from quorate.cluster.state_machine.events import EVENT_ERROR_MAX, Event, with_actor
 from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.parts import Parts
 from quorate.cluster.state_machine.payloads import INLINE_BYTES_MAX, Body, Payload, Stored
@@ -35,7 +35,7 @@ from quorate.cluster.state_machine.records.type_options import OptionsByType
 from quorate.cluster.state_machine.records.unique_tasks import UniqueTasks
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.records.workflows import Workflows
-from quorate.cluster.state_machine.rule_versions import STORED_FROM
+from quorate.cluster.state_machine.rule_versions import AUDIT_FROM, STORED_FROM
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 Q = TypeVar("Q")
@@ -97,6 +97,7 @@ class State:
         "type_options",
         "unique_tasks",
         "units_left",
+        "wall_leads",
         "workflows",
     )
 
@@ -122,6 +123,7 @@ class State:
         # The term and the index of one of the first entries of each recent term. With these, a node
         # that receives a snapshot can tell whether the snapshot continues its own history.
         self.term_starts: tuple[tuple[int, int], ...] = ()
+        self.wall_leads: tuple[tuple[int, int], ...] = ()  # See `event_dates.py`.
         self.set_backs: tuple[tuple[int, int, bool], ...] = ()  # See `calendar.SetBack`.
         self.machine_version = 1  # The state machine version in use: see `rule_versions.py`.
         self.namespaces: dict[str, Namespace] = {}
@@ -295,14 +297,12 @@ class State:
         error: str | None = None,
     ) -> None:
         """Add an event after *task* has changed. If a run caused it, include the lease token."""
-        now = self.now
-        run = task.run
-        token = None
+        now, run, events, token = self.now, task.run, self.events, None
+        actor = None if kind == "leased" else self.actor  # Users do not grant leases.
         if run is not None and (worker_id is not None or attempt is not None):
             token = run.lease_token
         if error is not None:
             error = error[:EVENT_ERROR_MAX]
-        events = self.events
         # `_new` is three times as fast as `Event(…)`, and each task has at least three events.
         event = _new(
             Event,
@@ -321,12 +321,14 @@ class State:
                 error,
                 None,
                 task.spec.schedule,
-                None if kind == "leased" else self.actor,  # Users do not grant leases.
+                actor,
             ),
         )
         events.append(event)
         if run is None or kind in event_history.LEAVE_NO_ENTRY:
             return
+        if actor is not None and self.machine_version >= AUDIT_FROM:
+            worker_id = with_actor(worker_id, actor)
         entry = (now.index, now.term, now.cluster_ms, kind, worker_id, token, attempt, error)
         timeline = run.timeline
         if error is None and len(timeline) < event_history.LENGTH_MAX:

@@ -16,9 +16,10 @@ from typing import NamedTuple
 
 from aiohttp import web
 
-from quorate.cluster.constants import EVENT_KINDS, KEY_EVENT_KINDS
+from quorate.cluster.constants import EVENT_KINDS
 from quorate.cluster.errors import EventsLost
 from quorate.cluster.replication.event_stream import From, Watch
+from quorate.cluster.state_machine import event_dates
 from quorate.cluster.state_machine.event_queries import GetEventSpan
 from quorate.cluster.state_machine.events import Event, Position
 from quorate.gateway import types
@@ -27,6 +28,7 @@ from quorate.gateway.access.permits import current_caller, unchanged, while_allo
 from quorate.gateway.access.redaction import hides_content, redactor
 from quorate.gateway.access.roles import MONITOR
 from quorate.gateway.resources.searches import QUEUE
+from quorate.gateway.responses.events import shown_event
 from quorate.gateway.routing.calls import HttpCall, header_of, weight
 from quorate.gateway.routing.resource import OWN_QUEUES, stream
 from quorate.gateway.schema import positions, problems
@@ -64,37 +66,12 @@ class EventFilter(NamedTuple):
         return event.queue is not None and self.caller.may_use(event.queue)
 
 
-def event(happened: Event, cluster_prefix: str) -> types.Event:
-    """Convert the event *happened* to its API form. Fields that do not apply are null.
-
-    `time` is cluster time, in milliseconds.
-    """
-    is_step, is_key = happened.kind in ("step", "woken"), happened.kind in KEY_EVENT_KINDS
-    return {
-        "position": positions.written(happened.position, cluster_prefix),
-        "index": happened.index,
-        "term": happened.term,
-        "time": happened.time_ms,
-        "kind": happened.kind,
-        "task_id": happened.task_id,
-        "queue": happened.queue,
-        "status": happened.status,
-        "worker_id": happened.worker_id,
-        "lease_token": happened.lease_token,
-        "attempt": happened.attempt,
-        "error": None if is_step or is_key else happened.error,
-        "step": happened.error if is_step else None,
-        "key": happened.error if is_key else None,
-        "node": happened.node,
-        "schedule": happened.schedule,
-        "by": happened.by,
-    }
-
-
 @lru_cache(maxsize=FRAMES_REMEMBERED_MAX)
-def frame(happened: Event, cluster_prefix: str, *, is_redacted: bool = False) -> bytes:
+def frame(
+    happened: Event, cluster_prefix: str, date_ms: int | None, *, is_redacted: bool = False
+) -> bytes:
     """Encode *happened* as a server-sent event."""
-    members = event(happened, cluster_prefix)
+    members = shown_event(happened, cluster_prefix, date_ms)
     if is_redacted:
         members = redactor(types.Event)(members)
     content = json.dumps(members, ensure_ascii=False, separators=(",", ":"))
@@ -261,9 +238,9 @@ class _EventStream:
 
     async def _send_events(self, events: list[Event]) -> None:
         self._reached = events[-1].position
-        cluster_prefix = self._service.cluster_prefix
+        prefix, state = self._service.cluster_prefix, self._service.replica.machine.state
         frames = [
-            frame(event, cluster_prefix, is_redacted=self._is_redacted)
+            frame(event, prefix, event_dates.date_ms(state, event), is_redacted=self._is_redacted)
             for event in events
             if self._wanted.has(event)
         ]

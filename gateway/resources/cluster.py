@@ -19,6 +19,7 @@ from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.gateway import time_slices, types
 from quorate.gateway.access.permits import current_caller
 from quorate.gateway.access.roles import ADMIN, ALL, MONITOR, OPEN, READ
+from quorate.gateway.responses.events import shown_in_entry
 from quorate.gateway.responses.trouble import as_allowed, shown_trouble
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import (
@@ -250,25 +251,10 @@ def _shown_entry(
     return entry
 
 
-# Events in a log entry leave out the index, term and time, because these are fields of the entry.
-_EVENT_MEMBERS = (
-    "kind",
-    "task_id",
-    "queue",
-    "status",
-    "worker_id",
-    "lease_token",
-    "attempt",
-    "error",
-    "node",
-    "schedule",
-)
-
-
 def _events_of_entry(view: EntryView) -> list[dict[str, object]] | None:
     if view.events is None:
         return None
-    events = [{name: getattr(event, name) for name in _EVENT_MEMBERS} for event in view.events]
+    events = [shown_in_entry(event) for event in view.events]
     if view.events_left_out:
         events.append({"kind": "more", "count": view.events_left_out})
     return events

@@ -45,6 +45,7 @@ from quorate.gateway.schema.responses import (
 from quorate.gateway.server.service import Service
 from quorate.gateway.validation import field_types
 from quorate.gateway.validation.fields import Field, Members
+from quorate.gateway.wire import timestamps
 from quorate.gateway.wire.offload import run_on_thread
 from quorate.gateway.wire.retry_safety import RetrySafety
 
@@ -200,14 +201,18 @@ def _shown_events(view: TaskTimeline, cluster_prefix: str) -> list[types.TaskEve
             "index": entry.index,
             "term": entry.term,
             "time": entry.time_ms,
+            "date": timestamps.written(date_ms),
             "kind": entry.kind,
             "status": entry.status.value,
             "worker_id": entry.worker_id,
             "lease_token": entry.lease_token,
             "attempt": entry.attempt,
             "error": entry.error,
+            "by": actor,
         }
-        for entry, position in zip(view.entries, view.positions, strict=True)
+        for entry, position, date_ms, actor in zip(
+            view.entries, view.positions, view.dates_ms, view.actors, strict=True
+        )
     ]
 
 

@@ -11,9 +11,12 @@ from quorate.gateway.types.values import (
     LeaseToken,
     Seconds,
     TaskStatus,
+    Time,
 )
 
 EventKind = Annotated[str, Keywords(enum=list(EVENT_KINDS))]
+EventDate = Annotated[Time | None, "Null for some events from before an upgrade."]
+Actor = Annotated[str | None, "The name of the token that caused the event."]
 
 
 class Event(TypedDict):
@@ -21,6 +24,7 @@ class Event(TypedDict):
     index: Count
     term: Count
     time: ClusterTime
+    date: EventDate
     kind: EventKind
     task_id: Id | None
     queue: Annotated[str | None, "For a key of the store, its bucket."]
@@ -33,7 +37,7 @@ class Event(TypedDict):
     key: Annotated[str | None, "A key of the store."]
     node: Annotated[str | None, "The node of the worker, or the new leader."]
     schedule: str | None
-    by: Annotated[str | None, "The name of the token that caused the event."]
+    by: Actor
 
 
 class TaskEvent(TypedDict):
@@ -41,12 +45,14 @@ class TaskEvent(TypedDict):
     index: Count
     term: Count
     time: ClusterTime
+    date: EventDate
     kind: EventKind
     status: TaskStatus
     worker_id: Id | None
     lease_token: LeaseToken | None
     attempt: Count | None
     error: str | None
+    by: Actor
 
 
 class Timeline(TypedDict):

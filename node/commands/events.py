@@ -36,6 +36,7 @@ TOLD = (
     "attempt",
     "lease_token",
     "node",
+    "schedule",
     "error",
     "by",
 )
@@ -132,10 +133,15 @@ def keys(*, pattern: str, url: str, patience: float, wants_json: bool) -> int:
 
 
 def event_line(event: Row) -> str:
-    """Return an event as text: cluster time in seconds, kind, and the fields that are set."""
+    """Return an event as text: date, kind, and the fields that are set."""
     # Nodes that run an older version do not send the newer fields.
     about = " ".join(f"{name}={_word(event[name])}" for name in TOLD if event.get(name) is not None)
-    return f"{event['time'] / 1000:10.3f}  {event['kind']:<{KIND_WIDTH}}  {about}".rstrip()
+    return f"{when(event)}  {event['kind']:<{KIND_WIDTH}}  {about}".rstrip()
+
+
+def when(event: Row) -> str:
+    """The date of an event or, if the node does not know it, its cluster time."""
+    return event.get("date") or f"{event['time'] / 1000:.3f}s"
 
 
 def command_line(entry: Object, command: Object) -> str:

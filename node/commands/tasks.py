@@ -15,6 +15,7 @@ from quorate.gateway.client.errors import RequestRefused
 from quorate.node.checking.exports import write_export
 from quorate.node.checking.saved_tasks import read_task
 from quorate.node.commands.calls import with_client
+from quorate.node.commands.events import when
 from quorate.node.commands.filters import filter_options
 from quorate.node.commands.options import FILE, client_options
 from quorate.node.commands.output import Row, as_json, print_object, print_table
@@ -27,7 +28,7 @@ COLUMNS = ("id", "type", "queue", "priority", "status", "attempts", "created_at"
 LEAST_FIRST = ("error", "attempts", "queue", "priority", "created_at")
 FAILURE_COLUMNS = ("count", "type", "error", "first_at", "last_at", "last_task_id")
 FAILURE_LEAST_FIRST = ("first_at", "last_task_id")
-EVENT_COLUMNS = ("cluster_time", "kind", "status", "worker_id", "lease_token", "attempt", "error")
+EVENT_COLUMNS = ("date", "kind", "status", "by", "worker_id", "lease_token", "attempt", "error")
 
 
 @click.command("task")
@@ -96,7 +97,7 @@ async def _show(
     if wants_events:
         events: list[Row] = [*await client.task_events(task["id"])]
         if not wants_json:
-            events = [{**each, "cluster_time": f"{each['time'] / 1000:.3f}s"} for each in events]
+            events = [{"by": None, **each, "date": when(each)} for each in events]
         least = ("lease_token", "worker_id", "error")
         print_table(events, EVENT_COLUMNS, least_first=least, wants_json=wants_json)
     elif wants_data or wants_result:

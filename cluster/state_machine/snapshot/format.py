@@ -28,6 +28,7 @@ HEADER = (
     "memory_bytes_max", "bytes_used", "bytes_ended", "machine_version",
     "calendar_offset_ms",
     "term_starts", "set_backs", "newest_body",
+    "wall_leads",
 )  # fmt: skip
 
 
@@ -44,4 +45,6 @@ def format_of(machine_version: int) -> Format:
         return Format(1, HEADER[: HEADER.index("machine_version") + 1])
     if machine_version == 3:
         return Format(2, HEADER[: HEADER.index("calendar_offset_ms") + 1])
-    return Format(3 if machine_version == 4 else SNAPSHOT_VERSION, HEADER)
+    if machine_version == 4:
+        return Format(3, HEADER[: HEADER.index("newest_body") + 1])
+    return Format(SNAPSHOT_VERSION, HEADER)

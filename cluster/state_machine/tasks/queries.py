@@ -8,10 +8,10 @@ from itertools import groupby
 from operator import attrgetter
 from typing import NamedTuple
 
-from quorate.cluster.state_machine import calendar, event_history
+from quorate.cluster.state_machine import calendar, event_dates, event_history
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.event_history import Entry
-from quorate.cluster.state_machine.events import Event, Position
+from quorate.cluster.state_machine.events import Event, Position, worker_and_actor
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.queries import Query
@@ -80,6 +80,8 @@ class TaskTimeline(NamedTuple):
     dropped: int  # How many entries were dropped between `entries[0]` and `entries[1]`.
     # The position of each entry's event; None if the event is no longer kept.
     positions: tuple[Position | None, ...]
+    dates_ms: tuple[int | None, ...]  # Of each entry, if it is known.
+    actors: tuple[str | None, ...]  # Who has caused each entry.
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,8 +99,15 @@ def timeline(state: State, query: GetTimeline) -> TaskTimeline | None:
     if task is None:
         return None
     later = event_history.EMPTY if task.run is None else task.run.timeline
-    entries = (_submission(task), *event_history.entries(later))
-    return TaskTimeline(entries, event_history.dropped(later), _positions(state, task.id, entries))
+    entries, actors = [_submission(task)], [task.extras.submitted_by if task.extras else None]
+    for entry in event_history.entries(later):
+        worker_id, actor = worker_and_actor(entry.worker_id)
+        entries.append(entry._replace(worker_id=worker_id))
+        actors.append(actor)
+    dates_ms = [event_dates.date_ms(state, entry) for entry in entries]
+    dates_ms[0] = dates_ms[0] or calendar.date_ms(state, task.created.wall_ms)
+    dropped, positions = event_history.dropped(later), _positions(state, task.id, tuple(entries))
+    return TaskTimeline(tuple(entries), dropped, positions, tuple(dates_ms), tuple(actors))
 
 
 def _positions(

@@ -23,7 +23,7 @@ NUMBERS = (
     "memory_bytes_max",
     "newest_number",
     "newest_arrival",
-    "newest_token", "newest_body",
+    "newest_token", "newest_body", "wall_leads",
     "bytes_used",
     "bytes_ended",
 )  # fmt: skip

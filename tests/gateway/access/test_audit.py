@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+from contextlib import aclosing
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
@@ -214,3 +215,18 @@ async def test_a_token_for_some_queues_is_recorded_but_cannot_read_the_trail(use
     ):
         assert answer.status == 403
     assert [each["target"] for each in await user.records()] == ["team.a"]
+
+
+async def test_all_views_of_an_event_say_when_it_happened_and_who_caused_it(user, guarded):
+    task = await user.do("cancel", on=(await user.do("submit", TASK))["id"])
+    async with Client(guarded.url, token=user.token) as client:
+        submitted, own = await client.task_events(task["id"])
+        page = await client.call("cluster_log", {"from": own["index"], "events": True})
+        events = client.events(from_oldest=True, task=task["id"], kind="cancelled")
+        async with aclosing(aiter(events)) as stream:
+            streamed = await anext(stream)
+
+    assert {each["by"] for each in (submitted, own, page["entries"][0]["events"][0])} == {user.name}
+    assert own.items() <= streamed.items()
+    difference = datetime.fromisoformat(own["date"]) - datetime.fromisoformat(task["finished_at"])
+    assert abs(difference) <= timedelta(milliseconds=20)

@@ -128,6 +128,7 @@ async def test_an_event_has_the_members_that_the_api_names(
         "index",
         "term",
         "time",
+        "date",
         "kind",
         "task_id",
         "queue",

@@ -132,5 +132,7 @@ def test_a_restored_backup_can_be_tried_with_a_local_cluster(
         events = (json.loads(line) for line in process.stdout)
         urls = next(event["urls"] for event in events if event["event"] == "ready")
         tasks = [command_line.run("task", task_id, "--json", "--url", url).stdout for url in urls]
+        trail = command_line.run("audit", "--limit", "2", "--url", urls[-1]).stdout.splitlines()
 
     assert [json.loads(task)["status"] for task in tasks] == ["scheduled"] * 3
+    assert [line.split()[1] for line in trail[1:]] == ["restore", "download_backup"]

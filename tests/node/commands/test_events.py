@@ -165,7 +165,7 @@ def test_keys_tells_people_that_there_are_more_and_machines_names_alone(
 
 def test_an_event_is_one_line_whatever_its_error() -> None:
     assert event_line(EVENT) == (
-        "    81.250  failed            task_id=t queue=images worker_id=w attempt=1 "
+        "81.250s  failed            task_id=t queue=images worker_id=w attempt=1 "
         'lease_token=41 error="no\\nroom"'
     )
 
@@ -183,3 +183,9 @@ def test_what_the_cluster_does_itself_has_no_time_and_no_node() -> None:
     entry = ENTRY | {"wall_time": None}
 
     assert line_of(entry, {"op": "no_op"}) == f"{'':24} [500] no_op"
+
+
+def test_an_event_begins_with_its_date() -> None:
+    date = "2030-01-31T09:00:00.000Z"
+
+    assert event_line({**EVENT, "date": date}).startswith(f"{date}  failed")

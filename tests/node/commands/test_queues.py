@@ -285,10 +285,10 @@ def test_a_timeline_is_a_line_a_transition(quorate: Quorate) -> None:
     shown = quorate.run("task", task["id"], "--events").stdout.splitlines()
 
     assert shown[0].split() == [
-        *("cluster", "time", "kind", "status", "worker", "id", "lease", "token", "attempt", "error")
+        *("date", "kind", "status", "by", "worker", "id", "lease", "token", "attempt", "error")
     ]
     first = quorate.told("task", task["id"], "--events")[0]
-    assert shown[1].split()[0] == f"{first['time'] / 1000:.3f}s"
+    assert shown[1].split()[0] == first["date"]
     assert [line.split()[1] for line in shown[1:]] == ["submitted", "leased", "completed"]
     assert (
         quorate.told("tasks", "--worker", task["worker_id"], "--limit", "1")[0]["id"] == task["id"]

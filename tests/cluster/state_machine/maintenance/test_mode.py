@@ -135,13 +135,14 @@ def test_a_timeout_counts_anew_after_the_mode(driver):
     assert driver.task("a").error == "timeout"
 
 
-def test_the_child_of_a_workflow_that_was_cancelled_in_the_mode_never_starts(driver):
+@pytest.mark.parametrize("end", [END, Signed(END, "ops")], ids=["plain", "with a token"])
+def test_the_child_of_a_workflow_that_was_cancelled_in_the_mode_never_starts(driver, end):
     driver.block("parent", new("child"))
     driver.do(BEGIN)
     driver.worker("w", types=("child",))
     driver.do(Cancel("parent"))
 
-    driver.do(END)
+    driver.do(end)
 
     assert (driver.status("child"), driver.task("child").deliveries) == ("cancelled", 0)
 
