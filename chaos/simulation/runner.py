@@ -24,6 +24,7 @@ from quorate.chaos.checkers.verdicts import Status
 from quorate.chaos.simulation.bugs.catalogue import plant
 from quorate.chaos.simulation.clients.archivist import Archivist
 from quorate.chaos.simulation.clients.attempt_worker import AttemptWorker
+from quorate.chaos.simulation.clients.auditor import Auditor
 from quorate.chaos.simulation.clients.clients import Client, Reader, Submitter
 from quorate.chaos.simulation.clients.customer import Customer
 from quorate.chaos.simulation.clients.deployer import Deployer
@@ -358,6 +359,7 @@ class Simulation:
             (Deployer, plan.deployers),
             (Maintainer, plan.maintainers),
             (Customer, plan.customers),
+            (Auditor, plan.auditors),
             (Broadcaster, plan.broadcasters),
             (Emitter, plan.emitters),
             (Follower, plan.followers),

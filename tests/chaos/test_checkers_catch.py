@@ -104,6 +104,11 @@ UNSEEN = {
         if bug.profile == "corrupted"
     },
     **{name: "real runs never erase" for name, bug in bugs().items() if bug.profile == "erased"},
+    **{
+        name: "no checker reads the trail"
+        for name, bug in bugs().items()
+        if bug.profile == "audited"
+    },
     **{name: "real runs are never held" for name, bug in bugs().items() if bug.profile == "held"},
     **{name: "real runs use no topics" for name, bug in bugs().items() if bug.profile == "flooded"},
     **{

@@ -8,6 +8,7 @@ from contextlib import ExitStack, contextmanager
 from quorate.chaos.simulation.bugs import (
     agreement,
     archive,
+    audit,
     bodies,
     crowds,
     disk_quota,
@@ -37,6 +38,7 @@ from quorate.chaos.simulation.bugs.patching import PLANTED, Planted
 SOURCES = (  # Importing these modules fills the catalogue.
     agreement,
     archive,
+    audit,
     bodies,
     crowds,
     disk_quota,

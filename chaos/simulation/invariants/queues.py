@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from quorate.chaos.checkers.events import KEEPS_STATUS, shows_steps
+from quorate.chaos.simulation.invariants.audit import AuditPromises
 from quorate.chaos.simulation.invariants.disk_quota import DiskPromises
 from quorate.chaos.simulation.invariants.duplicates import DuplicatePromises
 from quorate.chaos.simulation.invariants.erasing import SKIPS, ErasurePromises
@@ -168,6 +169,7 @@ class Promises:
         self._uploads = UploadPromises(machine)
         self._maintenance = MaintenancePromises(machine)
         self._erasures = ErasurePromises(machine)
+        self._audit = AuditPromises(machine)
         self._disk = DiskPromises(machine)
         self._refusals = RefusalPromises(machine)
 
@@ -188,6 +190,7 @@ class Promises:
                 self._begun[command.operation_id] = _Begun(command, index)
         yield from self._maintenance.after(answered, events)
         yield from self._erasures.after(answered, events)
+        yield from self._audit.after(answered, events)
         yield from self._duplicates.after(answered, events)
         yield from self._types.after(answered, events)
         yield from self._schedules.after(answered, events)

@@ -47,8 +47,9 @@ def test_the_promises_hold(seed: int) -> None:
 
 
 @pytest.mark.slow
-def test_the_promises_of_output_and_logs_hold() -> None:
-    report = simulate(draw(1, profile="streamed"))
+@pytest.mark.parametrize("profile", ["streamed", "audited"])
+def test_the_promises_of_output_and_of_the_audit_trail_hold(profile) -> None:
+    report = simulate(draw(1, profile=profile))
 
     assert report.verdict is Verdict.HELD, "\n".join(map(str, report.violations))
 
