@@ -11,6 +11,7 @@ import { Live } from "./live.js";
 import { login } from "./login.js";
 import { menu } from "./navigation.js";
 import { nodes, readNodes } from "./nodes.js";
+import { audit } from "./pages/audit.js";
 import { chaos } from "./pages/chaos.js";
 import { cluster } from "./pages/cluster.js";
 import { failures } from "./pages/failures.js";
@@ -56,6 +57,7 @@ const pageOf = ([first, second]) =>
 		store,
 		log,
 		maintenance,
+		audit,
 		chaos,
 	})[first];
 

@@ -23,6 +23,7 @@ export const PAGES = [
 	{ name: "Topics", path: "topics", key: "m", under: "store", isContent: true },
 	{ name: "Cluster", path: "cluster", key: "c", tab: "Nodes" },
 	{ name: "Maintenance", path: "maintenance", key: "h", under: "cluster" },
+	{ name: "Audit trail", path: "audit", key: "a", under: "cluster", isContent: true },
 	{ name: "Raft log", path: "log", key: "l", under: "cluster", isContent: true },
 	{ name: "Experiments", path: "chaos", key: "x", under: "cluster", isContent: true },
 ];

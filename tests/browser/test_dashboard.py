@@ -33,7 +33,7 @@ pytestmark = pytest.mark.skipif(
 
 PAGES = (
     *("", "queues", "failures", "tasks", "types", "tenants", "schedules", "workflows"),
-    *("workers", "cluster", "log", "chaos", "limits", "store", "topics", "maintenance"),
+    *("workers", "cluster", "log", "chaos", "limits", "store", "topics", "maintenance", "audit"),
 )
 SCHEMES: tuple[Literal["light", "dark"], ...] = ("light", "dark")
 WIDTHS = (360, 1280, 2560)

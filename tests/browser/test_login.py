@@ -13,6 +13,7 @@ from quorate.gateway import BlockingClient
 from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
 from quorate.node.testing.cluster import MemoryCluster
 from tests.browser.patience import PATIENCE_MS
+from tests.browser.visits import HOSTILE, take_picture
 
 pytestmark = pytest.mark.skipif(
     not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
@@ -106,3 +107,24 @@ def test_a_large_value_is_downloaded_with_the_token(guarded: Guarded, tab: Page)
         tab.get_by_role("link", name="Download").click()
 
     assert download.value.path().read_text() == f'"{text}"'
+
+
+def test_the_audit_trail_and_a_task_say_who_cancelled_it(guarded: Guarded, tab: Page) -> None:
+    with BlockingClient(guarded.url, token=guarded.tokens["admin"]) as client:
+        task_id = client.submit("a", 1, queue="audited").id
+        client.cancel(task_id)
+        client.retry(task_id)
+        client.set_queue("audited", max_length=500, weight=2)
+        client.delete_tasks(tenant=HOSTILE[:60], text="private")
+        client.call("change_leader", {"to": client.cluster()["leader"]})
+    tab.goto(f"{guarded.url}/#/tasks/{task_id}")
+    log_in(tab, guarded.tokens["read"])
+
+    expect(tab.get_by_role("row", name="cancelled")).to_contain_text("by admin")
+    take_picture(tab, "audited-task")
+    tab.goto(f"{guarded.url}/#/audit")
+    expect(tab.get_by_role("row", name="delete_tasks")).to_contain_text("text: (not kept)")
+    take_picture(tab, "audit")
+    tab.get_by_role("link", name="cancel", exact=True).click()
+    expect(tab.locator("tbody tr")).to_contain_text(["cancel"])
+    expect(tab.locator("tbody tr")).to_have_count(1)

@@ -232,7 +232,7 @@ const worker = (id, names) => link(["workers", id], brief(names.get(id) ?? short
 /** Describe the commands that caused no events, with one sentence for each kind of command. */
 function unchanged({ events }, commands, names) {
 	return [...Map.groupBy(commands, ({ op }) => op)].map(([op, group]) => {
-		const [{ members, offset_ms: offset, types, version, count }] = group;
+		const [{ members, offset_ms: offset, types, version, count, action }] = group;
 		const ids = [...new Set(group.map((each) => each.worker_id))].filter(Boolean);
 		const who = listed(ids.map((id) => worker(id, names)));
 		const words = {
@@ -245,6 +245,7 @@ function unchanged({ events }, commands, names) {
 				listed(types.map((type) => brief(type))),
 			],
 			set_calendar: `The calendar now differs from wall time by ${offset} ms`,
+			announce: link(["audit"], `${action} was requested`, { action }),
 			raise_version: `Version ${version} of the rules applies`,
 			more: `${counted(count, "more command")}`,
 		};
@@ -270,10 +271,10 @@ function listed(items, left = 0) {
 
 /** Describe an entry's events. Events with the same kind, worker and error share a sentence. */
 function changes({ events, term }, names, types) {
-	const alike = ({ kind, worker_id: id, node, error, task_id: task, queue, schedule }) =>
-		JSON.stringify([kind, id, node, error, !task && [queue, schedule]]);
+	const alike = ({ kind, worker_id: id, node, error, task_id: task, queue, schedule, by }) =>
+		JSON.stringify([kind, id, node, error, by, !task && [queue, schedule]]);
 	return [...Map.groupBy(events, alike).values()].map((group) => {
-		const [{ kind, worker_id: id, node, queue, schedule, error, count }] = group;
+		const [{ kind, worker_id: id, node, queue, schedule, error, count, by }] = group;
 		const ids = [...new Set(group.map((event) => event.task_id))];
 		const values = {
 			steps: listed([...new Set(group.map(({ step, error }) => brief(step ?? error, 40)))]),
@@ -299,7 +300,10 @@ function changes({ events, term }, names, types) {
 					(schedule ? `The schedule {schedule} was ${kind.slice(9)}` : ""),
 				values,
 			),
-			error && !/^(limit_|owners_|type_|operation_|tenant_|step$)/.test(kind) && h("span.error", error),
+			by && ` (by ${by})`,
+			error &&
+				!/^(key_|limit_|owners_|type_|operation_|tenant_|step$)/.test(kind) &&
+				h("span.error", error),
 		);
 	});
 }

@@ -323,7 +323,7 @@ function why(one, queue, workers) {
 const isRetry = (event, before) => before && canRetry(before) && OPEN.includes(event.status);
 
 function timeline(one, { events, dropped }, { path, workers }) {
-	const at = (event) => new Date(timeOf(event, one, events)).toISOString();
+	const at = (event) => event.date ?? new Date(timeOf(event, one, events)).toISOString();
 	const raised = new Map(one.exceptions.map((each) => [each.lease_token, each]));
 	const versionOf = ({ lease_token: token, worker_id: id }) =>
 		(token === one.lease_token ? one : (raised.get(token) ?? workers.get(id)))?.code_version;
@@ -333,12 +333,16 @@ function timeline(one, { events, dropped }, { path, workers }) {
 		key: `${event.index}-${event.kind}-${number}`,
 		cells: [
 			time(at(event)),
-			number ? `+${duration((event.time - events[number - 1].time) / 1000)}` : "",
+			number
+				? `+${duration(Math.max(0, Date.parse(at(event)) - Date.parse(at(events[number - 1]))) / 1000)}`
+				: "",
 			event.kind === "submitted"
 				? submission(path)
 				: [
-						isRetry(event, events[number - 1]) && h("b", "retried on request: "),
+						isRetry(event, events[number - 1]) &&
+							h("b", `retried ${event.by ? `by ${event.by}` : "on request"}: `),
 						what(event, workers, versionOf(event), earlier(event)),
+						event.by && !isRetry(event, events[number - 1]) && ` (by ${event.by})`,
 					],
 			event.attempt ?? "",
 			isMonitor() ? event.index : link(["log", event.index], event.index),

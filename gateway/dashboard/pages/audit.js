@@ -1,0 +1,95 @@
+// The audit trail: who did which manual or administrative thing, and when.
+
+import { read } from "../api.js";
+import { h } from "../dom.js";
+import { brief, number, shortId, time } from "../format.js";
+import { siblings } from "../navigation.js";
+import { lacksRules } from "../nodes.js";
+import {
+	empty,
+	finder,
+	link,
+	nextPage,
+	none,
+	removable,
+	table,
+	titled,
+	upgradeAdvice,
+} from "../parts.js";
+import { given, go } from "../route.js";
+
+const AUDIT_FROM = 5;
+const PATH = ["audit"];
+const COLUMNS = {
+	When: "tight",
+	By: "tight",
+	Action: "tight lead",
+	Target: "tight",
+	Details: "grow",
+};
+
+const filtersOf = ({ action, by, target, after, before }) =>
+	given({ action, by, target, after, before });
+
+export const audit = {
+	title: () => "Audit trail",
+	events: () => null,
+	load: async ({ query }) =>
+		(await lacksRules(AUDIT_FROM))
+			? { isEarly: true }
+			: read("audit", { ...filtersOf(query), cursor: query.cursor }),
+
+	view(page, { query }) {
+		const filters = filtersOf(query);
+		const find = (label, name) =>
+			finder(label, filters[name], (text) => go(PATH, { ...filters, [name]: text }));
+		return [
+			titled(
+				"Audit trail",
+				removable(PATH, filters),
+				find("Name of a token", "by"),
+				find("Id or name of a target", "target"),
+			),
+			siblings("audit"),
+			page.isEarly
+				? empty("There is no audit trail yet", upgradeAdvice("It begins"))
+				: listed(page, filters),
+		];
+	},
+};
+
+const listed = ({ records, next, retention_days: days, dropped }, filters) => [
+	records.length
+		? table(
+				"Audit trail",
+				COLUMNS,
+				records.map((one) => row(one, filters)),
+			)
+		: empty(Object.keys(filters).length ? "No record matches" : "There are no records"),
+	next && h("p.pages", nextPage(PATH, { ...filters, cursor: next })),
+	h(
+		"p.quiet",
+		`Records are kept for ${number(days)} days.`,
+		Object.entries(dropped).map(
+			([action, count]) => ` Records of ${action} dropped for lack of room: ${number(count)}.`,
+		),
+	),
+];
+
+function row(one, filters) {
+	const only = (name, label = one[name]) =>
+		label ? link(PATH, brief(label, 30), { ...filters, [name]: one[name] }) : none();
+	const details = Object.entries(one.details).map(
+		([name, value]) => `${name}: ${brief(value, 2000)}`,
+	);
+	return {
+		key: one.number,
+		cells: [
+			time(one.date),
+			only("by"),
+			[only("action"), one.outcome !== "done" && [" ", h("span.tag", one.outcome)]],
+			only("target", shortId(one.target)),
+			details.join(" · ") || none(),
+		],
+	};
+}
