@@ -14,6 +14,7 @@ class AuditFilters(TypedDict, total=False):
     """Filters for the audit trail, all optional."""
 
     action: str
+    without: str  # Actions to leave out, separated by commas.
     by: str  # The name of a token.
     target: str
     after: PointInTime  # At this time or later.

@@ -83,7 +83,8 @@ export function follow(id, past) {
 		}
 		clearInterval(timer);
 		let rest = operation?.cut_short ? " The cluster is too full for the others." : "";
-		if (operation?.skipped) rest = ` ${counted(operation.skipped, "started task is", "started tasks are")} left.`;
+		if (operation?.skipped)
+			rest = ` ${counted(operation.skipped, "started task is", "started tasks are")} left.`;
 		if (operation) tell(`${counted(operation.done, "task was", "tasks were")} ${past}.${rest}`);
 		document.dispatchEvent(new Event("changed"));
 	}, POLL_MS);

@@ -38,6 +38,10 @@ def _read_action(value: object) -> str:
     return field_types.one_of({name: name for name in sorted(AUDITED_ACTIONS)})(value)
 
 
+def _read_actions(value: object) -> tuple[str, ...]:
+    return tuple(map(_read_action, set(str(value).split(","))))
+
+
 _check_text = field_types.text(characters_max=256)
 PAGING = queries.paging_by_number("a", limit=queries.LIST_LIMIT)
 ACTION = Field(
@@ -45,11 +49,18 @@ ACTION = Field(
     field_types.Check(_read_action, {"type": "string"}),
     "Only this action, such as `purge_queue`.",
 )
+WITHOUT = Field(
+    "without",
+    field_types.Check(_read_actions, {"type": "string"}),
+    "Leave out these actions, separated by commas, such as `cancel,signal`.",
+)
 BY = Field("by", _check_text, "Only actions of the token with this name.")
 TARGET = Field("target", _check_text, "Only actions on this id or name.")
 AFTER = Field("after", CREATED_AFTER.check, "Only actions at this time or later.")
 BEFORE = Field("before", CREATED_AFTER.check, "Only actions before this time.")
-QUERY = queries.query_of(lambda members: members, ACTION, BY, TARGET, AFTER, BEFORE, *PAGING.fields)
+QUERY = queries.query_of(
+    lambda members: members, ACTION, WITHOUT, BY, TARGET, AFTER, BEFORE, *PAGING.fields
+)
 DAYS = Field("days", field_types.integer(7, 3_660), "How long records are kept.", is_required=True)
 
 
@@ -62,6 +73,7 @@ async def get_audit(call: Call, query: Members) -> Reply[types.AuditPage]:
         page.limit,
         page.cursor,
         action=query.get(ACTION, None),
+        without=query.get(WITHOUT, ()),
         by=query.get(BY, None),
         target=query.get(TARGET, None),
         from_ms=query.get(AFTER, None),

@@ -7,7 +7,7 @@ the trail as it is. So it keeps the values of the listed fields only, and the na
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Any, NamedTuple, TypeVar
@@ -40,7 +40,7 @@ KEPT_FIELDS = frozenset({
     "raft", "to", "reason", "days",
 })  # fmt: skip
 _OF_THE_REQUEST = ("id", "dry_run", "wait")  # These say nothing about the action.
-_TARGETS = ("id", "to", "type", "queue")  # The first is the target if the path has none.
+_TARGETS = ("tenant", "queue", "type", "to", "id")  # The first given, unless the path has one.
 
 
 class Action(NamedTuple):
@@ -51,29 +51,32 @@ class Action(NamedTuple):
     fields: Mapping[str, Any]  # Those of the query or the body, as they were sent.
 
 
-_current: ContextVar[Action | None] = ContextVar("action", default=None)
-current_action = _current.get
+# Callbacks and tasks inherit a context, and may outlive its request. So the list is emptied then.
+_current: ContextVar[Sequence[Action]] = ContextVar("actions", default=())
+current_actions = _current.get
 
 
 @contextmanager
 def performing(action: Action) -> Iterator[None]:
     """Record the commands of this context as *action*."""
-    token = _current.set(action)
+    actions = [action]
+    token = _current.set(actions)
     try:
         yield
     finally:
+        actions.clear()
         _current.reset(token)
 
 
 def audited(command: Command[R], *, rules: int) -> Command[R]:
     """Add the record of the current action to *command*, unless it is a worker's own."""
-    action, caller, inner = current_action(), current_caller(), innermost(command)
+    actions, caller, inner = current_actions(), current_caller(), innermost(command)
     declared = COMMANDS[type(inner)]
-    if action is None or rules < AUDIT_FROM or not declared.is_signed:
+    if not actions or rules < AUDIT_FROM or not declared.is_signed:
         return command
     wrapper = AuditedSubmission if declared.traffic is SUBMISSION else Audited
     by = None if caller is None else caller.name
-    return wrapper(command, action.name, by, _subjects(action, inner))
+    return wrapper(command, actions[0].name, by, _subjects(actions[0], inner))
 
 
 def _subjects(action: Action, command: Command[Any]) -> tuple[Subject, ...]:

@@ -37,7 +37,7 @@ from quorate.gateway.schema.outcomes import accepted
 from quorate.gateway.schema.positions import prefix_of
 from quorate.gateway.schema.problems import Problem, of_refusal, upgrade_pending
 from quorate.gateway.schema.queries import FRESH, Reading
-from quorate.gateway.server.auditing import audited, current_action
+from quorate.gateway.server.auditing import audited, current_actions
 from quorate.gateway.server.costly_answers import CostlyAnswers
 from quorate.gateway.server.event_readers import Readers
 from quorate.gateway.server.history import Recorder
@@ -220,8 +220,7 @@ class Service:
         since = COMMANDS[type(command)].since
         if since > self.rules:
             await self.check_rules(since, command.op)
-        is_audited = current_action() is not None
-        if is_audited:
+        if actions := current_actions():
             await self.learn_of_audit()
         if self.replica.machine.state.maintenance.is_restricting:
             await self._check_restrictions(command)
@@ -232,7 +231,7 @@ class Service:
         self.lingering.proposing(is_submission=type(command) in (Submit, SubmitEach))
         if caller is not None:
             command = signed(command, caller, rules=self.rules)
-        if is_audited:
+        if actions:
             command = self.audited(command)
         started = self.now()
         committed = await self.replica.propose_nowait(

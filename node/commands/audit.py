@@ -19,6 +19,7 @@ COLUMNS = ("date", "by", "action", "target", "details")
 
 @click.group(invoke_without_command=True)
 @click.option("--action", help="Only this action, such as purge_queue.")
+@click.option("--without", metavar="ACTIONS", help="Leave out these actions: cancel,signal")
 @click.option("--by", metavar="NAME", help="Only actions of the token with this name.")
 @click.option("--target", metavar="ID|NAME", help="Only actions on this task, queue or other item.")
 @click.option("--after", metavar="DATE", help="Only actions at this time or later.")

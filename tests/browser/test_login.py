@@ -128,3 +128,5 @@ def test_the_audit_trail_and_a_task_say_who_cancelled_it(guarded: Guarded, tab: 
     tab.get_by_role("link", name="cancel", exact=True).click()
     expect(tab.locator("tbody tr")).to_contain_text(["cancel"])
     expect(tab.locator("tbody tr")).to_have_count(1)
+    tab.get_by_role("link", name="Hide routine actions").click()
+    expect(tab.get_by_text("No record matches")).to_be_visible()

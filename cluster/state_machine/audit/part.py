@@ -39,6 +39,7 @@ class ReadTrail(Query[TrailPage]):
     limit: int
     cursor: int | None = None
     action: str | None = None
+    without: tuple[str, ...] = ()  # Actions to leave out.
     by: str | None = None
     target: str | None = None
     from_ms: int | None = None
@@ -48,6 +49,7 @@ class ReadTrail(Query[TrailPage]):
         """Whether *record* passes the filters."""
         return (
             self.action in (None, record.action)
+            and record.action not in self.without
             and self.by in (None, record.by)
             and self.target in (None, record.target)
             and (self.from_ms is None or record.date_ms >= self.from_ms)

@@ -20,6 +20,7 @@ import { given, go } from "../route.js";
 
 const AUDIT_FROM = 5;
 const PATH = ["audit"];
+const ROUTINE = "cancel,signal,clear_bucket"; // Applications do these all day.
 const COLUMNS = {
 	When: "tight",
 	By: "tight",
@@ -28,8 +29,8 @@ const COLUMNS = {
 	Details: "grow",
 };
 
-const filtersOf = ({ action, by, target, after, before }) =>
-	given({ action, by, target, after, before });
+const filtersOf = ({ action, without, by, target, after, before }) =>
+	given({ action, without, by, target, after, before });
 
 export const audit = {
 	title: () => "Audit trail",
@@ -47,6 +48,7 @@ export const audit = {
 			titled(
 				"Audit trail",
 				removable(PATH, filters),
+				!filters.without && link(PATH, "Hide routine actions", { ...filters, without: ROUTINE }),
 				find("Name of a token", "by"),
 				find("Id or name of a target", "target"),
 			),

@@ -160,7 +160,7 @@ async def test_a_record_has_the_settings_but_only_the_names_of_searched_fields(u
 
     assert [(each["target"], each["details"]) for each in await user.records()] == [
         ("invoice", {"retention": 0}),
-        (None, {"tenant": "acme", "text": "(not kept)"}),
+        ("acme", {"tenant": "acme", "text": "(not kept)"}),
         ("wide", {"tenant_weights": "(not kept)"}),
     ]
 
@@ -200,8 +200,9 @@ async def test_calls_at_the_same_time_on_one_connection_get_their_own_records(us
     assert found == [("pause_queue", "a"), ("purge_queue", "b")]
 
 
-async def test_a_misspelled_action_is_refused(user, web):
-    async with web.get("/audit?action=purge", headers=user.headers) as answer:
+@pytest.mark.parametrize("query", ["action=purge", "without=cancel,purge"])
+async def test_a_misspelled_action_is_refused(user, web, query):
+    async with web.get(f"/audit?{query}", headers=user.headers) as answer:
         assert answer.status == 422
         assert "purge_queue" in await answer.text()
 

@@ -16,7 +16,9 @@ from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.new_task import TypeOptions
 from quorate.cluster.state_machine.records.settings import LimitSettings
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
-from quorate.cluster.state_machine.tasks.commands import Cancel
+from quorate.cluster.state_machine.tasks.commands import Cancel, Retry
+from quorate.cluster.state_machine.tasks.queries import GetTimeline
+from tests.cluster.state_machine.archive.archiving import TINY, Archiving
 from tests.cluster.state_machine.conftest import Driver
 
 DAY_MS = 86_400_000
@@ -54,6 +56,19 @@ def test_an_action_is_recorded_once_and_a_refused_one_not_at_all(driver):
 
     assert driver.status("a") == "cancelled"
     assert records(driver) == ((1, 1_000_000, 1_000_000, "cancel", "ann", "a", "{}", True),)
+
+
+def test_an_archived_task_keeps_its_callers_and_its_retry_is_recorded_once():
+    driver = Archiving(rules=5)
+    driver.submit("a", "b")
+    driver.entry(Signed(Cancel("a"), "bob"), Cancel("b"))
+    driver.after(TINY.after_ms + 1_000)
+    assert driver.is_archived("a")
+
+    driver.do(audited(Retry("a"), "a"))
+
+    assert [each.action for each in records(driver)] == ["retry"]
+    assert driver.machine.answer(GetTimeline("a")).actors == (None, "bob", "ann")
 
 
 def test_the_same_settings_are_recorded_again_only_with_a_new_owner(driver):
@@ -139,6 +154,7 @@ def test_a_restore_under_older_rules_records_nothing():
     ("filters", "numbers"),
     [
         ({"action": "drain"}, [3, 2]),
+        ({"without": ("drain",)}, [1]),
         ({"by": "bob"}, [2]),
         ({"target": "w"}, [3]),
         ({"from_ms": 1_000_001}, [3, 2]),
