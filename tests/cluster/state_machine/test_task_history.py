@@ -105,7 +105,7 @@ def test_entries_say_what_the_events_said(driver):
     ]
 
 
-@pytest.mark.parametrize("seed", [0, 1, 3])
+@pytest.mark.parametrize("seed", [0, 1, 2])
 def test_timelines_and_events_are_one_story(seed, monkeypatch):
     monkeypatch.setattr(event_history, "EVENTS_MAX", 100)
     machine = StateMachine()
