@@ -185,6 +185,9 @@ NOTIFICATION_ROOM_FROM: Final = 5
 # The next task follows from the tasks, workers and counters alone, by one rule that does not depend
 # on the indexes (`scheduling/agenda.py`). No two tenants of a queue have the same turn.
 ONE_ORDER_FROM: Final = 5
+# A worker can ask that its queues take turns (`scheduling/round_robin.py`). A snapshot keeps the
+# level of the turns while there is no queue.
+ROUND_ROBIN_FROM: Final = 5
 # All stored results of steps count with a part of their size. One without room in the cluster
 # fails only its step, and leaves room for the compensation (`step_space.py`).
 STEP_SPACE_FROM: Final = 5

@@ -35,7 +35,7 @@ _NEEDED_FROM_1_2: _Members = {
 _CALLS_FROM_1_2 = frozenset({"steps", "add_steps", "suspend", "restart", "signal"})
 _CALLS_FROM_1_3 = frozenset({"later_signals", "waits", "wake", "wake_tasks"})
 _OPTIONAL_FROM_1_3: _Members = {
-    "register": frozenset({"replay"}),
+    "register": frozenset({"replay", "round_robin"}),
     "offer": frozenset({"replay"}),
     "lease": frozenset({"replay"}),
 }

@@ -23,6 +23,7 @@ class WorkerSession(TypedDict, total=False):
     slots: int
     code_version: str
     child_processes: bool  # Whether all handlers run in child processes.
+    round_robin: bool  # Whether its queues take turns.
     steps: bool  # Whether the worker continues a task from its saved steps.
     large: bool  # Whether the worker takes tasks with more than 1 MiB of data.
 

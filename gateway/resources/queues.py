@@ -18,7 +18,12 @@ from quorate.cluster.state_machine.owners.disowning import Kind
 from quorate.cluster.state_machine.records.settings import QueueSettings
 from quorate.cluster.state_machine.rule_versions import FLOW_CONTROL_FROM
 from quorate.cluster.state_machine.scheduling.commands import PauseQueue, ResumeQueue
-from quorate.cluster.state_machine.scheduling.queries import GetQueue, ListQueues, QueueView
+from quorate.cluster.state_machine.scheduling.queries import (
+    CountWorkers,
+    GetQueue,
+    ListQueues,
+    QueueView,
+)
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.gateway import time_slices, types
 from quorate.gateway.access.roles import MONITOR, OPERATE
@@ -289,6 +294,7 @@ def _shown(service: Service, view: QueueView) -> types.Queue:
         "paused": view.is_paused,
         "depth": cast("types.QueueDepth", {name.value: count for name, count in view.by_status}),
         "dead_letters": view.dead_letters,
+        "workers": service.replica.machine.answer(CountWorkers(view.name)),
         "oldest_seconds": None if since_ms is None else number(max(0, now_ms - since_ms)),
         "submitted_per_second": service.recorder.rate(view.name, "submitted"),
         "completed_per_second": service.recorder.rate(view.name, "completed"),

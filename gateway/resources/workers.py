@@ -6,7 +6,7 @@ from typing import NamedTuple, TypeVar
 
 from prometheus_client.core import Metric
 
-from quorate.cluster.constants import DEFAULT_QUEUE
+from quorate.cluster.constants import DEFAULT_QUEUE, WORKER_QUEUES_MAX
 from quorate.cluster.state_machine.model import AHEAD_TYPES_MAX, SLOTS_MAX
 from quorate.cluster.state_machine.rule_versions import (
     BATCHES_FROM,
@@ -15,6 +15,7 @@ from quorate.cluster.state_machine.rule_versions import (
     HALVING_FROM,
     LARGE_FROM,
     REPLAY_FROM,
+    ROUND_ROBIN_FROM,
     STEPS_FROM,
 )
 from quorate.cluster.state_machine.scheduling.commands import (
@@ -83,7 +84,7 @@ PAGING = queries.paging_by_number("w", limit=queries.LIST_LIMIT_MAX)
 _SESSION_PROBLEMS = ("worker_unknown", "worker_lost")
 
 _check_tokens = field_types.list_of(check_token, items_max=LEASES_NAMED_MAX)
-_check_names = field_types.list_of(check_name, items_max=64, items_min=1)
+_check_names = field_types.list_of(check_name, items_max=WORKER_QUEUES_MAX, items_min=1)
 
 WORKER_ID = Field(
     "id", field_types.uuid, "A UUID of your choice; with it, the request can be repeated safely."
@@ -111,6 +112,13 @@ CHILD_PROCESSES = Field(
     field_types.boolean,
     "Whether all handlers run in child processes. If so, a task is suspected of crashing this "
     "worker only when it has lost five workers in a row, instead of two.",
+    default=False,
+)
+ROUND_ROBIN = Field(
+    "round_robin",
+    field_types.boolean,
+    "Whether the worker's queues take turns, for all their workers, while it is active. Otherwise "
+    "the oldest task goes first. A cluster ignores this before its upgrade.",
     default=False,
 )
 STEPS = Field(
@@ -161,6 +169,7 @@ REGISTRATION = Shape(
     STEPS,
     LARGE,
     REPLAY,
+    ROUND_ROBIN,
 )
 
 WANTED_MAX = Field("max", field_types.integer(1, SLOTS_MAX), "Maximum number of tasks.", default=1)
@@ -244,6 +253,7 @@ def registration_of(
         runs_steps=members[STEPS] and rules >= STEPS_FROM,
         takes_large=members[LARGE] and rules >= LARGE_FROM,
         replay=members[REPLAY] if rules >= REPLAY_FROM else FIRST_REPLAY,
+        is_round_robin=members[ROUND_ROBIN] and rules >= ROUND_ROBIN_FROM,
     )
     named = members.get(OPTIONS, None)
     if named is None:
@@ -477,6 +487,7 @@ def _shown(view: WorkerView) -> types.Worker:
         "tasks_processed": view.tasks_processed,
         "attempts_failed": view.attempts_failed,
         "child_processes": view.has_child_processes,
+        "round_robin": view.is_round_robin,
         "steps": view.runs_steps,
         "replay": view.replay,
         "large": view.takes_large,

@@ -49,6 +49,7 @@ class Queue(TypedDict):
     paused: bool
     depth: QueueDepth
     dead_letters: Annotated[Count, "The failed tasks that are not children of other tasks."]
+    workers: Annotated[Count, "The active workers that serve this queue."]
     oldest_seconds: Seconds | None
     submitted_per_second: Seconds | None
     completed_per_second: Seconds | None

@@ -40,6 +40,7 @@ class Worker(TypedDict):
     tasks_processed: Count
     attempts_failed: Annotated[Count, "Number of failed attempts. `tasks_processed` includes them."]
     child_processes: Annotated[bool, "Whether all handlers run in child processes."]
+    round_robin: Annotated[bool, "Whether its queues take turns."]
     steps: Annotated[bool, "Whether the worker gets tasks with steps."]
     replay: Annotated[Count, "The newest version by which it replays them."]
     large: Annotated[bool, "Whether the worker gets tasks with more than 1 MiB of data."]

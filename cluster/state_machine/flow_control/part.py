@@ -23,6 +23,7 @@ from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS, LimitSettings, QueueSettings
 from quorate.cluster.state_machine.records.turns import Tenant, Tenants
+from quorate.cluster.state_machine.rule_versions import ROUND_ROBIN_FROM
 from quorate.cluster.state_machine.state import State
 
 
@@ -55,6 +56,8 @@ def _load_limit_rates(loading: Loading, *rows: Row) -> None:
 def _queues(state: State, namespace: Namespace) -> Iterator[Row]:
     """Each queue's settings and fair scheduling counters, unless it has neither."""
     clock = namespace.queues.turns.clock
+    if clock and not namespace.queues.by_name and state.machine_version >= ROUND_ROBIN_FROM:
+        yield None, None, clock, 0, 0
     for queue in namespace.queues:
         if clock or queue.settings != NO_SETTINGS:
             rates = _rates(state, {} if queue.limiter is None else {None: queue.limiter})
@@ -66,8 +69,10 @@ def _load_queues(loading: Loading, *rows: Row) -> None:
     state = loading.state
     there = loading.namespace_record.queues
     for name, settings, clock, served, free_from in rows:
-        queue = there.open(name)
         there.turns.clock = clock
+        if name is None:
+            continue
+        queue = there.open(name)
         queue.served = served
         there.set_settings(queue, QueueSettings.of_plain(settings))
         limit_queue(state, loading.namespace, queue)

@@ -36,7 +36,7 @@ def take(state: State, task: Task) -> None:
     queue = spec.queue_record
     if queue.tenants is not None:
         queue.tenants.serve(spec.tenant)
-    if queue.turns.weighted:
+    if queue.turns.weighted or queue.is_round_robin:
         queue.served = queue.turns.serve(queue.served, queue.settings.weight)
     if not spec.has_limiters:
         return

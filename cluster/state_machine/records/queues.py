@@ -82,7 +82,12 @@ class Queue:
     @property
     def is_shared_fairly(self) -> bool:
         """Whether fair scheduling applies, either between this queue's tenants or among queues."""
-        return self.tenants is not None or self.turns.weighted > 0
+        return self.tenants is not None or self.turns.weighted > 0 or self.is_round_robin
+
+    @property
+    def is_round_robin(self) -> bool:
+        """Whether one of its workers has asked that its queues take turns."""
+        return self.name in self.turns.round_robin
 
     @property
     def waiting(self) -> int:

@@ -134,14 +134,16 @@ class Tenants:
 class QueueTurns:
     """The fair scheduling state of a namespace's queues.
 
-    It is used only if at least one queue has a weight other than 1.
+    It is used only if at least one queue has a weight other than 1, or is served round robin.
     """
 
-    __slots__ = ("clock", "weighted")
+    __slots__ = ("clock", "round_robin", "weighted")
 
     def __init__(self) -> None:
         self.clock = 0
         self.weighted = 0  # How many queues have a weight other than 1.
+        # For each queue that has any, its active workers with `is_round_robin`.
+        self.round_robin: dict[str, int] = {}
 
     def first(self) -> int:
         """The initial value of `Queue.served` for a new queue."""

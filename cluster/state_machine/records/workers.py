@@ -64,5 +64,6 @@ class Worker:
     runs_steps: bool = False  # Other workers would run a task's saved steps again.
     takes_large: bool = False  # Other workers would run a task without its large data.
     replay: int = FIRST_REPLAY  # The newest version by which it can replay.
+    is_round_robin: bool = False  # Whether its queues take turns.
     # The worker's sort key in its worker group. It is set only while the worker has free slots.
     load_key: tuple[int, int, int] | None = None

@@ -51,6 +51,8 @@ class Register(Command[Registered | Refused]):
     takes_large: bool = field(default=False, metadata={"since": 4})
     # The newest version by which it can replay. It can be raised in the same way.
     replay: int = field(default=FIRST_REPLAY, metadata={"since": 5})
+    # Whether its queues take turns while it is active.
+    is_round_robin: bool = field(default=False, metadata={"since": 5})
 
 
 class Offered(NamedTuple):

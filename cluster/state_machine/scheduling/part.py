@@ -36,6 +36,7 @@ from quorate.cluster.state_machine.rule_versions import ONE_ORDER_FROM
 from quorate.cluster.state_machine.scheduling import (
     invariants,
     queue_invariants,
+    round_robin,
     worker_invariants,
     workers,
 )
@@ -66,6 +67,7 @@ QUEUES = Part(
     bytes_used=None,
 )
 
+_QUEUES_UNCOUNTED = 64  # Released versions allow no more, and their snapshots stay as they are.
 _WORKERS = Layout(
     Worker,
     last={2: "newest_token", 3: "ahead", 4: "takes_large"},
@@ -80,7 +82,8 @@ class _WithoutSession(dict[int, Worker]):
 
 def _worker_bytes(worker: Worker) -> int:
     """About the size of the fields that may be large."""
-    return 50 * len(worker.leases) + 255 * len(worker.ahead) + sum(map(len, worker.types))
+    names = worker.types + worker.queues[_QUEUES_UNCOUNTED:]
+    return 50 * len(worker.leases) + 255 * len(worker.ahead) + sum(map(len, names))
 
 
 def _dump_workers(state: State, namespace: Namespace) -> Contents:
@@ -107,6 +110,7 @@ def _load_workers(loading: Loading, *columns: Any) -> None:
         if worker.status is WorkerStatus.ACTIVE:
             namespace.tally.workers_active += 1
             state.groups.enlist(worker, state.ready)
+            round_robin.count(state, worker, 1)
             state.groups.set_free_slots(worker, worker.free_slots)
 
 

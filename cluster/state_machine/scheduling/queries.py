@@ -70,6 +70,7 @@ class WorkerView(NamedTuple):
     runs_steps: bool = False
     takes_large: bool = False
     replay: int = FIRST_REPLAY
+    is_round_robin: bool = False
 
     @property
     def current_tasks(self) -> tuple[str, ...]:
@@ -202,6 +203,20 @@ def get_queue(state: State, query: GetQueue) -> QueueView | None:
 
 
 @dataclass(frozen=True, slots=True)
+class CountWorkers(Query[int]):
+    """How many active workers serve a queue, which need not exist."""
+
+    queue: str
+    namespace: str = DEFAULT_NAMESPACE
+
+
+@answers(CountWorkers, scope=all_queues, hides=Hides.NOTHING)
+def _count_workers(state: State, query: CountWorkers) -> int:
+    groups = state.groups.by_queue.get((query.namespace, query.queue), ())
+    return sum([len(group.members) for group in groups])
+
+
+@dataclass(frozen=True, slots=True)
 class ListQueues(Query[QueuePage]):
     """The queues that have tasks or settings, or are paused."""
 
@@ -251,6 +266,7 @@ def _worker(state: State, worker: Worker) -> WorkerView:
         code_version=worker.code_version,
         attempts_failed=worker.attempts_failed,
         leased_ahead=len(worker.leases) - len(running),
+        is_round_robin=worker.is_round_robin,
         has_child_processes=worker.has_child_processes,
         runs_steps=worker.runs_steps,
         takes_large=worker.takes_large,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
 
 from quorate.cluster.state_machine.model import SLOTS_MAX, TaskStatus, WorkerStatus
@@ -16,7 +17,7 @@ from quorate.cluster.state_machine.tasks import leases
 
 def check(state: State) -> Iterator[str]:
     """Yield a message for each violated invariant."""
-    for rule in (_listed, _workers, _leases, _members, _running_suspects, _sessions):
+    for rule in (_listed, _round_robin, _workers, _leases, _members, _running_suspects, _sessions):
         yield from rule(state)
 
 
@@ -29,6 +30,15 @@ def _listed(state: State) -> Iterator[str]:
         active = sum(worker.status is WorkerStatus.ACTIVE for worker in namespace.workers.values())
         if tally.workers_active != active:
             yield f"{name}: {tally.workers_active} workers counted as active, expected {active}"
+
+
+def _round_robin(state: State) -> Iterator[str]:
+    """A queue is served round robin exactly while an active worker asks for it."""
+    for name, namespace in state.namespaces.items():
+        active = [each for each in namespace.roster if each.status is WorkerStatus.ACTIVE]
+        asked = Counter(queue for each in active if each.is_round_robin for queue in each.queues)
+        if namespace.queues.turns.round_robin != asked:
+            yield f"{name}: the queues that take turns do not match the workers"
 
 
 def _workers(state: State) -> Iterator[str]:

@@ -39,12 +39,13 @@ from quorate.cluster.state_machine.rule_versions import (
     LARGE_FROM,
     OPTIONS_KEPT_FROM,
     REPLAY_FROM,
+    ROUND_ROBIN_FROM,
     STEPS_FROM,
     STORED_FROM,
     SUSPECTS_FROM,
     WHOLE_LEASES_FROM,
 )
-from quorate.cluster.state_machine.scheduling import former_isolation, scheduler
+from quorate.cluster.state_machine.scheduling import former_isolation, round_robin, scheduler
 from quorate.cluster.state_machine.scheduling.commands import (
     BeginTerm,
     Drain,
@@ -131,6 +132,7 @@ def register(state: State, command: Register) -> Registered | Refused:
         runs_steps=runs_steps,
         takes_large=takes_large,
         replay=replay,
+        is_round_robin=command.is_round_robin and state.machine_version >= ROUND_ROBIN_FROM,
     )
     _add(state, worker)
     return Registered(worker.id)
@@ -144,6 +146,7 @@ def _add(state: State, worker: Worker) -> None:
     namespace.tally.workers_active += 1
     state.sessions[worker.number] = worker
     state.groups.enlist(worker, state.ready)
+    round_robin.count(state, worker, 1)
     state.happened_to_worker("worker_joined", worker)
 
 
@@ -426,6 +429,7 @@ def _retire(state: State, worker: Worker, status: WorkerStatus) -> None:
     if worker.status is WorkerStatus.ACTIVE:
         state.namespaces[worker.namespace].tally.workers_active -= 1
         state.groups.dismiss(worker, state.ready)
+        round_robin.count(state, worker, -1)
         worker.is_reserved = False
     worker.status = status
 

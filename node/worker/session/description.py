@@ -25,6 +25,7 @@ class Description:
     options: Mapping[str, Object] | None = None  # Options by task type.
     has_child_processes: bool = False  # Whether all handlers run in child processes.
     takes_large: bool = False  # Whether the worker fetches data over 1 MiB.
+    is_round_robin: bool = False  # Whether its queues take turns.
     lease_ahead: bool = True  # Whether to prefetch tasks. This is not sent with the registration.
 
     def registration(self, worker_id: str) -> Object:
@@ -45,6 +46,8 @@ class Description:
             body["options"] = self.options
         if self.takes_large:
             body["large"] = True
+        if self.is_round_robin:
+            body["round_robin"] = True
         if self.has_child_processes:
             body[CHILD_PROCESSES] = True
         return body

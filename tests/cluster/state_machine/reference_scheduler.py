@@ -94,6 +94,7 @@ class Cluster:
     key_holders: dict = field(default_factory=dict)  # Task ids, by queue and key.
     tenant_turns: dict = field(default_factory=dict)  # By queue and tenant. The lowest is next.
     queue_turns: dict = field(default_factory=dict)  # Empty unless a queue has a weight.
+    round_robin: dict = field(default_factory=dict)  # The turns of the queues that are served so.
     suspects: list[Task] = field(default_factory=list)  # They are leased by rules of their own.
 
 
@@ -135,6 +136,9 @@ def first_of(cluster, tasks):
     leaders = {task.queue: task for task in firsts(cluster, tasks, lambda task: task.queue)}
     # 5. Between queues, the first task; with weights, the priority and then the queue's turn.
     chosen = min(leaders.values(), key=lambda task: among_queues(cluster, task))
+    if chosen.queue in (turns := cluster.round_robin):
+        sharing = [task for task in leaders.values() if task.queue in turns]
+        chosen = min(sharing, key=lambda task: (-task.priority, turns[task.queue], task.place))
     if chosen.is_started:
         return chosen
     # 6. Started work takes the turn of a new task.

@@ -72,6 +72,13 @@ async def test_any_name_is_a_queue(http: aiohttp.ClientSession, queue: str) -> N
     assert (status, told["depth"], told["oldest_seconds"]) == (200, JUST_NONE, None)
 
 
+async def test_a_queue_without_tasks_counts_its_workers(http, queue) -> None:
+    for queues in ([queue], [queue, *(f"{queue}.{n}" for n in range(999))], [f"{queue}.other"]):
+        await call(http, "POST", "/workers", queues=queues, round_robin=True)
+
+    assert (await call(http, "GET", f"/queues/{queue}"))[1]["workers"] == 2
+
+
 async def test_the_oldest_ages_though_nothing_else_happens(
     http: aiohttp.ClientSession, queue: str
 ) -> None:

@@ -24,12 +24,14 @@ def next_of(found: list[SubQueue]) -> SubQueue:
     Within a queue, the tenant with the lowest fair scheduling counter comes first. Between queues
     without weights, the task with the lowest sort key comes first (`sort_key_of`). Between queues
     with weights, the task with the highest priority comes first. If priorities are equal, the queue
-    with the lowest counter comes first.
+    with the lowest counter comes first. Queues that are served round robin share their turns.
     """
     firsts = _first_of_each_queue(found)
-    if found[0].queue.turns.weighted:
-        return _first_by_weight(firsts)
-    return min(firsts, key=by_sort_key)
+    is_weighted = found[0].queue.turns.weighted
+    chosen = _first_by_weight(firsts) if is_weighted else min(firsts, key=by_sort_key)
+    if not chosen.queue.is_round_robin:
+        return chosen
+    return min([each for each in firsts if each.queue.is_round_robin], key=_round_robin_order)
 
 
 def started_first(chosen: SubQueue, found: list[SubQueue]) -> SubQueue:
@@ -85,6 +87,13 @@ def _first_by_weight(found: list[SubQueue]) -> SubQueue:
         if sub_queue is best or (level - best_level or served - best_served or key - best_key) < 0:
             best, best_level, best_served, best_key = sub_queue, level, served, key
     return best
+
+
+def _round_robin_order(sub_queue: SubQueue) -> tuple[int, int, int]:
+    """Counters below the clock stay apart, because other workers may advance the clock quickly."""
+    task = sub_queue.next_task()
+    assert task is not None, "a sub-queue that is ready to be served must have a task"
+    return -task.spec.priority, sub_queue.queue.served, task.sort_key
 
 
 def weighted_order(task: Task) -> tuple[int, int, int]:

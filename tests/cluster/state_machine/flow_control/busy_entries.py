@@ -36,6 +36,7 @@ class Work:
         self.rng = rng = random.Random(seed)
         self.driver = FlowDriver(version)
         self.count = 0
+        self.has_round_robin = version >= 5 and seed % 4 < 2
         self.queues = self.some(("default", "other"))
         self.tenants = self.some((None, None, "a", "b", "c"))
         self.demands = self.some(DEMANDS)
@@ -120,7 +121,8 @@ class Work:
         rng, name = self.rng, f"w{self.count}"
         queues, tags = tuple(self.some(self.queues)), tuple(self.some(TAGS))
         types, slots, node = rng.choice(((), (), ("t",))), rng.randint(1, 3), rng.choice("mn")
-        register = Register(name, name, queues, types, tags, slots, node, runs_steps=True)
+        wishes = {"runs_steps": True, "is_round_robin": self.has_round_robin and slots == 2}
+        register = Register(name, name, queues, types, tags, slots, node, **wishes)
         return [register, Offer(name, 1, slots, is_standing=True)]
 
     def workers(self):

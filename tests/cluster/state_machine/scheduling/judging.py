@@ -82,7 +82,10 @@ def cluster_of(state):
             found.append(task_of(state, task, limits, ids))
     cluster.paused_queues = [queue.name for queue in namespace.queues if queue.is_paused]
     has_weights = any(queue.settings.weight != 1 for queue in namespace.queues)
+    asking = [w for w in namespace.workers.values() if w.is_round_robin and w.status == "active"]
     for queue in namespace.queues:
+        if any(queue.name in each.queues for each in asking):
+            cluster.round_robin[queue.name] = queue.served
         if has_weights:
             cluster.queue_turns[queue.name] = max(queue.served, queue.turns.clock)
         for name, tenant in queue.tenants.by_name.items() if queue.tenants else ():
@@ -171,6 +174,7 @@ class Judge:
         """Count the parts of the rule that had a say, to show that the workloads reach them."""
         oldest = min(self.could_start(cluster), key=lambda each: each.place)
         self.seen["lease"] += 1
+        self.seen["round robin"] += task.queue != oldest.queue and task.queue in cluster.round_robin
         self.seen["key"] += len(model.in_line(cluster)) < len(cluster.tasks) and bool(task.key)
         self.seen["rate"] += any(limit.interval_ms for limit in task.needs)
         if oldest is not task:

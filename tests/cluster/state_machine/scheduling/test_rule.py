@@ -26,6 +26,7 @@ from tests.cluster.state_machine.scheduling.judging import Judge
 SEED = int(os.environ.get("QUORATE_TEST_SEED", "0"))
 WORKLOADS = int(os.environ.get("QUORATE_TEST_WORKLOADS", "200"))
 PARTS = {"lease", "prefetch", "key", "rate", "turn", "weight", "started work", "saved units"}
+PARTS |= {"round robin"}
 
 pytestmark = pytest.mark.skipif(
     bool(os.environ.get("QUORATE_TEST_COMPILED")), reason="the judge cannot watch compiled calls"

@@ -122,7 +122,7 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
     }  # fmt: skip
     assert set(Tenants.__slots__) == {"_order", "by_name", "clock", "starts", "weights"}
     assert set(Tenant.__slots__) == {"lists", "rank", "ranked", "served", "since"}
-    assert set(QueueTurns.__slots__) == {"clock", "weighted"}
+    assert set(QueueTurns.__slots__) == {"clock", "round_robin", "weighted"}
     assert set(KeyLine.__slots__) == {"owner", "waiting"}
     assert set(UniqueTasks.__slots__) == {"_ends", "recent", "unfinished"}
     assert set(Queues.__slots__) == {"_listing", "by_name", "paused", "turns", "with_settings"}
