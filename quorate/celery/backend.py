@@ -23,6 +23,7 @@ from quorate.celery.address import address_of, valid_name
 from quorate.celery.chords import KEPT_SECONDS, Chord
 from quorate.celery.link import ClusterUnavailable, link_to
 from quorate.celery.messages import Object
+from quorate.celery.settings import report_for_backend
 from quorate.celery.values import Value, Values
 from quorate.celery.watches import Watch
 
@@ -45,6 +46,7 @@ class Backend(KeyValueStoreBackend):
         self._link = link_to(address_of(self.url))
         self._results = Values(self._link, "results")
         self._waiters: dict[str, Any] = {}  # See `add_pending_result`.
+        report_for_backend(app.conf)
 
     def __reduce__(self, args: Any = (), kwargs: Object | None = None) -> Any:
         return super().__reduce__(args, {**(kwargs or {}), "url": self.url})

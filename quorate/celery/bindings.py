@@ -2,16 +2,26 @@
 
 from __future__ import annotations
 
+import asyncio
+import logging
 import re
-import time
-from functools import cache, lru_cache
+from collections.abc import Callable
+from contextlib import suppress
+from functools import lru_cache
 from typing import NamedTuple
 
 from quorate.celery.address import valid_name
 from quorate.celery.link import Link
+from quorate.cluster.errors import QuorateError
+from quorate.gateway.wire.ids import new_id
 
-CACHE_SECONDS = 1.0
+HELD_SECONDS = 120.0  # For how long a temporary binding outlasts a process that has died.
+RENEW_SECONDS = 10.0
+RELEASE_SECONDS = 2.0
+_PREFIX_CHARACTERS_MAX = 100  # The end of a long key is a digest.
 _WILDCARDS = {"*": r"\.[^.]*", "#": r"(\..*)?"}
+
+log = logging.getLogger(__name__)
 
 
 class Binding(NamedTuple):
@@ -36,44 +46,68 @@ class Binding(NamedTuple):
 
 
 class Bindings:
-    """The bindings of one application's task queues."""
+    """One channel's access to the bindings of stored queues. Use it on the I/O thread.
+
+    It caches nothing: a queue would miss the messages that are published just after its binding.
+    """
 
     def __init__(self, link: Link) -> None:
         self._bucket = link.bucket("bindings")
-        self._known: set[Binding] = set()
-        self._read_at = float("-inf")
+        # Each channel has its own key for a temporary binding, which ends with the last of them.
+        self._held: dict[Binding, tuple[str, asyncio.Task[None]]] = {}
+
+    @property
+    def holds_any(self) -> bool:
+        return bool(self._held)
 
     async def add(self, binding: Binding) -> None:
-        if binding not in self._known:
+        known = await self._bucket.get(binding.key)
+        if known is None or known.value != list(binding):
             await self._bucket.put(binding.key, list(binding))
-            self._known.add(binding)
 
-    async def remove(self, binding: Binding) -> None:
-        await self._bucket.delete(binding.key)
-        await self._read()
+    async def hold(self, binding: Binding) -> None:
+        """Add a binding that lasts until `release`, or a while longer than this process."""
+        if binding not in self._held:
+            key = valid_name(f"{binding.key}::{new_id()}")
+            await self._bucket.put(key, list(binding), ttl=HELD_SECONDS)
+            self._held[binding] = key, asyncio.create_task(self._renew(key, binding))
 
-    async def remove_queue(self, queue: str) -> None:
-        await self._read()
-        for binding in [each for each in self._known if each.queue == queue]:
-            await self.remove(binding)
+    async def release(self, consumed: set[str]) -> None:
+        """End the temporary bindings of the queues *consumed*, and let the others expire."""
+        keys = await self._stop_renewing(lambda each: each.queue in consumed)
+        await self._stop_renewing(lambda _: True)
+        with suppress(QuorateError, TimeoutError):  # They expire too.
+            async with asyncio.timeout(RELEASE_SECONDS):
+                await asyncio.gather(*map(self._bucket.delete, keys))
+
+    async def remove(self, is_meant: Callable[[Binding], bool]) -> None:
+        await self._stop_renewing(is_meant)
+        async for entry in self._bucket.entries():
+            if is_meant(Binding(*entry.value)):
+                await self._bucket.delete(entry.key)
 
     async def matching(self, exchange: str, routing_key: str) -> list[Binding]:
-        """The cache never answers that there are none, because the message would be lost."""
-        is_fresh = time.monotonic() - self._read_at < CACHE_SECONDS
-        if is_fresh and (found := self._matching(exchange, routing_key)):
-            return found
-        await self._read()
-        return self._matching(exchange, routing_key)
+        prefix = valid_name(f"{exchange}::")[:_PREFIX_CHARACTERS_MAX]
+        found = [Binding(*entry.value) async for entry in self._bucket.entries(prefix)]
+        return [each for each in found if each.exchange == exchange and each.matches(routing_key)]
 
-    def _matching(self, exchange: str, key: str) -> list[Binding]:
-        return [each for each in self._known if each.exchange == exchange and each.matches(key)]
+    async def _renew(self, key: str, binding: Binding) -> None:
+        while True:
+            await asyncio.sleep(RENEW_SECONDS)
+            try:
+                await self._bucket.put(key, list(binding), ttl=HELD_SECONDS)
+            except QuorateError as error:
+                log.warning("cannot renew a binding of %s: %s", binding.queue, error)
 
-    async def _read(self) -> None:
-        self._known = {Binding(*entry.value) async for entry in self._bucket.entries()}
-        self._read_at = time.monotonic()
-
-
-bindings_of = cache(Bindings)
+    async def _stop_renewing(self, is_meant: Callable[[Binding], bool]) -> list[str]:
+        """Returns the keys, without those that a forked process has inherited."""
+        loop = asyncio.get_running_loop()
+        held = [self._held.pop(each) for each in list(self._held) if is_meant(each)]
+        own = {key: renewing for key, renewing in held if renewing.get_loop() is loop}
+        for renewing in own.values():
+            renewing.cancel()
+        await asyncio.gather(*own.values(), return_exceptions=True)
+        return list(own)
 
 
 @lru_cache(maxsize=1_024)

@@ -1,30 +1,30 @@
-"""The consumers of one channel. Task queues share a session; other queues have listeners."""
+"""The consumers of one channel. Stored queues share sessions; other queues have listeners."""
 
 from __future__ import annotations
 
 import os
-import socket
-from collections.abc import Callable
+import time
+from collections.abc import Callable, Mapping
+from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple
 
-from celery.concurrency.prefork import TaskPool as PreforkPool
 from kombu.message import Message
+from kombu.serialization import prepare_accept_content
 
 from quorate.celery import requests
-from quorate.celery.address import NAME_CHARACTERS_MAX
 from quorate.celery.bindings import Binding
-from quorate.celery.deliveries import RETURNED, Delivery
+from quorate.celery.deliveries import REJECTED, RETURNED, Delivery
 from quorate.celery.inbox import Inbox
+from quorate.celery.leasing import Leasing
 from quorate.celery.link import Link
 from quorate.celery.listeners import Listener
-from quorate.celery.messages import Envelope
-from quorate.celery.session import ConsumerSession
-from quorate.cluster.state_machine.model import SLOTS_MAX
+from quorate.celery.messages import Envelope, due_at
+from quorate.cluster.constants import WORKER_QUEUES_MAX
 from quorate.node.worker.outcomes import Completed, Failed
-from quorate.node.worker.session.description import Description
+from quorate.node.worker.retry import SECONDS_MAX, Retry
 
-REJECTED = Failed("rejected by the worker, which may not know this task; see its log", retry=False)
+EARLY_SECONDS_MAX = 1.0  # A task may wait so long for its eta in a worker's slot.
 
 
 class Consumer(NamedTuple):
@@ -36,16 +36,15 @@ class Consumer(NamedTuple):
 class Consumers:
     """Use it on the thread that drains the connection. A delivery tag is a `Delivery`, or None."""
 
-    def __init__(self, channel: object, link: Link, inbox: Inbox) -> None:
+    def __init__(self, channel: object, link: Link, inbox: Inbox, stored: set[str]) -> None:
+        """The queues in *stored* get tasks even if they have a listener too."""
         self.listeners: dict[str, Listener] = {}
         self._channel = channel
         self._link = link
         self._inbox = inbox
+        self._stored = stored
         self._by_queue: dict[str, Consumer] = {}
-        self._worker: Any = None
-        self._prefetch_count = 0
-        self._description: Description | None = None  # Of the last session, unless it is retired.
-        self._sessions: list[ConsumerSession] = []
+        self._leasing = Leasing(link, inbox, self._deliver)
         self._pid = os.getpid()
 
     def listen(self, binding: Binding) -> None:
@@ -58,54 +57,50 @@ class Consumers:
             self._link.run(listener.close)
 
     def add(self, queue: str, consumer: Consumer) -> None:
-        """Add a consumer. It gets tasks after the next `adjust`."""
+        """Add a consumer. It gets tasks after the next `adjust`.
+
+        Raises:
+            ValueError: the channel has too many queues.
+        """
+        if self._gets_tasks(queue):
+            if len({queue, *filter(self._gets_tasks, self._by_queue)}) > WORKER_QUEUES_MAX:
+                raise ValueError(
+                    f"cannot consume {queue!r}: a worker may have {WORKER_QUEUES_MAX:,} queues; "
+                    "divide them among several workers"
+                )
+            self._leasing.worker = self._leasing.worker or requests.worker_of(consumer.callback)
         self._by_queue[queue] = consumer
         if queue in self.listeners:
             self._link.run(self.listeners[queue].consume, partial(self._deliver_broadcast, queue))
-        else:
-            self._worker = self._worker or requests.worker_of(consumer.callback)
 
     def cancel(self, tag: str) -> None:
         for queue in [queue for queue, each in self._by_queue.items() if each.tag == tag]:
+            got_tasks = self._gets_tasks(queue)
             del self._by_queue[queue]
-            if queue in self.listeners:
-                self.stop_listening(queue)
+            self.stop_listening(queue)
+            if not got_tasks:
                 continue
-            self._retire()
-            if self._worker is not None:  # Other workers need not wait for its running tasks.
-                self._give_back(lambda each: not (each.queue in self._by_queue or each.is_in_pool))
+            self._leasing.retire()
+            if self._leasing.worker is not None:  # Others need not wait for its running tasks.
+                self._give_back(lambda each: not (each.queue in self._by_queue or each.may_run))
             if self._by_queue:  # Later, because a shutdown cancels the other queues too.
                 self._inbox.put_urgent(self.adjust)
 
     def set_prefetch_count(self, count: int) -> None:
-        self._prefetch_count = count
+        self._leasing.set_prefetch_count(count)
         self.adjust()
 
     def adjust(self) -> None:
-        """Replace the session if the queues or the slots have changed."""
-        names = sorted(self._by_queue.keys() - self.listeners.keys())
-        queues = {self._link.address.queue(name): name for name in names}
-        if not queues or (description := self._describe(tuple(queues))) == self._description:
-            return
-        self._retire()
-        session = ConsumerSession(
-            self._link,
-            description,
-            queues=queues,
-            reserve=max(description.slots - self._concurrency(), 0),
-            inbox=self._inbox,
-            deliver=self._deliver,
-        )
-        self._link.run(session.start)
-        self._sessions = [*(each for each in self._sessions if not each.running.done()), session]
-        self._description = description
+        self._leasing.serve(filter(self._gets_tasks, self._by_queue))
 
     def acknowledge(self, delivery: Delivery | None) -> None:
-        if delivery is not None and not delivery.has_request:
-            is_plain = self._worker is None
-            delivery.end(
-                Completed(None) if is_plain else requests.outcome_without_request(delivery)
-            )
+        if delivery is None or delivery.has_request or delivery.envelope is None:
+            return
+        if not delivery.is_for_worker:
+            delivery.end(Completed(None))
+        else:
+            is_readable = self._payload_of(delivery.envelope) is not None
+            delivery.end(requests.outcome_without_request(delivery, is_readable=is_readable))
 
     def reject(self, delivery: Delivery | None, *, requeue: bool) -> None:
         if delivery is not None and not delivery.has_request:
@@ -117,61 +112,65 @@ class Consumers:
         for queue in list(self.listeners):
             self.stop_listening(queue)
         self._by_queue.clear()
-        self._retire()
-        goes_on = requests.is_reconnecting(self._worker)
+        self._leasing.retire()
+        goes_on = requests.is_reconnecting(self._leasing.worker)
         self._give_back(lambda each: not (goes_on and each.has_started))
-        for session in () if goes_on else self._sessions:
-            self._link.run(session.close)
+        if not goes_on:
+            self._leasing.close()
 
-    def _describe(self, queues: tuple[str, ...]) -> Description:
-        worker = self._worker
-        # A worker's prefetch count also grows for a moment with each task that has an eta.
-        count = worker.initial_prefetch_count if worker else self._prefetch_count
-        name = worker.hostname if worker else f"{socket.gethostname()}-{self._pid}"
-        return Description(
-            name=name[:NAME_CHARACTERS_MAX],
-            slots=min(count or SLOTS_MAX, SLOTS_MAX),
-            queues=queues,
-            types=(),
-            has_child_processes=bool(worker) and isinstance(worker.pool, PreforkPool),
-            lease_ahead=False,
-            takes_large=True,
-        )
-
-    def _concurrency(self) -> int:
-        """How many tasks may run at once. A pool's `limit` does not follow the autoscaler."""
-        worker = self._worker
-        if worker is None or not worker.prefetch_multiplier:
-            return SLOTS_MAX
-        return int(worker.initial_prefetch_count // worker.prefetch_multiplier)
-
-    def _retire(self) -> None:
-        if self._description is not None:
-            self._description = None
-            self._link.run(self._sessions[-1].retire)
+    def _gets_tasks(self, queue: str) -> bool:
+        return queue not in self.listeners or queue in self._stored
 
     def _give_back(self, is_meant: Callable[[Delivery], bool]) -> None:
-        for session in self._sessions:
-            for delivery in filter(is_meant, session.deliveries.copy().values()):
-                delivery.end(RETURNED)
+        for delivery in filter(is_meant, self._leasing.deliveries()):
+            delivery.end(RETURNED)
 
     def _deliver(self, delivery: Delivery) -> None:
-        consumer = self._by_queue.get(delivery.queue)
-        if consumer is None or delivery.has_ended or delivery.envelope is None:
+        consumer, envelope = self._by_queue.get(delivery.queue), delivery.envelope
+        if consumer is None or delivery.has_ended or envelope is None:
             delivery.end(RETURNED)
             return
+        delivery.is_delivered = True
         if consumer.no_ack:
-            self._call(consumer, delivery.envelope, None)
+            consumer.callback(self._message(envelope, None))
             delivery.end(Completed(None))
+        elif worker := requests.worker_of(consumer.callback):
+            delivery.is_for_worker = True
+            self._deliver_task(worker, consumer, envelope, delivery)
         else:
-            self._call(consumer, delivery.envelope, delivery)
+            consumer.callback(self._message(envelope, delivery))
+        self._leasing.grow()
+
+    def _deliver_task(
+        self, worker: Any, consumer: Consumer, envelope: Envelope, delivery: Delivery
+    ) -> None:
+        """Pass a task to Celery. If it is not due, let it wait in the cluster instead."""
+        fields = envelope.headers
+        if "task" not in fields and isinstance(body := self._payload_of(envelope), Mapping):
+            fields = {**body, **fields}  # Version 1 of Celery's protocol has them in the body.
+        due = due_at(fields)
+        if due is not None and (seconds := due.timestamp() - time.time()) > EARLY_SECONDS_MAX:
+            later = Retry(after=min(seconds, SECONDS_MAX), counts=False)
+            delivery.end(Failed("waits for its eta", choice=later.choice))
+            return
+        delivery.has_eta = bool(fields.get("eta"))
+        receive = partial(consumer.callback, self._message(envelope, delivery))
+        requests.hand_over(worker, str(fields.get("task")), delivery, receive)
 
     def _deliver_broadcast(self, queue: str, envelope: Envelope) -> None:
         if consumer := self._by_queue.get(queue):
-            self._call(consumer, envelope, None)
+            consumer.callback(self._message(envelope, None))
 
-    def _call(self, consumer: Consumer, envelope: Envelope, delivery: Delivery | None) -> None:
-        message = Message(
+    def _payload_of(self, envelope: Envelope) -> object:
+        """The body, or None unless the worker accepts its serializer and can decode it."""
+        with suppress(Exception):  # The worker reports it.
+            message = self._message(envelope, None)
+            message.accept = prepare_accept_content(self._leasing.worker.app.conf.accept_content)
+            return None if message.errors else message.decode()
+        return None
+
+    def _message(self, envelope: Envelope, delivery: Delivery | None) -> Any:
+        return Message(
             envelope.body,
             delivery_tag=delivery,
             content_type=envelope.content_type,
@@ -186,4 +185,3 @@ class Consumers:
             postencode="utf-8",
             channel=self._channel,
         )
-        consumer.callback(message)

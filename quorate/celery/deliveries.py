@@ -11,6 +11,7 @@ from quorate.node.worker.outcomes import Failed, Outcome
 
 STARTED = "started"  # The progress of a task that Celery has acknowledged early.
 RETURNED = Failed("returned to its queue", is_returned=True)
+REJECTED = Failed("rejected by the worker, which may not know this task; see its log", retry=False)
 REVOKED = Failed("revoked by a Celery worker", retry=False)
 
 
@@ -39,10 +40,20 @@ class Delivery:
     queue: str  # As Celery names it.
     envelope: Envelope | None = None
     obstacle: Obstacle | None = None
+    is_delivered: bool = False
+    is_for_worker: bool = False  # Otherwise, its consumer uses only kombu.
+    has_eta: bool = False
+    has_own_strategy: bool = False  # Its task replaces Celery's way from a message to the pool.
     has_request: bool = False  # If so, the request reports the end, and not the acknowledgement.
     is_in_pool: bool = False
     has_started: bool = False
     has_ended: bool = False
+
+    @property
+    def may_run(self) -> bool:
+        """Whether it is too late to keep the task from starting."""
+        is_followed = self.is_for_worker and not self.has_own_strategy
+        return self.is_in_pool if is_followed else self.is_delivered
 
     @property
     def holds_up_others(self) -> bool:

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from functools import partial
 
 from quorate.celery.bindings import Binding
+from quorate.celery.broadcasts import received
 from quorate.celery.inbox import Inbox
 from quorate.celery.link import Link
 from quorate.celery.messages import Envelope
@@ -44,6 +45,11 @@ class Listener:
             messages = await self._link.client.subscribe(prefix, on_gap=on_gap)
             self._reading[binding] = asyncio.create_task(self._read(binding, messages))
 
+    async def unbind(self, binding: Binding) -> None:
+        if reading := self._reading.pop(binding, None):
+            reading.cancel()
+            await asyncio.gather(reading, return_exceptions=True)
+
     async def consume(self, deliver: Callable[[Envelope], None]) -> None:
         """Have the inbox call *deliver* with each message."""
         self._deliver = deliver
@@ -51,24 +57,26 @@ class Listener:
             self._pass_on(self._early.popleft())
 
     async def close(self) -> None:
-        for reading in self._reading.values():
-            reading.cancel()
-        await asyncio.gather(*self._reading.values(), return_exceptions=True)
+        await asyncio.gather(*map(self.unbind, list(self._reading)))
 
     async def _read(self, binding: Binding, messages: Subscription) -> None:
         while True:
             try:
                 if (packed := (await anext(messages)).data) is None:
                     continue  # A publisher has tried its rights.
-                envelope = Envelope.unpacked(packed)
+                envelope = await received(self._link, packed)
             except QuorateError as error:
                 self._rarely.warn(f"cannot listen to {binding.exchange}", error)
                 await asyncio.sleep(AGAIN_SECONDS)
             except ValueError as error:
                 self._rarely.warn(f"ignoring a message of {binding.exchange}", error)
             else:
-                if binding.matches(envelope.routing_key):
+                if binding == self._first_matching(binding.exchange, envelope.routing_key):
                     self._pass_on(envelope)
+
+    def _first_matching(self, exchange: str, key: str) -> Binding | None:
+        """A queue gets one copy, however many of its bindings match."""
+        return next((b for b in self._reading if b.exchange == exchange and b.matches(key)), None)
 
     def _pass_on(self, envelope: Envelope) -> None:
         if self._deliver is None:

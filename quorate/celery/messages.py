@@ -24,6 +24,7 @@ SENT = "quorate_id"
 RUNS_AS = "quorate_task"  # A property of a delivered message: the id of its task in Quorate.
 OPTIONS = ("key", "key_on_failure", "tenant", "limits", "meta", "retention")
 PRIORITY_MAX = 9
+TYPE_CHARACTERS_MAX = 255  # A longer name stays whole in the headers.
 
 # Values that are left out of a stored task. Waiting tasks depend on them, so they never change.
 _USUAL_HEADERS: Object = {
@@ -46,6 +47,11 @@ class Envelope(NamedTuple):
     properties: Object
     exchange: str = ""
     routing_key: str = ""
+
+    @property
+    def task_id(self) -> str:
+        """Celery's id. Version 1 of its protocol has no header for it."""
+        return str(self.headers.get("id") or self.properties.get("correlation_id"))
 
     def packed(self) -> Object:
         """Headers may have any value that kombu's JSON has, such as a date."""
@@ -82,13 +88,14 @@ def submission_of(envelope: Envelope, queue: str, address: Address) -> Object:
         "args": encodable(headers.get("argsrepr", "")),
         "kwargs": encodable(headers.get("kwargsrepr", "")),
     }
-    usual = _usual_headers(headers["task"], headers["id"], data)
+    type_ = encodable(headers["task"])[:TYPE_CHARACTERS_MAX]
+    usual = _usual_headers(type_, headers["id"], data)
     rest = {name: value for name, value in headers.items() if usual.get(name, ...) != value}
     data["celery"] = envelope._replace(headers=rest).packed()
-    if run_at := _run_at(headers):
-        task["run_at"] = run_at
+    if due := due_at(headers):
+        task["run_at"] = due.isoformat(timespec="milliseconds")
     task["notify"] = {"type": CANCELLED, "on": ["cancelled"], "queue": task["queue"]}
-    return task | {"type": headers["task"], "data": data}
+    return task | {"type": type_, "data": data}
 
 
 def own_id(headers: Object) -> str | None:
@@ -112,6 +119,19 @@ def envelope_of(task: Mapping[str, Any], queue: str) -> Envelope:
         return envelope
     usual = _usual_headers(task["type"], envelope.headers.get("id"), data)
     return envelope._replace(headers=usual | envelope.headers)
+
+
+def due_at(headers: Object) -> datetime | None:
+    """The eta, rounded up. A task that expires earlier goes to a worker then, to be revoked."""
+    if not headers.get("eta"):
+        return None
+    try:
+        moment = _moment_of(headers["eta"]) + timedelta(microseconds=999)
+        if headers.get("expires"):
+            moment = min(moment, _moment_of(headers["expires"]) + timedelta(seconds=1))
+    except (ValueError, TypeError, OverflowError):
+        return None  # The worker reports it.
+    return moment if moment.timestamp() > 0 else None
 
 
 def encodable(value: object) -> str:
@@ -151,19 +171,6 @@ def _options_of(options: object) -> Object:
         known = ", ".join(OPTIONS)
         raise ValueError(f"the header quorate may have the keys {known}, not {options!r:.200}")
     return requested(options)
-
-
-def _run_at(headers: Object) -> str | None:
-    """The eta, rounded up. A task that expires earlier goes to a worker then, to be revoked."""
-    if not headers.get("eta"):
-        return None
-    try:
-        moment = _moment_of(headers["eta"]) + timedelta(microseconds=999)
-        if headers.get("expires"):
-            moment = min(moment, _moment_of(headers["expires"]) + timedelta(seconds=1))
-    except (ValueError, TypeError, OverflowError):
-        return None  # The worker reports it.
-    return moment.isoformat(timespec="milliseconds") if moment.timestamp() > 0 else None
 
 
 def _moment_of(text: str) -> datetime:

@@ -4,24 +4,24 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from contextlib import suppress
 from functools import partial
 from uuid import UUID, uuid5
 
 from celery._state import get_current_worker_task
 
-from quorate.celery.bindings import bindings_of
+from quorate.celery.bindings import Bindings
+from quorate.celery.broadcasts import CONTROL, broadcast, is_for_events
 from quorate.celery.groups import send_soon
 from quorate.celery.link import Link
 from quorate.celery.messages import RUNS_AS, SENT, Envelope, Object, own_id, submission_of
 from quorate.celery.revocations import Revocations, revoked_by
-from quorate.cluster.errors import OutcomeUnknown, QuorateError
+from quorate.cluster.errors import QuorateError
 from quorate.gateway import forks
 from quorate.gateway.client.errors import RequestRefused
 from quorate.gateway.wire.preferences import MINIMAL
 from quorate.node.logs import Rarely
 
-CONTROL = ".pidbox"  # The end of the names of the exchanges for remote control.
+META_CHARACTERS_MAX = 1_024
 EVENTS_MAX = 1_000  # While this many events are unsent, new ones are dropped.
 FLUSH_SECONDS = 2.0
 
@@ -43,7 +43,7 @@ class Publisher:
             self._submit(envelope, envelope.routing_key, envelope.properties[SENT])
         elif envelope.exchange.endswith(CONTROL):
             link.run(self._control, envelope)
-        elif envelope.headers.keys() == {"hostname"}:
+        elif is_for_events(envelope.exchange):
             link.run(self._start_event if forks.allows_threads() else self._send_event, envelope)
         else:
             self._route(envelope)
@@ -55,11 +55,11 @@ class Publisher:
 
     def _route(self, envelope: Envelope) -> None:
         link = self._link
-        bound = link.run(bindings_of(link).matching, envelope.exchange, envelope.routing_key)
+        bound = link.run(Bindings(link).matching, envelope.exchange, envelope.routing_key)
         for queue in sorted({each.queue for each in bound}):
             self._submit(envelope, queue, str(uuid5(UUID(envelope.properties[SENT]), queue)))
         if not bound or bound[0].type == "fanout":
-            link.run(self._broadcast, envelope)
+            link.run(broadcast, link, envelope)
 
     def _submit(self, envelope: Envelope, queue: str, spare_id: str) -> None:
         task = submission_of(envelope, queue, self._link.address)
@@ -83,7 +83,8 @@ class Publisher:
             else:
                 return
         if "id" in headers:
-            task = task | {"meta": {**task.get("meta", {}), "celery_id": str(headers["id"])}}
+            shown = str(headers["id"])[:META_CHARACTERS_MAX]
+            task = task | {"meta": {**task.get("meta", {}), "celery_id": shown}}
         await call("submit", task | {"id": spare_id}, extras=extras)
 
     async def _control(self, envelope: Envelope) -> None:
@@ -93,12 +94,7 @@ class Publisher:
             # The real one comes last, because a worker that misses it must find the ids.
             await link.client.publish(link.address.topic(envelope.exchange, envelope.routing_key))
             await Revocations(link).keep(task_ids)
-        await self._broadcast(envelope)
-
-    async def _broadcast(self, envelope: Envelope) -> None:
-        topic = self._link.address.topic(envelope.exchange, envelope.routing_key)
-        with suppress(OutcomeUnknown):  # kombu would send it again.
-            await self._link.client.publish(topic, envelope.packed())
+        await broadcast(link, envelope)
 
     async def _start_event(self, envelope: Envelope) -> None:
         if len(self._events) < EVENTS_MAX:
@@ -108,7 +104,7 @@ class Publisher:
 
     async def _send_event(self, envelope: Envelope) -> None:
         try:
-            await self._broadcast(envelope)
+            await broadcast(self._link, envelope)
         except QuorateError as error:
             self._rarely.warn("an event was not sent", error)
 

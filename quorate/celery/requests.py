@@ -6,6 +6,7 @@ has no signal for the end of a task either. So each request gets a subclass that
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import lru_cache
 from typing import Any
 
@@ -13,17 +14,18 @@ from billiard.einfo import ExceptionInfo, ExceptionWithTraceback
 from celery import signals, states
 from celery.bootsteps import RUN
 from celery.exceptions import Ignore, Retry, TaskRevokedError, TimeLimitExceeded, WorkerLostError
-from celery.worker import state
+from celery.worker import state, strategy
 from celery.worker.consumer import Consumer, Gossip, Mingle
 from celery.worker.request import Request
 
 from quorate.celery.backend import Backend
-from quorate.celery.deliveries import RETURNED, REVOKED, Delivery, Obstacle
+from quorate.celery.deliveries import REJECTED, RETURNED, REVOKED, Delivery, Obstacle
 from quorate.celery.link import ClusterUnavailable
 from quorate.celery.messages import encodable
 from quorate.node.worker.outcomes import Completed, Failed, Outcome
 
 TEXT_CHARACTERS_MAX = 7_000  # Of an error or a traceback. Each may take four bytes.
+RESULT_CHARACTERS_MAX = 100_000  # Of the text that a task shows. The backend has the whole result.
 
 Gossip.compatible_transports.add("quorate")
 Mingle.compatible_transports.add("quorate")
@@ -41,11 +43,34 @@ def is_reconnecting(worker: Any) -> bool:
     return worker is not None and worker.controller.blueprint.state == RUN
 
 
-def outcome_without_request(delivery: Delivery) -> Outcome:
-    """Why a worker has acknowledged a message that it has not accepted."""
-    if delivery.envelope is not None and delivery.envelope.headers.get("id") in state.revoked:
+def hand_over(worker: Any, name: str, delivery: Delivery, receive: Callable[[], object]) -> None:
+    """Call *receive*, which passes a message to the strategy of the task *name*.
+
+    Another strategy than Celery's, such as that of celery-batches, may run a task without asking
+    its request. So it gets no task that must not start.
+    """
+    own = worker.strategies.get(name)
+    if own is None or getattr(own, "__module__", None) == strategy.__name__:
+        receive()
+    elif delivery.obstacle is None:
+        delivery.has_own_strategy = True
+        receive()
+    else:
+        worker.strategies[name] = strategy.default(worker.app.tasks[name], worker.app, worker)
+        try:
+            receive()
+        finally:
+            worker.strategies[name] = own
+
+
+def outcome_without_request(delivery: Delivery, *, is_readable: bool) -> Outcome:
+    """Why a worker has acknowledged a message for which it has announced no request."""
+    if not is_readable:
+        return Failed("the worker cannot decode the message; see its log", retry=False)
+    if not delivery.has_own_strategy:  # Celery's strategy drops only revoked and expired tasks.
         return REVOKED
-    return Failed("the worker cannot decode the message; see its log", retry=False)
+    is_revoked = delivery.envelope is not None and delivery.envelope.task_id in state.revoked
+    return REVOKED if is_revoked else Completed(None)
 
 
 class _Reporting(Request):
@@ -81,7 +106,7 @@ class _Reporting(Request):
             raise
         has_failed, shown, _ = ended
         if not has_failed:
-            result = encodable(shown)
+            result = encodable(shown)[:RESULT_CHARACTERS_MAX]
             self._end(Completed(result, 4 * len(result)))
 
     def on_failure(self, exc_info: Any, *args: Any, **options: Any) -> None:
@@ -103,9 +128,14 @@ class _Reporting(Request):
             if not soft:
                 self._end(_outcome_of(TimeLimitExceeded(timeout)))
 
+    def acknowledge(self) -> None:
+        super().acknowledge()
+        self._end_outside_pool(Completed(None))
+
     def reject(self, requeue: bool = False) -> None:
         self._is_requeued |= requeue and not self.acknowledged
         super().reject(requeue)
+        self._end_outside_pool(REJECTED)
 
     def _announce_revoked(self, *args: Any) -> None:
         # With gevent, the killed task reports a success while the revocation is being stored.
@@ -123,6 +153,11 @@ class _Reporting(Request):
     def _end(self, outcome: Outcome) -> None:
         if not self._is_revoking:
             self.delivery.end(outcome if self.acknowledged and not self._is_requeued else RETURNED)
+
+    def _end_outside_pool(self, outcome: Outcome) -> None:
+        """If a strategy runs the task by itself, nothing follows its acknowledgement."""
+        if self.delivery.has_own_strategy and not self.delivery.is_in_pool:
+            self._end(outcome)
 
     def _end_lost_run(self) -> None:
         backend = self.task.backend

@@ -12,12 +12,16 @@ from amqp.protocol import queue_declare_ok_t
 from kombu.transport import base
 
 from quorate.celery.address import address_of, without_token
-from quorate.celery.bindings import Binding, bindings_of
+from quorate.celery.bindings import Binding, Bindings
+from quorate.celery.broadcasts import CONTROL, is_for_events
 from quorate.celery.consumers import Consumer, Consumers
+from quorate.celery.flower import extend_flower
 from quorate.celery.inbox import Inbox
 from quorate.celery.link import ClusterUnavailable, link_to
 from quorate.celery.messages import SENT, Envelope, Object
-from quorate.celery.publisher import CONTROL, Publisher
+from quorate.celery.publisher import Publisher
+from quorate.celery.settings import report_for_broker
+from quorate.gateway.client.errors import RequestRefused
 from quorate.gateway.wire.ids import new_id
 
 CONNECT_SECONDS = 4.0
@@ -32,18 +36,22 @@ class Channel(base.StdChannel):
         self.connection = connection
         self.channel_id = len(connection.channels) + 1
         self._link = connection.link
-        self._bindings = bindings_of(self._link)
+        self._bindings = Bindings(self._link)
         self._publisher = Publisher(self._link)
         self._temporary: set[str] = set()  # The queues that end with their consumer.
+        self._stored: set[str] = set()  # The queues with a binding that makes tasks.
+        self._consumed: set[str] = set()
 
     @cached_property
     def _consumers(self) -> Consumers:
-        return Consumers(self, self._link, self.connection.inbox)
+        return Consumers(self, self._link, self.connection.inbox, self._stored)
 
     def close(self) -> None:
         if self in self.connection.channels:
             self.connection.channels.remove(self)
             self._publisher.flush()
+            if self._bindings.holds_any:
+                self._link.run(self._bindings.release, self._consumed)
             if "_consumers" in vars(self):
                 self._consumers.close()
 
@@ -55,25 +63,36 @@ class Channel(base.StdChannel):
             raise ValueError(f"the exchange {exchange} must be direct, topic or fanout, not {kind}")
         self.connection.exchange_types[exchange] = kind
 
+    def exchange_delete(self, exchange: str, if_unused: bool = False, **_: object) -> None:
+        if not if_unused:  # An exchange is nothing but its bindings.
+            self._link.run(self._bindings.remove, lambda each: each.exchange == exchange)
+
     def queue_declare(self, queue: str = "", passive: bool = False, **options: Any) -> Any:
         queue = queue or new_id()
-        if passive:
-            found = self._link.run(self._link.client.queue, self._link.address.queue(queue))
-            return queue_declare_ok_t(queue, found["depth"]["pending"], 0)
-        if options.get("auto_delete") or options.get("exclusive"):
+        if not passive and (options.get("auto_delete") or options.get("exclusive")):
             self._temporary.add(queue)
-        return queue_declare_ok_t(queue, 0, 0)
+        if queue.endswith(CONTROL):  # It stores nothing, and works without a quorum.
+            return queue_declare_ok_t(queue, 0, 0)
+        return queue_declare_ok_t(queue, *self._link.run(self._counts, queue, is_needed=passive))
 
     def queue_bind(self, queue: str, exchange: str, routing_key: str = "", **_: object) -> None:
         binding = self._binding(queue, exchange, routing_key)
-        is_temporary = queue in self._temporary and binding.type != "direct"
-        if is_temporary or exchange.endswith((CONTROL, "celeryev")):
+        if self._needs_listener(binding):
             self._consumers.listen(binding)
-        else:
-            self._link.run(self._bindings.add, binding)
+            return
+        # Nothing may fill the queue of a subscriber that is gone. A direct binding is an address.
+        is_held = queue in self._temporary and binding.type == "topic"
+        if is_held:
+            self._link.keep_running()
+        self._link.run(self._bindings.hold if is_held else self._bindings.add, binding)
+        self._stored.add(queue)
 
     def queue_unbind(self, queue: str, exchange: str, routing_key: str = "", **_: object) -> None:
-        self._link.run(self._bindings.remove, self._binding(queue, exchange, routing_key))
+        binding = self._binding(queue, exchange, routing_key)
+        if not self._needs_listener(binding):
+            self._link.run(self._bindings.remove, lambda each: each.key == binding.key)
+        elif listener := self._consumers.listeners.get(queue):
+            self._link.run(listener.unbind, binding)
 
     def queue_purge(self, queue: str, **_: object) -> int:
         link = self._link
@@ -85,9 +104,31 @@ class Channel(base.StdChannel):
     def queue_delete(self, queue: str, **options: object) -> None:
         if queue in self._consumers.listeners:
             self._consumers.stop_listening(queue)
-        elif not (options.get("if_empty") or options.get("if_unused")):
-            self._link.run(self._bindings.remove_queue, queue)
+            return
+        if options.get("if_empty") or options.get("if_unused"):
+            _, messages, consumers = self.queue_declare(queue, passive=True)
+            if (options.get("if_empty") and messages) or (
+                options.get("if_unused") and consumers != 0
+            ):
+                return
+        self._link.run(self._bindings.remove, lambda each: each.queue == queue)
+        if not options.get("if_empty"):  # A message may have arrived meanwhile.
             self.queue_purge(queue)
+
+    async def _counts(self, queue: str, *, is_needed: bool) -> tuple[int | None, int | None]:
+        """A queue's messages and consumers. A token may declare a queue that it may not read."""
+        try:
+            found = await self._link.client.queue(self._link.address.queue(queue))
+        except RequestRefused as error:
+            if is_needed or error.code != "forbidden":
+                raise
+            return None, None
+        return found["depth"]["pending"], found.get("workers")
+
+    def _needs_listener(self, binding: Binding) -> bool:
+        """Whether its messages go through a topic, as they go through a channel of Redis."""
+        is_broadcast = binding.queue in self._temporary and binding.type == "fanout"
+        return is_broadcast or binding.exchange.endswith(CONTROL) or is_for_events(binding.exchange)
 
     def _binding(self, queue: str, exchange: str, routing_key: str | None) -> Binding:
         kind = self.connection.exchange_types.get(exchange, "direct")
@@ -119,6 +160,7 @@ class Channel(base.StdChannel):
         self, queue: str, no_ack: bool, callback: Any, consumer_tag: str, **options: object
     ) -> str:
         self._consumers.add(queue, Consumer(consumer_tag, callback, no_ack))
+        self._consumed.add(queue)
         if options.get("nowait"):  # More queues may follow.
             self.connection.inbox.put_urgent(self._consumers.adjust)
         else:
@@ -166,6 +208,7 @@ class Transport(base.Transport):
         self.channels: list[Channel] = []
         self.exchange_types: dict[str, str] = {}
         self._hub: Any = None
+        extend_flower()
 
     @cached_property
     def inbox(self) -> Inbox:
@@ -180,6 +223,7 @@ class Transport(base.Transport):
         return version("quorate")
 
     def establish_connection(self) -> Self:
+        report_for_broker()
         seconds = self.client.connect_timeout or CONNECT_SECONDS
         self.link.run(self.link.client.call, "access", patience_seconds=seconds)
         return self

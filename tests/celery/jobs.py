@@ -104,3 +104,25 @@ def rare():
 @control_command()
 def drop_limited(state):
     state.consumer.task_buckets["jobs.rare"].clear_pending()
+
+
+@control_command()
+def prefetch_more(state, count):
+    state.consumer.qos.increment_eventually(count)
+
+
+@app.task(name="jobs." + "é" * 300)
+def long_name():
+    return "ran"
+
+
+@app.task(resultrepr_maxsize=5_000_000)
+def verbose():
+    return "x" * 2_000_000
+
+
+@app.task
+def hold_with(name, _ballast):
+    is_first(name)
+    while not Path(f"{name}.go").exists():
+        time.sleep(0.02)

@@ -133,6 +133,12 @@ def test_flower_shows_the_tasks_that_beat_submits(cluster, make_site, free_port,
     }
     conf = until(lambda: shown("/api/workers?refresh=1").get(name, {}).get("conf"))
     assert conf["result_backend"] == site.url
+    site.client.pause_queue(f"{site.prefix}.eu")
+    group([site.job("add", 1, 1, queue="eu")] * 5).delay()
+    lengths = {each["name"]: each for each in shown("/api/queues/length")["active_queues"]}
+    assert (lengths["eu"]["messages"], lengths["eu"]["consumers"]) == (5, 1)
+    with urllib.request.urlopen(f"http://127.0.0.1:{free_port}/broker") as page:
+        assert '<tr id="eu">' in page.read().decode()
 
 
 def test_the_documented_roles_suffice_over_https(make_site, command_line, tmp_path, free_port):

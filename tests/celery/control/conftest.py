@@ -31,6 +31,12 @@ def redis_url(tmp_path):
         kill(server)
 
 
+def unsubscribe(consumer):
+    """Otherwise each result tries for a long time to reach the stopped Redis when it is freed."""
+    consumer.stop()
+    consumer._pubsub = None
+
+
 @pytest.fixture
 def on_both(redis_url, small_cluster, tmp_path):
     """`on_both(scenario, **settings)` calls *scenario* with a `Site` on each of the two.
@@ -43,6 +49,8 @@ def on_both(redis_url, small_cluster, tmp_path):
         for name, url in {"redis": redis_url, "quorate": None}.items():
             (tmp_path / name).mkdir()
             with Site(small_cluster, tmp_path / name, url=url, **settings) as site:
+                if url:
+                    site.callback(unsubscribe, site.app.backend.result_consumer)
                 seen[name] = scenario(site)
         assert seen["quorate"] == seen["redis"]
         return seen["redis"]

@@ -1,0 +1,47 @@
+"""Messages for topics. One that is too large for a topic waits in the store for its readers."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Any
+
+import msgpack
+from celery._state import _get_active_apps
+
+from quorate.celery.link import Link
+from quorate.celery.messages import Envelope
+from quorate.celery.values import PART_BYTES, Values
+from quorate.cluster.errors import OutcomeUnknown
+from quorate.gateway.wire.ids import new_id
+
+CONTROL = ".pidbox"  # The end of the names of the exchanges and queues for remote control.
+KEPT_SECONDS = 300
+
+
+def is_for_events(exchange: str) -> bool:
+    """Whether Celery sends its events to this exchange. A transport is not told its application."""
+    return exchange.endswith("celeryev") or any(
+        app.configured and app.conf.event_exchange == exchange for app in _get_active_apps().copy()
+    )
+
+
+async def broadcast(link: Link, envelope: Envelope) -> None:
+    """Send a message to the present listeners, at most once."""
+    data = envelope.packed()
+    if len(content := msgpack.packb(data)) > PART_BYTES:
+        key = new_id()
+        await Values(link, "broadcasts").put(key, content, ttl=KEPT_SECONDS, evictable=True)
+        data = {"stored": key}
+    with suppress(OutcomeUnknown):  # kombu would send it again.
+        await link.client.publish(link.address.topic(envelope.exchange, envelope.routing_key), data)
+
+
+async def received(link: Link, data: Any) -> Envelope:
+    """The message that `broadcast` has published as *data*. Raises ValueError if there is none."""
+    match data:
+        case {"stored": str(key)}:
+            (content,) = await Values(link, "broadcasts").get_many([key])
+            if not isinstance(content, bytes):
+                raise ValueError(f"the large message {key} is no longer stored")  # noqa: TRY004
+            data = msgpack.unpackb(content)
+    return Envelope.unpacked(data)

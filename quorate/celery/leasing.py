@@ -1,0 +1,128 @@
+"""The sessions of one channel: opens and retires them as its queues and prefetch count change."""
+
+from __future__ import annotations
+
+import logging
+import os
+import socket
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+from typing import Any
+
+from celery.concurrency.prefork import TaskPool as PreforkPool
+
+from quorate.celery.address import NAME_CHARACTERS_MAX
+from quorate.celery.deliveries import Delivery
+from quorate.celery.inbox import Inbox
+from quorate.celery.link import Link
+from quorate.celery.session import ConsumerSession
+from quorate.cluster.state_machine.model import SLOTS_MAX
+from quorate.node.logs import Rarely
+from quorate.node.worker.session.description import Description
+
+PREFETCH_MAX = 10 * SLOTS_MAX  # Each session has a process for its heartbeats.
+FULL_SHARE = 0.9  # Some slots are always being refilled.
+
+log = logging.getLogger(__name__)
+
+
+class Leasing:
+    """Use it on the thread that drains the connection."""
+
+    def __init__(self, link: Link, inbox: Inbox, deliver: Callable[[Delivery], None]) -> None:
+        self.worker: Any = None  # Celery's `Consumer`, unless the program uses only kombu.
+        self._link = link
+        self._inbox = inbox
+        self._deliver = deliver
+        self._count = 0  # The latest prefetch count.
+        self._raised_by = 0  # How much of it a worker has added, other than for an eta.
+        self._queues: dict[str, str] = {}
+        self._wanted: Description | None = None  # With the slots of all sessions together.
+        self._active: list[ConsumerSession] = []
+        self._retired: list[ConsumerSession] = []
+        self._rarely = Rarely(log)
+
+    def deliveries(self) -> list[Delivery]:
+        sessions = self._retired + self._active
+        return [each for session in sessions for each in session.deliveries.copy().values()]
+
+    def set_prefetch_count(self, count: int) -> None:
+        """It applies from the next `serve`.
+
+        A worker adds 1 for each task with an eta. Such a task is due when it arrives, so this lasts
+        only a moment, and is not worth a new session.
+        """
+        self._count = count
+        if self.worker is not None:
+            added = count - self.worker.initial_prefetch_count
+            etas = sum(each.has_eta for each in self.deliveries()) if added > self._raised_by else 0
+            self._raised_by = min(max(self._raised_by, added - etas), added)
+
+    def serve(self, names: Iterable[str]) -> None:
+        """Replace the sessions if the queues or the slots have changed."""
+        queues = {self._link.address.queue(name): name for name in sorted(names)}
+        if queues and (wanted := self._describe(tuple(queues))) != self._wanted:
+            self.retire()
+            self._queues = queues
+            self._open(wanted)
+            self._wanted = wanted
+
+    def grow(self) -> None:
+        """Add a session if the program holds all that the others can lease, and wants more."""
+        slots = len(self._active) * SLOTS_MAX
+        if self._wanted is None or self._wanted.slots <= slots or self._inbox.tasks:
+            return
+        held = sum(each.is_delivered and not each.has_ended for each in self.deliveries())
+        if held < FULL_SHARE * slots:
+            return
+        if slots < PREFETCH_MAX:
+            self._open(self._wanted)
+        else:
+            self._rarely.warn("cannot prefetch more", f"the limit is {PREFETCH_MAX:,} messages")
+
+    def retire(self) -> None:
+        """Lease no more tasks."""
+        active, self._active, self._wanted = self._active, [], None
+        self._retired = [each for each in self._retired if not each.running.done()] + active
+        for session in active:
+            self._link.run(session.retire)
+
+    def close(self) -> None:
+        """Wait for the end of the retired sessions."""
+        for session in self._retired:
+            self._link.run(session.close)
+
+    def _open(self, wanted: Description) -> None:
+        slots = min(wanted.slots - len(self._active) * SLOTS_MAX, SLOTS_MAX)
+        session = ConsumerSession(
+            self._link,
+            replace(wanted, slots=slots),
+            queues=self._queues,
+            reserve=max(slots - self._concurrency(), 0),
+            inbox=self._inbox,
+            deliver=self._deliver,
+        )
+        self._link.run(session.start)
+        self._active.append(session)
+
+    def _describe(self, queues: tuple[str, ...]) -> Description:
+        worker = self.worker
+        count = worker.initial_prefetch_count + self._raised_by if worker else self._count
+        name = worker.hostname if worker else f"{socket.gethostname()}-{os.getpid()}"
+        return Description(
+            name=name[:NAME_CHARACTERS_MAX],
+            slots=count if count > 0 else PREFETCH_MAX + 1,
+            queues=queues,
+            types=(),
+            has_child_processes=bool(worker) and isinstance(worker.pool, PreforkPool),
+            is_round_robin=len(queues) > 1,
+            lease_ahead=False,
+            takes_large=True,
+        )
+
+    def _concurrency(self) -> int:
+        """How many tasks may run at once. A pool's `limit` does not follow the autoscaler."""
+        worker = self.worker
+        if worker is None or not worker.prefetch_multiplier:
+            return SLOTS_MAX
+        return int(worker.initial_prefetch_count // worker.prefetch_multiplier)
