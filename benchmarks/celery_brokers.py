@@ -8,6 +8,7 @@ import os
 import subprocess
 import sys
 from collections import defaultdict
+from collections.abc import Iterable
 from contextlib import ExitStack
 from pathlib import Path
 from statistics import median
@@ -60,15 +61,19 @@ def parse_options() -> argparse.Namespace:
     systems = ["quorate", *PROGRAMS]
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--systems", nargs="+", choices=systems, default=systems)
-    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--tasks", type=int, default=1_000, help="in each measurement")
     options = parser.parse_args()
     if options.rounds < 1 or options.tasks < 1 or options.tasks % max(PRODUCERS):
         parser.error(f"--rounds must be positive, and --tasks a multiple of {max(PRODUCERS)}")
-    for name in PROGRAMS.keys() & options.systems:
-        if not servers.find_program(PROGRAMS[name]):
-            parser.exit(2, f"Install {PROGRAMS[name]}, or choose other --systems.\n")
+    require_programs(parser, options.systems)
     return options
+
+
+def require_programs(parser: argparse.ArgumentParser, systems: Iterable[str]) -> None:
+    for name in PROGRAMS.keys() & systems:
+        if not servers.find_program(PROGRAMS[name]):
+            parser.exit(2, f"Install {PROGRAMS[name]} for the system {name}.\n")
 
 
 def start(name: str, processes: Processes) -> System:
@@ -91,6 +96,11 @@ def start(name: str, processes: Processes) -> System:
     return System(nodes, processes.start("worker", command, environment), environment)
 
 
+def run_app(system: System, *arguments: object) -> Figures:
+    command = [sys.executable, "-m", APP, *map(str, arguments)]
+    return json.loads(subprocess.check_output(command, env=os.environ | system.environment))
+
+
 def measure(system: System, producers: int, tasks: int) -> Figures:
     """The rate, and each part's microseconds of processor time for a task."""
 
@@ -99,8 +109,7 @@ def measure(system: System, producers: int, tasks: int) -> Figures:
         return {"worker": cpu_seconds(system.worker), "servers": of_servers}
 
     before = used()
-    command = [sys.executable, "-m", APP, str(producers), str(tasks)]
-    found = json.loads(subprocess.check_output(command, env=os.environ | system.environment))
+    found = run_app(system, "rate", producers, tasks)
     seconds = {"producers": found["cpu_seconds"]}
     seconds |= {part: after - before[part] for part, after in used().items()}
     micros = {f"{part}_us": round(each / tasks * 1e6) for part, each in seconds.items()}
