@@ -36,6 +36,7 @@ integrations: $(VENV)/.for-development ## Run the long tests with Docker, Kubern
 	@PATH="$$PATH:$(abspath $(VENV))/programs" QUORATE_TEST_DOCKER=1 QUORATE_TEST_BROWSER=1 \
 		scripts/timed 'make integrations' \
 		scripts/docker-engine $(bin)/python -m pytest --suite=integration $(TEST_FLAGS)
+	@scripts/timed 'Airflow' scripts/test-airflow '$(VENV)'
 	@scripts/timed 'The oldest Celery' scripts/test-celery '$(VENV)' 5.5.0
 	@$(MAKE) --no-print-directory cover pythons
 

@@ -17,6 +17,12 @@ def require_posix(what: str) -> None:
         raise ConfigurationError(f"{what} needs Linux or macOS: on Windows, use Docker or WSL")
 
 
+def before_fork(function: Callable[[], object]) -> None:
+    """Call *function* whenever Python is about to fork."""
+    if sys.platform != "win32":
+        os.register_at_fork(before=function)
+
+
 def after_fork(function: Callable[[], object]) -> None:
     """Call *function* in each child that Python forks."""
     if sys.platform != "win32":

@@ -8,29 +8,28 @@ import sys
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
-from contextvars import ContextVar
+from functools import partial, wraps
 from typing import Any
 
 from celery import exceptions, maybe_signature, states
 from celery.backends.base import KeyValueStoreBackend
-from celery.result import GroupResult, ResultSet, allow_join_result
+from celery.result import AsyncResult, GroupResult, ResultSet, allow_join_result
 from celery.utils.functional import _regen
 from kombu.utils.compat import detect_environment
 
-from quorate.celery import groups  # noqa: F401 - It makes Celery call `read_together`.
 from quorate.celery.address import address_of, valid_name
 from quorate.celery.chords import KEPT_SECONDS, Chord
-from quorate.celery.link import ClusterUnavailable, link_to
+from quorate.celery.groups import Send, leaves_of, read_ahead, send_soon
+from quorate.celery.link import OUTAGES, ClusterUnavailable, link_to, retrying
 from quorate.celery.messages import Object
+from quorate.celery.patience import Wishes, of_backend, wishes
 from quorate.celery.settings import report_for_backend
 from quorate.celery.values import Value, Values
-from quorate.celery.watches import Watch
+from quorate.celery.watches import LATE_SECONDS, Watch
 
 INTERVAL_SECONDS = 1.0  # How often `get` calls `on_interval`, which looks for failed parents.
 
 log = logging.getLogger(__name__)
-_just_read: ContextVar[dict[str, Value | None]] = ContextVar("just_read")
 
 
 class Backend(KeyValueStoreBackend):
@@ -43,7 +42,10 @@ class Backend(KeyValueStoreBackend):
 
     def __init__(self, app: Any, url: str | None = None, **options: Any) -> None:
         super().__init__(app, url=url or app.conf.broker_url, **options)
-        self._link = link_to(address_of(self.url))
+        self._unlimited = link_to(address_of(self.url))
+        self._link = self._unlimited.limited(of_backend(app.conf))
+        given = app.conf.get("result_backend_transport_options") or {}
+        self._retry_policy = self.retry_policy | given.get("retry_policy", {})
         self._results = Values(self._link, "results")
         self._waiters: dict[str, Any] = {}  # See `add_pending_result`.
         report_for_backend(app.conf)
@@ -57,28 +59,17 @@ class Backend(KeyValueStoreBackend):
     # Keys.
 
     def get(self, key: str) -> Value | None:
-        known = _just_read.get({})
-        return known[key] if key in known else self.mget([key])[0]
+        ahead = read_ahead.get()
+        return ahead.get(self, key) if ahead else self.mget([key])[0]
 
     def mget(self, keys: Iterable[str]) -> list[Value | None]:
         return self._link.run(self._results.get_many, list(map(valid_name, keys)))
 
-    @contextmanager
-    def read_together(self, results: Any) -> Iterator[None]:
-        """Read a group's results in one request, and answer `get` from it in this context."""
-        unknown = (e for e in _leaves_of(results) if not e._cache and e.backend is self)
-        keys = [self.get_key_for_task(each.id) for each in unknown]
-        token = _just_read.set(dict(zip(keys, self.mget(keys), strict=True)))
-        try:
-            yield
-        finally:
-            _just_read.reset(token)
-
     def set(self, key: str, value: Value) -> None:
-        self._put(key, value, self.expires)
+        self._write(self._putting(key, value, self.expires))
 
     def delete(self, key: str) -> None:
-        self._link.run(self._results.delete, valid_name(key))
+        send_soon(self._link, partial(self._results.delete, valid_name(key)))
 
     def _store_result(
         self,
@@ -95,13 +86,21 @@ class Backend(KeyValueStoreBackend):
             seconds = self.prepare_expires(self.app.conf.get("result_failure_expires"))
         key = self.get_key_for_task(task_id)
         is_success = state == states.SUCCESS
-        self._put(key, self.encode(meta), seconds, final=is_success, linger=is_success)
+        put = self._putting(key, self.encode(meta), seconds, final=is_success, linger=is_success)
+        if state == states.REVOKED and request is None:  # It may be one of thousands.
+            send_soon(self._link, put)
+        else:
+            self._write(put)
         return result
 
-    def _put(self, key: str, value: Value, seconds: float | None, **options: bool) -> None:
+    def _putting(self, key: str, value: Value, seconds: float | None, **options: bool) -> Send:
         ttl = float(seconds or 0) or None
         options.setdefault("evictable", True)
-        self._link.run(self._results.put, valid_name(key), value, ttl=ttl, **options)
+        return partial(self._results.put, valid_name(key), value, ttl=ttl, **options)
+
+    def _write(self, send: Callable[..., Any], *args: object) -> Any:
+        """As with Redis, the retry policy is for writes, and a read fails at once."""
+        return retrying(partial(self._link.run, send, *args), self._retry_policy)
 
     # Waiting.
 
@@ -117,7 +116,7 @@ class Backend(KeyValueStoreBackend):
     def iter_native(self, result: Any, **options: Any) -> Iterator[tuple[str, Any]]:
         """Yield a group's results as they end. Nested groups come last, and are ready by then."""
         own = {id(each) for each in result.results}
-        for each in self._as_they_end(_leaves_of(result), **options):
+        for each in self._as_they_end(leaves_of(result), **options):
             if id(each) in own:
                 yield each.id, each._cache
         yield from ((e.id, list(e.results)) for e in result.results if isinstance(e, ResultSet))
@@ -154,7 +153,7 @@ class Backend(KeyValueStoreBackend):
         watch = Watch(self._results, waiting)
         while watch.versions:
             seconds = min(max(until - time.monotonic(), 0), INTERVAL_SECONDS)
-            for key, value in self._link.run(watch.changes, seconds):
+            for key, value in self._unlimited.run(watch.changes, seconds):
                 if value is not None and self._ends(waiting[key], value, on_message):
                     del watch.versions[key]
                     yield from waiting[key]
@@ -178,10 +177,11 @@ class Backend(KeyValueStoreBackend):
         group_id, members = header_result_args
         if not isinstance(members, _regen) and any(isinstance(m, GroupResult) for m in members):
             saved = self.encode({"result": self.app.GroupResult(group_id, members).as_tuple()})
-            self._put(self.get_key_for_group(group_id), saved, KEPT_SECONDS, evictable=False)
+            key = self.get_key_for_group(group_id)
+            self._write(self._putting(key, saved, KEPT_SECONDS, evictable=False))
 
     def set_chord_size(self, group_id: str, chord_size: int) -> None:
-        self._link.run(Chord(self._link, group_id).set_size, chord_size)
+        self._write(Chord(self._link, group_id).set_size, chord_size)
 
     def add_to_chord(self, group_id: str, result: Any) -> None:
         self._link.run(Chord(self._link, group_id).add_member, str(result.id))
@@ -191,18 +191,19 @@ class Backend(KeyValueStoreBackend):
             return
         chord = Chord(self._link, request.group)
         outcome = [request.group_index, request.id, state, self.encode_result(result, state)]
-        outcomes = self._link.run(chord.end_member, str(request.id), self.encode(outcome))
+        outcomes = self._write(chord.end_member, str(request.id), self.encode(outcome))
         if outcomes is None:
             return
         body = maybe_signature(request.chord, app=self.app)
-        header = self.restore_group(request.group, cache=False)
+        restore = partial(self.restore_group, request.group, cache=False)
+        header = retrying(restore, self._retry_policy)
         try:
             body.delay(self._in_order(outcomes) if header is None else self._joined(header))
         except Exception as error:
             log.exception("chord %s has failed", request.group)
             is_known = isinstance(error, exceptions.ChordError)
             self.chord_error_from_stack(body, error if is_known else _caused("Join error:", error))
-        self._link.run(chord.delete)
+        self._write(chord.delete)
         if header is not None:
             self.save_group(request.group, header)  # From now on, it expires like a result.
 
@@ -218,12 +219,27 @@ class Backend(KeyValueStoreBackend):
             return header.join_native(timeout=self.app.conf.result_chord_join_timeout)
 
 
-def _leaves_of(results: Iterable[Any]) -> Iterator[Any]:
-    for each in results:
-        yield from _leaves_of(each) if isinstance(each, ResultSet) else [each]
-
-
 def _caused(what: str, cause: BaseException) -> Exception:
     error: Exception = exceptions.ChordError(f"{what} {cause!r}")
     error.__cause__ = cause
     return error
+
+
+def _briefly(look_at_parents: Any) -> Any:
+    """`get` looks for failed parents again and again. An outage must not end or prolong it."""
+
+    @wraps(look_at_parents)
+    def look(result: Any) -> None:
+        token = wishes.set(Wishes(LATE_SECONDS))
+        try:
+            look_at_parents(result)
+        except ClusterUnavailable as error:
+            if not isinstance(error.__cause__, OUTAGES):
+                raise  # A parent has failed with this error.
+        finally:
+            wishes.reset(token)
+
+    return look
+
+
+AsyncResult._maybe_reraise_parent_error = _briefly(AsyncResult._maybe_reraise_parent_error)

@@ -1,91 +1,133 @@
-"""Speeds up large groups, whose members Celery submits and reads one round trip at a time.
+"""Speeds up calls on many tasks, which Celery makes one round trip at a time.
 
-Celery has no hook around a whole group, so two of its public methods are wrapped. With other
-brokers and backends, they behave as before.
+Celery has no hook around such a call, so its functions are wrapped. With other brokers and
+backends, they behave as before.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine
-from contextlib import nullcontext
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
+from concurrent.futures import Future
+from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import wraps
+from itertools import islice
 from typing import Any
 
 from celery.canvas import group
 from celery.result import ResultSet
+from celery.worker import control
 
-from quorate.celery.link import Link
+from quorate.celery.link import Link, retrying
+from quorate.celery.patience import wishes
+from quorate.celery.values import Value
+from quorate.gateway import forks
 
 IN_FLIGHT_MAX = 200
+READ_MIN = 32  # `ready` stops at the first task that is not, so the first read is small.
+READ_MAX = 512
 
-Send = Callable[[], Coroutine[Any, Any, None]]  # It must be safe to repeat.
+Send = Callable[[], Coroutine[Any, Any, object]]  # It must be safe to repeat.
 
 
 class Pipeline:
-    """The submissions of a group that are not confirmed yet."""
+    """The writes that are not confirmed yet."""
 
     def __init__(self) -> None:
-        self.is_open = True  # A copy of the context may outlive the group.
-        self._sent: dict[asyncio.Task[None], tuple[Link, Send]] = {}
+        self.is_open = True  # A copy of the context may outlive the call.
+        self.retry_policy: Mapping[str, Any] | None = None
+        # With its first attempt. A write stays until it succeeds, because kombu may go on.
+        self._sent: dict[Send, Future[object] | None] = {}
 
     def add(self, link: Link, send: Send) -> None:
         if len(self._sent) >= IN_FLIGHT_MAX:
             self.flush()
-        self._sent[link.run(_start, send)] = link, send
+        self._link, self.retry_policy = link, wishes.get().retry_policy
+        self._sent[send] = link.begin(send())
 
     def flush(self) -> None:
-        """Wait for all submissions, and repeat the failed ones. Raises as `Link.run`."""
-        if not self._sent:
-            return
-        link, _ = next(iter(self._sent.values()))
-        link.run(asyncio.wait, list(self._sent))
-        # They stay until they succeed, because kombu may catch the error and go on.
-        self._sent = {task: each for task, each in self._sent.items() if task.exception()}
-        for link, send in self._sent.values():
-            link.run(send)
-        self._sent.clear()
+        """Wait for all writes, and repeat those that have failed before. Raises as `Link.run`."""
+        if self._sent:
+            self._link.run(self._confirm_all)
+
+    async def _confirm_all(self) -> None:
+        for error in await asyncio.gather(*map(self._confirm, self._sent), return_exceptions=True):
+            if error is not None:
+                raise error
+
+    async def _confirm(self, send: Send) -> None:
+        first, self._sent[send] = self._sent.get(send), None
+        await (send() if first is None else asyncio.wrap_future(first))
+        self._sent.pop(send, None)
+
+
+class ReadAhead:
+    """The results that a call is going to read from one backend, in this order."""
+
+    def __init__(self, task_ids: Iterable[str]) -> None:
+        self._task_ids = iter(task_ids)
+        self._count = READ_MIN
+        self._read: dict[tuple[str, str], Value | None] = {}  # By the backend's URL and the key.
+
+    def get(self, backend: Any, key: str) -> Value | None:
+        """Each value serves once, so that nobody polls a copy."""
+        if (backend.url, key) not in self._read:
+            ahead = map(backend.get_key_for_task, islice(self._task_ids, self._count))
+            keys, self._count = list(dict.fromkeys([key, *ahead])), READ_MAX
+            for each, value in zip(keys, backend.mget(keys), strict=True):
+                self._read[backend.url, each] = value
+        return self._read.pop((backend.url, key))
 
 
 _pipeline: ContextVar[Pipeline | None] = ContextVar("pipeline", default=None)
+read_ahead: ContextVar[ReadAhead | None] = ContextVar("read_ahead", default=None)
 
 
 def send_soon(link: Link, send: Send) -> None:
-    """Run *send*. While a group is submitted, only the end of the group waits for it."""
-    if (pipeline := _pipeline.get()) and pipeline.is_open:
+    """Run *send*. In a call on many tasks, only the end of the call waits for it."""
+    pipeline = _pipeline.get()
+    if pipeline and pipeline.is_open and not wishes.get().seconds and forks.allows_threads():
         pipeline.add(link, send)
     else:
         link.run(send)
 
 
-async def _start(send: Send) -> asyncio.Task[None]:
-    return asyncio.create_task(send())
+def leaves_of(results: Iterable[Any]) -> Iterator[Any]:
+    for each in results:
+        yield from leaves_of(each) if isinstance(each, ResultSet) else [each]
 
 
-def _pipelined(apply_async: Any) -> Any:
-    @wraps(apply_async)
-    def apply(*args: Any, **options: Any) -> Any:
-        token = _pipeline.set(pipeline := Pipeline())
+@contextmanager
+def _pipelined() -> Iterator[None]:
+    token = _pipeline.set(pipeline := Pipeline())
+    try:
+        yield
+    finally:
+        pipeline.is_open = False
+        _pipeline.reset(token)
+    retrying(pipeline.flush, pipeline.retry_policy)
+
+
+def _reading_ahead(function: Any, ids_of: Callable[..., Iterable[str]]) -> Any:
+    @wraps(function)
+    def call(*args: Any, **options: Any) -> Any:
+        token = read_ahead.set(read_ahead.get() or ReadAhead(ids_of(*args)))  # Groups may nest.
         try:
-            result = apply_async(*args, **options)
+            return function(*args, **options)
         finally:
-            pipeline.is_open = False
-            _pipeline.reset(token)
-        pipeline.flush()
-        return result
+            read_ahead.reset(token)
 
-    return apply
+    return call
 
 
-def _reading_together(maybe_throw: Any) -> Any:
-    @wraps(maybe_throw)
-    def look(results: Any, *args: Any, **options: Any) -> Any:
-        with getattr(results.backend, "read_together", nullcontext)(results):
-            return maybe_throw(results, *args, **options)
-
-    return look
+def _unread(results: Any, *_: object) -> Iterator[str]:
+    return (each.id for each in leaves_of(results) if not each._cache)
 
 
-group.apply_async = _pipelined(group.apply_async)
-ResultSet.maybe_throw = _reading_together(ResultSet.maybe_throw)  # The `get` of a chord polls it.
+group.apply_async = _pipelined()(group.apply_async)
+ResultSet.forget = _pipelined()(ResultSet.forget)
+for _name in ("completed_count", "failed", "maybe_throw", "ready", "successful", "waiting"):
+    setattr(ResultSet, _name, _reading_ahead(getattr(ResultSet, _name), _unread))
+# Each worker stores a result for each revoked id, and does nothing else meanwhile.
+control._revoke = _pipelined()(_reading_ahead(control._revoke, lambda _state, ids, *_: ids))

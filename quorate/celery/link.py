@@ -7,14 +7,20 @@ interrupt a frame. A forked process starts its own thread.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Coroutine
-from functools import cache
+from collections.abc import Callable, Coroutine, Mapping
+from concurrent.futures import Future
+from contextlib import nullcontext
+from copy import copy
+from functools import cache, partial
 from typing import Any, ParamSpec, TypeVar
 
 from celery._state import get_current_worker_task
 from kombu.exceptions import OperationalError
+from kombu.utils.functional import retry_over_time
 
 from quorate.celery.address import Address
+from quorate.celery.patience import Patience, Watchdog, wishes
+from quorate.celery.time_limits import has_function_ended, spared
 from quorate.cluster.errors import NotCommitted, OutcomeUnknown
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.credentials import Credentials
@@ -26,6 +32,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 OUTAGES = (NotCommitted, OutcomeUnknown)
+_POLICY = ("max_retries", "interval_start", "interval_step", "interval_max", "timeout")
 
 log = logging.getLogger(__name__)
 _portal = Portal("quorate-celery")
@@ -46,6 +53,14 @@ class Link:
         }
         self.credentials = Credentials.given(**given)
         self.client = Client(address.urls, **given)
+        self._watchdog = Watchdog(address.urls)
+        self._patience: Patience | None = None
+
+    def limited(self, patience: Patience) -> Link:
+        """The same client for an application's calls, which may be cancelled at any point."""
+        link = copy(self)
+        link._patience = patience
+        return link
 
     def bucket(self, name: str) -> Bucket:
         return self.client.bucket(self.address.bucket(name))
@@ -54,27 +69,55 @@ class Link:
         """Call it before work is started that goes on in the background."""
         _portal.start()
 
+    def begin(self, work: Coroutine[Any, Any, T]) -> Future[T]:
+        """Start *work* on the thread."""
+        return _portal.begin(work)
+
     def run(
         self, work: Callable[P, Coroutine[Any, Any, T]], *args: P.args, **kwargs: P.kwargs
     ) -> T:
         """Run *work* on the thread, and wait for it.
 
         In a task, it is repeated until an outage is over. Celery would otherwise drop the task's
-        result, or the rest of its chain.
+        result, or the rest of its chain. Only the task's function can set a timeout for this.
 
         Raises:
             OperationalError: the cluster refused a request, or is unavailable.
         """
+        task, seconds = get_current_worker_task(), wishes.get().seconds
+        is_in_task = task is not None and not task.request.is_eager
+        is_spared = is_in_task and self._patience is not None and has_function_ended()
+        waits = is_spared or (is_in_task and not seconds)
+        attempt = partial(work, *args, **kwargs)
+        if self._patience is not None and not waits:
+            patience = self._patience._replace(seconds=seconds) if seconds else self._patience
+            attempt = partial(self._watchdog.run, attempt, patience)
         while True:
-            try:
-                return _portal.run(work(*args, **kwargs))
-            except RequestRefused as error:
-                raise OperationalError(str(error)) from error
-            except OUTAGES as error:
-                task = get_current_worker_task()
-                if task is None or task.request.is_eager:
-                    raise ClusterUnavailable(str(error)) from error
-                log.warning("task %s waits for the cluster: %s", task.request.id, error)
+            with spared() if is_spared else nullcontext():
+                try:
+                    return _portal.run(attempt())
+                except RequestRefused as error:
+                    raise OperationalError(str(error)) from error
+                except OUTAGES as error:
+                    if not waits:
+                        raise ClusterUnavailable(str(error)) from error
+                    log.warning("task %s waits for the cluster: %s", task.request.id, error)
+
+
+def retrying(call: Callable[[], T], policy: Mapping[str, Any] | None) -> T:
+    """Repeat *call* during an outage, as a retry policy of kombu says."""
+    if policy is None:
+        return call()
+
+    def pause(error: Exception, intervals: Any, _retries: int) -> float:
+        seconds = float(next(intervals))
+        if errback := policy.get("errback"):
+            errback(error, seconds)
+        return seconds
+
+    options = {name: policy[name] for name in _POLICY if name in policy}
+    result: T = retry_over_time(call, ClusterUnavailable, errback=pause, **options)
+    return result
 
 
 link_to = cache(Link)

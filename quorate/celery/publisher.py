@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from contextlib import suppress
 from functools import partial
 from uuid import UUID, uuid5
 
@@ -12,7 +13,7 @@ from celery._state import get_current_worker_task
 from quorate.celery.bindings import Bindings
 from quorate.celery.broadcasts import CONTROL, broadcast, is_for_events
 from quorate.celery.groups import send_soon
-from quorate.celery.link import Link
+from quorate.celery.link import ClusterUnavailable, Link
 from quorate.celery.messages import RUNS_AS, SENT, Envelope, Object, own_id, submission_of
 from quorate.celery.revocations import Revocations, revoked_by
 from quorate.cluster.errors import QuorateError
@@ -51,7 +52,8 @@ class Publisher:
     def flush(self) -> None:
         """Wait briefly for the unsent events."""
         if self._events:
-            self._link.run(self._flush)
+            with suppress(ClusterUnavailable):
+                self._link.run(self._flush)
 
     def _route(self, envelope: Envelope) -> None:
         link = self._link

@@ -1,8 +1,13 @@
-"""Keeps revocations in the store. Celery itself has them only in the memory of running workers."""
+"""Keeps revocations in the store. Celery itself has them only in the memory of running workers.
+
+Each id has a key. A caller that revokes many ids stores only their list, which counts from then on.
+A worker later makes the keys, and deletes the list.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import logging
 import time
 from collections.abc import Sequence
 from contextlib import suppress
@@ -14,12 +19,20 @@ from kombu.utils import json
 from quorate.celery.address import valid_name
 from quorate.celery.link import Link
 from quorate.celery.messages import SENT, Envelope
+from quorate.celery.values import Values
+from quorate.cluster.errors import QuorateError
 from quorate.gateway.client.errors import RequestRefused
-from quorate.gateway.wire.ids import unix_ms_of, wall_ms
+from quorate.gateway.wire.ids import new_id, unix_ms_of, wall_ms
 
 KEPT = timedelta(days=30)
 # For how long a worker relies on the broadcasts alone, after it has found no revocations at all.
 EMPTY_SECONDS = 1.0
+KEYS_MAX = 100  # How many keys are made at once.
+LISTS = "_list."  # No id has a key that begins with an underscore.
+TURN = "_turn"  # The worker that has made this key works on the lists.
+TURN_SECONDS = 60
+
+log = logging.getLogger(__name__)
 
 
 def revoked_by(control: Envelope) -> list[str]:
@@ -36,31 +49,83 @@ class Revocations:
 
     def __init__(self, link: Link) -> None:
         self._client = link.client
-        self._bucket = link.bucket("revoked")
+        self._values = Values(link, "revoked")
+        self._bucket = self._values.bucket
+        self._lists: dict[str, set[str]] = {}  # By their keys, which have their times.
+        self._unpacking: asyncio.Task[None] | None = None
         self._counted_at = float("-inf")
         self._count = 0
 
     async def keep(self, task_ids: Sequence[str]) -> None:
-        await asyncio.gather(*map(self._keep, task_ids))
+        if len(task_ids) > KEYS_MAX:
+            await self._values.put(LISTS + new_id(), json.dumps(task_ids))
+        else:
+            await self._keep_each(task_ids, wall_ms())
 
     async def find(self, envelopes: Sequence[Envelope]) -> list[bool]:
         """Whether each message is revoked. As in Celery, an id can be used again after a while."""
         if time.monotonic() - self._counted_at > EMPTY_SECONDS:
-            self._count, self._counted_at = await self._bucket.count(), time.monotonic()
+            await self._look()
         if not self._count:
             return [False] * len(envelopes)
-        keys = [valid_name(str(each.headers.get("id"))) for each in envelopes]
-        found = await self._bucket.get_many(keys)
+        task_ids = [str(each.headers.get("id")) for each in envelopes]
+        times = await self._times_of(task_ids)
+        for key, listed in self._lists.items():
+            for task_id in listed.intersection(task_ids):
+                times[task_id] = max(times.get(task_id, 0), _time_of_list(key))
         return [
-            key in found and _sent_ms(envelope) < found[key].value + REVOKE_EXPIRES * 1000
-            for key, envelope in zip(keys, envelopes, strict=True)
+            task_id in times and _sent_ms(envelope) < times[task_id] + REVOKE_EXPIRES * 1000
+            for task_id, envelope in zip(task_ids, envelopes, strict=True)
         ]
 
-    async def _keep(self, task_id: str) -> None:
-        await self._bucket.put(valid_name(task_id), wall_ms(), ttl=KEPT)
+    async def _times_of(self, task_ids: Sequence[str]) -> dict[str, int]:
+        by_key = {valid_name(each): each for each in task_ids}
+        found = await self._bucket.get_many(by_key)
+        return {by_key[key]: entry.value for key, entry in found.items()}
+
+    async def _look(self) -> None:
+        self._count, lists = await self._bucket.count(), {}
+        if self._count:
+            query = {"bucket": self._bucket.name, "prefix": LISTS, "values": "false"}
+            async for entry in self._client._all("keys", "entries", query):
+                key = entry["key"]
+                lists[key] = self._lists.get(key) or await self._read_list(key)
+        self._lists, self._counted_at = lists, time.monotonic()
+        if lists and (self._unpacking is None or self._unpacking.done()):
+            self._unpacking = asyncio.create_task(self._unpack_lists())
+
+    async def _read_list(self, key: str) -> set[str]:
+        (text,) = await self._values.get_many([key])
+        return set(json.loads(text or "[]"))
+
+    async def _unpack_lists(self) -> None:
+        try:
+            if not await self._bucket.put(TURN, None, ttl=TURN_SECONDS, if_version=0):
+                return
+            for key, listed in self._lists.items():
+                task_ids, at_ms = list(listed), _time_of_list(key)
+                for start in range(0, len(task_ids), KEYS_MAX):
+                    some = task_ids[start : start + KEYS_MAX]
+                    times = await self._times_of(some)  # A later revocation must stay.
+                    await self._keep_each([e for e in some if times.get(e, 0) <= at_ms], at_ms)
+                    await self._bucket.put(TURN, None, ttl=TURN_SECONDS)
+                await self._values.delete(key)
+            await self._bucket.delete(TURN)
+        except QuorateError as error:
+            log.warning("a list of revoked tasks will be unpacked later: %s", error)
+
+    async def _keep_each(self, task_ids: Sequence[str], at_ms: int) -> None:
+        await asyncio.gather(*(self._keep(each, at_ms) for each in task_ids))
+
+    async def _keep(self, task_id: str, at_ms: int) -> None:
+        await self._bucket.put(valid_name(task_id), at_ms, ttl=KEPT)
         with suppress(RequestRefused):  # A countdown may be longer than the key is kept.
             if (await self._client.task(task_id))["status"] == "scheduled":
                 await self._client.cancel(task_id)
+
+
+def _time_of_list(key: str) -> int:
+    return unix_ms_of(key.removeprefix(LISTS)) or 0
 
 
 def _sent_ms(envelope: Envelope) -> int:

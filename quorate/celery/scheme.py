@@ -5,10 +5,16 @@ kombu has no entry point for transports. So this module poses as a serializer th
 
 from __future__ import annotations
 
+import os
 import re
+import sys
+from importlib import import_module
+from typing import Any
 
 from kombu.transport import TRANSPORT_ALIASES
 from kombu.utils import url as kombu_url
+
+from quorate.cluster.system.support import before_fork
 
 SCHEMES = {"quorate": "http", "quorates": "https"}
 SERIALIZER = (None, None, "application/x-quorate")
@@ -23,5 +29,44 @@ def sanitize_url(url: str, mask: str = "**") -> str:
     return str(_sanitize_others(url, mask))
 
 
+def _prepare(settings: Any) -> None:
+    """Import the transport if *settings* name Quorate.
+
+    This takes half a second. kombu would do it in the first publish of each forked process, for
+    which Airflow allows one second.
+    """
+    for name in ("broker_url", "broker_write_url", "result_backend"):
+        url = os.environ.get(f"CELERY_{name.upper()}") or settings.get(name)
+        if re.search(r"\bquorates?://", str(url)):
+            import_module("quorate.celery.transport")
+
+
+def _before_fork() -> None:
+    if state := _celery_state():
+        for app in list(state._get_active_apps()):
+            # Reading `conf` would load it, which may be too early.
+            _prepare(app.conf if app.configured else app._preconf)
+
+
+def _celery_state() -> Any:
+    """Celery's register of applications, or None until it has been imported."""
+    state = sys.modules.get("celery._state")
+    return state if hasattr(state, "_get_active_apps") else None
+
+
+class _AfterCelery:
+    """Celery's own import loads this module. So this finder, which finds nothing, waits for it."""
+
+    def find_spec(self, *_: object, **__: object) -> None:
+        if state := _celery_state():
+            # A new list, because Python is iterating over the present one.
+            sys.meta_path = [each for each in sys.meta_path if each is not self]
+            state.connect_on_app_finalize(lambda app: _prepare(app.conf))
+
+
+sys.meta_path = [_AfterCelery(), *sys.meta_path]
+# It has hooks for forks. If it were imported during one, only half of them would run.
+import_module("concurrent.futures.thread")
+before_fork(_before_fork)
 TRANSPORT_ALIASES.update(dict.fromkeys(SCHEMES, "quorate.celery.transport:Transport"))
 kombu_url.sanitize_url = sanitize_url

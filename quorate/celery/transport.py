@@ -19,12 +19,12 @@ from quorate.celery.flower import extend_flower
 from quorate.celery.inbox import Inbox
 from quorate.celery.link import ClusterUnavailable, link_to
 from quorate.celery.messages import SENT, Envelope, Object
+from quorate.celery.patience import of_broker, wishes
 from quorate.celery.publisher import Publisher
 from quorate.celery.settings import report_for_broker
 from quorate.gateway.client.errors import RequestRefused
 from quorate.gateway.wire.ids import new_id
 
-CONNECT_SECONDS = 4.0
 PURGE_POLL_SECONDS = 0.05
 EXCHANGE_TYPES = frozenset({"direct", "topic", "fanout"})
 
@@ -35,7 +35,7 @@ class Channel(base.StdChannel):
     def __init__(self, connection: Transport) -> None:
         self.connection = connection
         self.channel_id = len(connection.channels) + 1
-        self._link = connection.link
+        self._link = connection.link.limited(of_broker(connection.client))
         self._bindings = Bindings(self._link)
         self._publisher = Publisher(self._link)
         self._temporary: set[str] = set()  # The queues that end with their consumer.
@@ -44,14 +44,14 @@ class Channel(base.StdChannel):
 
     @cached_property
     def _consumers(self) -> Consumers:
-        return Consumers(self, self._link, self.connection.inbox, self._stored)
+        return Consumers(self, self.connection.link, self.connection.inbox, self._stored)
 
     def close(self) -> None:
         if self in self.connection.channels:
             self.connection.channels.remove(self)
             self._publisher.flush()
             if self._bindings.holds_any:
-                self._link.run(self._bindings.release, self._consumed)
+                self.connection.link.run(self._bindings.release, self._consumed)
             if "_consumers" in vars(self):
                 self._consumers.close()
 
@@ -224,8 +224,11 @@ class Transport(base.Transport):
 
     def establish_connection(self) -> Self:
         report_for_broker()
-        seconds = self.client.connect_timeout or CONNECT_SECONDS
-        self.link.run(self.link.client.call, "access", patience_seconds=seconds)
+        if wishes.get().seconds and wishes.get().retry_policy is None:
+            return self  # kombu would try again, and pause for seconds. The publish connects.
+        patience = of_broker(self.client)
+        link = self.link.limited(patience)
+        link.run(link.client.call, "access", patience_seconds=patience.connect_seconds)
         return self
 
     def close_connection(self, _connection: object) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -76,3 +77,10 @@ def test_celery_is_measured() -> None:
     done = run("celery_brokers.py", "--systems", "quorate", "--rounds", "1", "--tasks", "20")
 
     assert done.stdout.count("| quorate |") == 2, done.stderr
+
+
+@pytest.mark.skipif(not shutil.which("redis-server"), reason="needs redis-server")
+def test_the_calls_of_celery_are_measured() -> None:
+    done = run("celery_calls.py", "--rounds", "1")
+
+    assert "| revoke |" in done.stdout, done.stderr

@@ -1,0 +1,141 @@
+"""How long a caller waits for the cluster, according to Celery's and kombu's settings.
+
+An election is waited for, unless the caller has set a timeout. A cluster that is down is not: as
+with other brokers, the call fails, and the caller's retry policy decides.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from contextvars import ContextVar
+from functools import wraps
+from typing import Any, NamedTuple, TypeVar
+from urllib.parse import urlsplit
+
+from kombu import Producer
+
+from quorate.cluster.errors import OutcomeUnknown
+
+T = TypeVar("T")
+
+CONNECT_SECONDS = 4.0
+PROBE_SECONDS = 1.0  # How often a call without an answer looks whether any node is left.
+
+
+class Patience(NamedTuple):
+    """The limits of one attempt."""
+
+    seconds: float | None
+    connect_seconds: float
+
+
+class Wishes(NamedTuple):
+    """The arguments of the present call."""
+
+    seconds: float | None = None
+    retry_policy: Mapping[str, Any] | None = None
+
+
+wishes = ContextVar("wishes", default=Wishes())  # noqa: B039 - It is immutable.
+
+
+def of_broker(connection: Any) -> Patience:
+    """The options have the names that the transports for Redis and RabbitMQ read."""
+    option = connection.transport_options.get
+    seconds = _least(*map(option, ("socket_timeout", "read_timeout", "write_timeout")))
+    connect = option("socket_connect_timeout") or connection.connect_timeout
+    return Patience(seconds, float(connect or CONNECT_SECONDS))
+
+
+def of_backend(settings: Any) -> Patience:
+    connect = settings.get("redis_socket_connect_timeout")
+    return Patience(_least(settings.get("redis_socket_timeout")), float(connect or CONNECT_SECONDS))
+
+
+class Watchdog:
+    """Ends the calls to one cluster whose patience is over. Use it on the I/O thread."""
+
+    def __init__(self, urls: tuple[str, ...]) -> None:
+        self._urls = urls
+        self._probe: asyncio.Task[bool] | None = None  # All waiting calls share it.
+        self._probed_at = 0.0
+
+    async def run(self, work: Callable[[], Awaitable[T]], patience: Patience) -> T:
+        """Raises `OutcomeUnknown` if it has cancelled *work*."""
+        loop = asyncio.get_running_loop()
+        limit = asyncio.timeout(patience.seconds)
+        is_down = has_ended = False
+        timer: asyncio.TimerHandle
+
+        def probe() -> None:
+            self._probing(patience.connect_seconds).add_done_callback(judge)
+
+        def judge(found: asyncio.Task[bool]) -> None:
+            nonlocal timer, is_down
+            if has_ended or limit.expired() or found.cancelled():
+                return
+            if is_down := not found.result():
+                limit.reschedule(loop.time())
+            else:
+                timer = loop.call_later(PROBE_SECONDS, probe)
+
+        timer = loop.call_later(PROBE_SECONDS, probe)
+        try:
+            async with limit:
+                return await work()
+        except TimeoutError:
+            if not limit.expired():
+                raise
+        finally:
+            has_ended = True
+            timer.cancel()
+        seconds = patience.seconds
+        why = "no node accepts connections" if is_down else f"timed out after {seconds:g} s"
+        raise OutcomeUnknown(f"request to {', '.join(self._urls)} failed: {why}")
+
+    def _probing(self, seconds: float) -> asyncio.Task[bool]:
+        loop, probe = asyncio.get_running_loop(), self._probe
+        is_stale = loop.time() - self._probed_at >= PROBE_SECONDS
+        if probe is None or probe.get_loop() is not loop or (probe.done() and is_stale):
+            probe = self._probe = asyncio.create_task(self._is_any_up(seconds))
+            self._probed_at = loop.time()
+        return probe
+
+    async def _is_any_up(self, seconds: float) -> bool:
+        return any(await asyncio.gather(*(_accepts(url, seconds) for url in self._urls)))
+
+
+async def _accepts(url: str, seconds: float) -> bool:
+    parts = urlsplit(url)
+    with suppress(OSError):
+        async with asyncio.timeout(seconds):
+            _, writer = await asyncio.open_connection(parts.hostname, parts.port)
+        writer.close()
+        return True
+    return False
+
+
+def _least(*seconds: Any) -> float | None:
+    """Airflow's settings, for example, are texts."""
+    return min((float(each) for each in seconds if each), default=None)
+
+
+def _with_wishes(publish: Any) -> Any:
+    """kombu passes a timeout to the publish, but not to the connection and declarations before."""
+
+    @wraps(publish)
+    def call(*args: Any, **options: Any) -> Any:
+        seconds = _least(options.get("timeout"), options.get("confirm_timeout"))
+        policy = (options.get("retry_policy") or {}) if options.get("retry") else None
+        token = wishes.set(Wishes(seconds, policy))
+        try:
+            return publish(*args, **options)
+        finally:
+            wishes.reset(token)
+
+    return call
+
+
+Producer.publish = _with_wishes(Producer.publish)
