@@ -52,6 +52,7 @@ x-node-environment: &node-environment
   # The three volumes share one disk, so each node gets a third of the usual 80%.
   QUORATE_DISK_BYTES_MAX: ${QUORATE_DISK_BYTES_MAX:-26%}
   QUORATE_SECRET_FILE: /secret/cluster
+  QUORATE_SECOND_SECRET_FILE: /secret/second
   QUORATE_LEASE_SECONDS: ${QUORATE_LEASE_SECONDS:-15}
   QUORATE_IDEMPOTENCY_SECONDS: ${QUORATE_IDEMPOTENCY_SECONDS:-86400}
   QUORATE_ELECTION_SECONDS: ${QUORATE_ELECTION_SECONDS:-0.5}

@@ -92,7 +92,9 @@ def open_driver(
         log_thread=log_thread,
         hooks=hooks,
         timing=Timing.of(settings.election_seconds),
-        security=Security.of(secret=settings.secret, tls=settings.tls),
+        security=Security.of(
+            secret=settings.secret, second_secret=settings.second_secret, tls=settings.tls
+        ),
         random=host.random,
         nonce=host.token,
         wall_ms=host.wall_ms,

@@ -38,6 +38,7 @@ class ReplicaSettings:
     http: str  # The address of this node's gateway, which is sent to the other nodes.
     raft_bind: str | None = None  # The address to bind, if it differs from the one in `members`.
     secret: bytes | None = None  # The cluster's shared secret, for authentication between members.
+    second_secret: bytes | None = None  # Accepted from members too, while the secret is replaced.
     tls: TlsFiles | None = None  # The certificates with which members prove who they are.
     lease_seconds: float = 15.0
     election_seconds: float = ELECTION_SECONDS  # The other Raft timeouts scale with this value.

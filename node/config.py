@@ -8,6 +8,7 @@ from __future__ import annotations
 import errno
 import ipaddress
 import logging
+import os
 import socket
 from codecs import BOM_UTF8, BOM_UTF16_BE, BOM_UTF16_LE
 from collections.abc import Iterator
@@ -129,7 +130,7 @@ def parse_hosts(text: str) -> frozenset[str]:
     return frozenset(hosts)
 
 
-def read_secret(path: Path | None) -> bytes | None:
+def read_secret(path: Path | None, option: str = "--secret-file") -> bytes | None:
     """Read the cluster's shared secret without surrounding white space.
 
     Raises:
@@ -140,21 +141,35 @@ def read_secret(path: Path | None) -> bytes | None:
     try:
         secret = path.read_bytes().strip()
     except OSError as error:
-        raise ConfigurationError(f"--secret-file {path} cannot be read: {error.strerror}") from None
+        raise ConfigurationError(f"{option} {path} cannot be read: {error.strerror}") from None
     if len(secret) < SECRET_BYTES_MIN:
         raise ConfigurationError(
-            f"--secret-file {path} holds {len(secret)} bytes, but a secret needs at least"
+            f"{option} {path} holds {len(secret)} bytes, but a secret needs at least"
             f" {SECRET_BYTES_MIN}: create one with `openssl rand -hex 32 > {path}`"
         )
     if secret.startswith(_MARKS):
         # Do not strip the byte-order mark, because nodes that are already running treat it as part
         # of the secret.
         _log.warning(
-            "--secret-file %s begins with a byte-order mark, which is a part of the secret:"
+            "%s %s begins with a byte-order mark, which is a part of the secret:"
             " copy the file to the other nodes as it is",
+            option,
             path,
         )
     return secret
+
+
+def read_second_secret(path: Path | None, first: bytes | None) -> bytes | None:
+    """Read the secret that is accepted besides *first*. It exists only during a replacement.
+
+    Raises:
+        ConfigurationError: the file cannot be used, or there is no *first*.
+    """
+    if path is None or not os.path.lexists(path):
+        return None
+    if first is None:
+        raise ConfigurationError("--second-secret-file needs --secret-file")
+    return read_secret(path, "--second-secret-file")
 
 
 def parse_tls(certificate: str | None, key: str | None, authority: str | None) -> TlsFiles | None:

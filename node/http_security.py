@@ -47,6 +47,7 @@ def node_security(
     node_id: str,
     secret: bytes | None,
     http: Address,
+    second_secret: bytes | None = None,
     *,
     tokens_file: Path | None,
     **http_tls: Path | None,
@@ -57,6 +58,6 @@ def node_security(
         ConfigurationError: a file cannot be used.
     """
     tls = server_tls(**http_tls)
-    peers = Peers(node_id, secret, server_tls_credentials(**http_tls))
+    peers = Peers(node_id, secret, server_tls_credentials(**http_tls), second_secret=second_secret)
     is_exposed = not http.is_loopback and http_tls["http_tls_client_ca"] is None
     return Authenticator(tokens_file, peers, is_exposed=is_exposed), tls

@@ -33,33 +33,32 @@ class Security:
     """A node's secret and TLS settings. With neither of them, the node trusts every peer."""
 
     secret: bytes | None = None
+    second_secret: bytes | None = None  # Accepted from peers too, while the secret is replaced.
     # Either both contexts are set or neither is, because TLS between members is mutual.
     server_tls: ssl.SSLContext | None = None
     client_tls: ssl.SSLContext | None = None
 
     @classmethod
-    def of(cls, *, secret: bytes | None, tls: TlsFiles | None) -> Self:
+    def of(
+        cls, *, secret: bytes | None, tls: TlsFiles | None, second_secret: bytes | None = None
+    ) -> Self:
         """Create the settings from a secret and TLS files, loading the TLS contexts if needed.
 
         Raises:
             OSError, ssl.SSLError: a file cannot be read.
         """
         if tls is None:
-            return cls(secret=secret)
+            return cls(secret=secret, second_secret=second_secret)
         return cls(
             secret=secret,
+            second_secret=second_secret,
             server_tls=_context(ssl.PROTOCOL_TLS_SERVER, tls),
             client_tls=_context(ssl.PROTOCOL_TLS_CLIENT, tls),
         )
 
     def proof(self, side: bytes, dialler: bytes, acceptor: bytes) -> bytes:
         """Return the HMAC proving that *side* ("dialler" or "acceptor") knows the secret."""
-        if self.secret is None:
-            return b""
-        content = b"".join(
-            len(part).to_bytes(4, "big") + part for part in (side, dialler, acceptor)
-        )
-        return hmac.digest(self.secret, content, "sha256")
+        return b"" if self.secret is None else _proof(self.secret, side, dialler, acceptor)
 
     def check(self, proof: bytes, side: bytes, dialler: bytes, acceptor: bytes) -> None:
         """Check the HMAC *proof* from the peer, whose role is *side*.
@@ -67,8 +66,10 @@ class Security:
         Raises:
             WireError: the peer does not know the secret.
         """
-        if self.secret is not None and not hmac.compare_digest(
-            proof, self.proof(side, dialler, acceptor)
+        if self.secret is not None and not any(
+            hmac.compare_digest(proof, _proof(secret, side, dialler, acceptor))
+            for secret in (self.secret, self.second_secret)
+            if secret is not None
         ):
             raise WireError("the peer does not know this cluster's secret")
 
@@ -83,6 +84,11 @@ class Security:
         names = _names(certificate or {})
         if node_id not in names:
             raise WireError(f"the certificate names {', '.join(names) or 'no node'}, not {node_id}")
+
+
+def _proof(secret: bytes, *parts: bytes) -> bytes:
+    content = b"".join(len(part).to_bytes(4, "big") + part for part in parts)
+    return hmac.digest(secret, content, "sha256")
 
 
 def _context(protocol: int, files: TlsFiles) -> ssl.SSLContext:

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import ssl
 from collections.abc import Callable, Mapping
 
 from quorate.cluster.crash_points import reach
@@ -249,6 +250,10 @@ class Mesh:
             try:
                 connection = await self._dial(peer)
                 await connection.wait_closed()
+            except ssl.SSLCertVerificationError as error:
+                reason = error.verify_message
+                logger.warning("the certificate of %s is not trusted by --tls-ca: %s", peer, reason)
+                await asyncio.sleep(PATIENCE_SECONDS)
             except (OSError, TimeoutError, ValueError) as error:  # ValueError: invalid host name.
                 logger.debug("cannot reach %s at %s: %s", peer, self._peers[peer], error)
             await asyncio.sleep(pause)

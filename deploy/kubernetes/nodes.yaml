@@ -136,6 +136,8 @@ spec:
               value: "0.0.0.0:5000"
             - name: "QUORATE_RAFT_BIND"
               value: "0.0.0.0:7600"
+            - name: "QUORATE_SECOND_SECRET_FILE"
+              value: "/secret/second"
             - name: "QUORATE_SECRET_FILE"
               value: "/secret/cluster"
           ports:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import hmac
 import ssl
+from collections.abc import Iterable
 from typing import Literal
 
 from quorate.gateway.access.callers import Caller
@@ -28,13 +29,22 @@ class Peers:
     """Signs this node's requests to other nodes, and checks the requests from them."""
 
     def __init__(
-        self, node_id: str = "", secret: bytes | None = None, trust: Credentials | None = None
+        self,
+        node_id: str = "",
+        secret: bytes | None = None,
+        trust: Credentials | None = None,
+        *,
+        second_secret: bytes | None = None,
     ) -> None:
-        """*trust* names the certificate files for TLS connections to the other nodes."""
+        """*trust* names the certificate files for TLS connections to the other nodes.
+
+        What was signed with *second_secret* is accepted too.
+        """
         self._node_id = node_id
         self._secret = secret
         self._trust = trust or Credentials()
         self._link_secret = secret or random_bits(256).to_bytes(32, "big")
+        self._accepted = [each for each in (self._link_secret, second_secret) if each]
 
     @property
     def can_prove(self) -> bool:
@@ -52,9 +62,11 @@ class Peers:
         Browsers send no token when they follow a link. All nodes with the same cluster secret
         accept the key.
         """
-        return hmac.digest(
-            self._link_secret, _LINK + path.encode("utf-8", "replace"), "sha256"
-        ).hex()
+        return _link_key(self._link_secret, path)
+
+    def opens(self, key: str, path: str) -> bool:
+        """Whether *key* is a node's `link_key` for *path*."""
+        return _is_among(key, (_link_key(secret, path) for secret in self._accepted))
 
     def headers(self, node_id: str, target: str) -> dict[str, str]:
         """Return the headers that authenticate a GET request for *target* to the node *node_id*."""
@@ -66,9 +78,17 @@ class Peers:
         """Return the caller `NODE` if *proof* is a valid signature of this request, else None."""
         if self._secret is None or method not in _SAFE_METHODS:
             return None
-        expected = _proof(self._secret, self._node_id, target)
-        is_valid = hmac.compare_digest(expected.encode(), proof.encode("utf-8", "replace"))
-        return NODE if is_valid else None
+        expected = (_proof(secret, self._node_id, target) for secret in self._accepted)
+        return NODE if _is_among(proof, expected) else None
+
+
+def _is_among(given: str, expected: Iterable[str]) -> bool:
+    encoded = given.encode("utf-8", "replace")
+    return any(hmac.compare_digest(each.encode(), encoded) for each in expected)
+
+
+def _link_key(secret: bytes, path: str) -> str:
+    return hmac.digest(secret, _LINK + path.encode("utf-8", "replace"), "sha256").hex()
 
 
 def _proof(secret: bytes, node_id: str, target: str) -> str:

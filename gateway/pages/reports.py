@@ -6,7 +6,6 @@ Content-Security-Policy that stops its scripts and isolates it from the dashboar
 
 from __future__ import annotations
 
-import hmac
 import json
 import re
 from collections.abc import Iterator
@@ -65,8 +64,7 @@ def add_reports(app: web.Application, folder: Path | None, authenticator: Authen
 
     async def send(request: web.Request) -> web.StreamResponse:
         file = request.match_info["file"]
-        key = request.query.get("key", "").encode("utf-8", "replace")
-        if not hmac.compare_digest(key, authenticator.peers.link_key(file).encode()):
+        if not authenticator.peers.opens(request.query.get("key", ""), file):
             authenticator.admit(request, READ)
         # Only listed reports are served, not other files in the folder or outside of it.
         listed = [] if folder is None else await run_on_thread(lambda: list(_reports(folder)))

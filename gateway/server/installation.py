@@ -28,6 +28,7 @@ class Installation:
             "https": https is not None,
             "client_certificates": https is not None and https.verifies_clients,
             "secret": settings.secret is not None,
+            "second_secret": settings.second_secret is not None,
             "raft_tls": settings.tls is not None,
         }
         # A node loads these files only at its start, so later changes must not count.

@@ -15,6 +15,7 @@ class Protection(TypedDict):
     https: bool
     client_certificates: Annotated[bool, "Whether HTTPS clients need a certificate."]
     secret: Annotated[bool, "Whether the nodes share a secret."]
+    second_secret: Annotated[bool, "Whether the node accepts a second secret."]
     raft_tls: Annotated[bool, "Whether the traffic between the nodes is encrypted."]
 
 

@@ -41,6 +41,7 @@ from quorate.node.config import (
     parse_hosts,
     parse_members,
     parse_tls,
+    read_second_secret,
     read_secret,
     refuse_open_bind,
 )
@@ -93,6 +94,12 @@ YEAR_SECONDS = 365 * 86_400
     variable="QUORATE_SECRET_FILE",
     type=FILE,
     help="File with the secret that all nodes share.",
+)
+@option(
+    "--second-secret-file",
+    variable="QUORATE_SECOND_SECRET_FILE",
+    type=FILE,
+    help="File with a secret that is accepted too, while the secret is replaced; it may be absent.",
 )
 @option(
     "--tls-cert",
@@ -212,10 +219,11 @@ def _settings(
     raft_addresses = _members_with(node_id, members)
     http_address = parse_address(http)
     secret = read_secret(secret_file)
+    second = read_second_secret(others.pop("second_secret_file"), secret)
     bind = parse_address(raft_bind or raft_addresses[node_id])
     tls = parse_tls(tls_cert, tls_key, tls_ca)
     refuse_open_bind({"--http": http_address, "--raft-bind": bind}, is_proved=bool(secret or tls))
-    authenticator, https = node_security(node_id, secret, http_address, **others)
+    authenticator, https = node_security(node_id, secret, http_address, second, **others)
     return NodeSettings(
         replica=ReplicaSettings(
             node_id=node_id,
@@ -224,6 +232,7 @@ def _settings(
             http=f"{'http' if https is None else 'https'}://{http_address}",
             raft_bind=raft_bind,
             secret=secret,
+            second_secret=second,
             tls=tls,
             **tuning,
             memory_bytes_max=memory_bytes_max or memory_bytes_default(nodes=nodes_on_host()),

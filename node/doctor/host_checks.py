@@ -171,6 +171,9 @@ def _of_http(node: Node, known: dict[str, bool | None]) -> Iterator[Finding]:
 
 def _of_raft(node: Node, known: dict[str, bool | None]) -> Iterator[Finding]:
     members = node.view["members"]
+    if known.get("second_secret"):
+        advice = "Finish replacing the secret: see docs/operating/rotation.md."
+        yield Finding(Level.WARNING, "accepts a second secret", advice)
     if "secret" not in known or len(members) == 1:
         return
     advice = "Stop all nodes, and start them with the same --secret-file."

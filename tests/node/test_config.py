@@ -15,6 +15,7 @@ from quorate.node.config import (
     parse_members,
     parse_nodes,
     parse_tls,
+    read_second_secret,
     read_secret,
     refuse_open_bind,
 )
@@ -160,3 +161,15 @@ def test_tls_files_in_utf_16_are_refused_by_their_options(tmp_path: Path) -> Non
 
     with pytest.raises(ConfigurationError, match=r"--tls-cert, .* must be PEM files in UTF-8"):
         parse_tls(certificate, key, trusted)
+
+
+def test_the_second_secret_may_be_absent_but_not_short_or_alone(tmp_path):
+    file = tmp_path / "second"
+    assert read_second_secret(file, b"first") is None
+
+    file.write_text("")
+
+    with pytest.raises(ConfigurationError, match=r"--second-secret-file .* holds 0 bytes"):
+        read_second_secret(file, b"first")
+    with pytest.raises(ConfigurationError, match="needs --secret-file"):
+        read_second_secret(file, None)

@@ -70,6 +70,7 @@ class Runbook:
     def __init__(self, site, name):
         self._site = site
         self._scripts = pages.scripts(name)
+        self.blocks = pages.blocks(name)
         self.unused = set(self._scripts)
 
     def script(self, words):

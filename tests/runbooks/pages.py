@@ -30,12 +30,20 @@ def sections(page):
     }
 
 
+def blocks(runbook):
+    """All shell blocks of `PAGE#ANCHOR`, in their order."""
+    page, anchor = runbook.split("#")
+    found = FENCED.findall(sections(page)[anchor])
+    return [textwrap.dedent(block) for kind, block in found if kind == "sh"]
+
+
 def scripts(runbook):
     """The shell blocks and then the inline commands of `PAGE#ANCHOR` that change something."""
     page, anchor = runbook.split("#")
     text = sections(page)[anchor]
-    blocks = [textwrap.dedent(block) for kind, block in FENCED.findall(text) if kind == "sh"]
-    return [each for each in [*blocks, *spans(FENCED.sub("", text))] if _CHANGES.search(each)]
+    return [
+        each for each in [*blocks(runbook), *spans(FENCED.sub("", text))] if _CHANGES.search(each)
+    ]
 
 
 def runbooks():

@@ -38,6 +38,8 @@ class Host(Node):
         self.data = self.disk.path / "quorate"
         self.log = folder / f"{self.id}.log"
         self.program = QUORATE
+        self.etc = folder / f"{self.id}-etc"
+        self.settings = {}  # Further variables.
         self.node = None
 
     @property
@@ -52,6 +54,7 @@ class Host(Node):
             "QUORATE_CLUSTER": self.members(),
             "QUORATE_HTTP": self.http,
             "QUORATE_DATA": str(self.data),
+            **self.settings,
         }
         ignore = {"on_line": lambda *_: None, "on_exit": lambda *_: None}
         self.node = await Child.start(
@@ -142,7 +145,9 @@ class Site(Installation):
             "/var/lib/": f"{here.disk.path}/",
             "/tmp/": f"{self.folder}/",  # noqa: S108 - It is replaced, not used.
             "/opt/quorate/bin/": "",
-            "-o quorate -g quorate": f"-o {os.getuid()} -g {os.getgid()}",
+            "/etc/quorate/": f"{here.etc}/",
+            "-o quorate": f"-o {os.getuid()}",
+            "-g quorate": f"-g {os.getgid()}",
         }
         for number, host in self.hosts.items():
             names |= {f"10.0.0.{number}:5000": host.http, f"10.0.0.{number}:7600": host.raft}

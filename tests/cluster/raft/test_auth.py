@@ -33,6 +33,18 @@ async def test_members_that_know_the_secret_form_a_cluster(group: MakeGroup) -> 
     await leader.until(lambda: leader.engine.applied_index >= index)
 
 
+@pytest.mark.parametrize("step", range(3))
+@pytest.mark.parametrize("ids", [("node1", "node2"), ("node2", "node1")])
+async def test_members_one_step_apart_in_replacing_the_secret_connect(group, step, ids):
+    steps = [(b"old", None), (b"old", b"new"), (b"new", b"old"), (b"new", None)]
+    both = [Security(secret=first, second_secret=second) for first, second in steps[step:]]
+
+    members = await group(2, security=dict(zip(ids, both, strict=False)))
+
+    for member in members.members.values():
+        await member.until(lambda member=member: bool(member.driver.mesh.connections))
+
+
 @pytest.mark.parametrize("stranger", ["node1", "node2", "node3"])
 async def test_a_member_with_another_secret_is_not_spoken_to(
     group: MakeGroup, stranger: str, caplog: pytest.LogCaptureFixture

@@ -17,6 +17,7 @@ NONE = dict.fromkeys(("tokens", "https", "client_certificates", "secret", "raft_
             [("error", "--tokens-file"), ("warning", "--http-tls-cert"), ("warning", "--tls-cert")],
         ),
         ("https client_certificates raft_tls", []),
+        ("tokens https secret second_secret raft_tls", [("warning", "rotation.md")]),
         ("tokens https raft_tls", [("warning", "--secret-file")]),
     ],
 )

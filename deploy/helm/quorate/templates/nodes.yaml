@@ -58,6 +58,7 @@ spec:
               "QUORATE_RAFT_BIND" "0.0.0.0:7600"
               "QUORATE_HTTP" "0.0.0.0:5000"
               "QUORATE_DATA" "/data/node"
+              "QUORATE_SECOND_SECRET_FILE" "/secret/second"
               "QUORATE_SECRET_FILE" "/secret/cluster" }}
             {{- if .Values.nodes.diskBytesMax }}
             {{- $_ := set $settings "QUORATE_DISK_BYTES_MAX" .Values.nodes.diskBytesMax }}
