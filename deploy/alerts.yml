@@ -181,6 +181,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "--{{ $labels.option }} of {{ $labels.instance }} has {{ $value | humanizeDuration }} left"
+      - alert: QuorateTokenExpires
+        expr: min by (token) (quorate_token_remaining_seconds) < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The token {{ $labels.token }} has {{ $value | humanizeDuration }} left"
 
   - name: quorate-tasks
     rules:

@@ -33,7 +33,7 @@ LEAVE_SECONDS = 8.0  # How long calls in flight may still take when the node sto
 # calls are refused during this time.
 LINGER_SECONDS = 0.5
 CLOSE_SECONDS = 2.0  # How long the peer may take for the closing handshake.
-REVOKED = "the token was revoked or changed: connect again"
+REVOKED = "the token was revoked or changed, or has expired: connect again"
 
 _PEERS_DOING = (ConnectionError, TimeoutError)  # The peer disconnected or did not read.
 

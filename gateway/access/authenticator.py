@@ -5,6 +5,8 @@ The node that answers a request checks the token. A proxy forwards the token wit
 
 from __future__ import annotations
 
+import asyncio
+import logging
 from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from collections.abc import Mapping
 from pathlib import Path
@@ -18,13 +20,17 @@ from quorate.gateway.access.peers import SCHEME as PEER_SCHEME
 from quorate.gateway.access.peers import Peers
 from quorate.gateway.access.permits import Permit, TokenChanges
 from quorate.gateway.access.roles import Roles
-from quorate.gateway.access.tokens import KnownTokens
-from quorate.gateway.access.watched_files import WatchedFiles
+from quorate.gateway.access.tokens import KnownTokens, Token
+from quorate.gateway.access.watched_files import LOOK_SECONDS, WatchedFiles
 from quorate.gateway.schema.problems import Problem
+from quorate.gateway.wire import timestamps
+from quorate.gateway.wire.ids import wall_ms
 
 OPTION = "--tokens-file"
 _BEARER = "bearer"
 _REALM = 'Bearer realm="quorate"'
+
+_log = logging.getLogger(__name__)
 
 
 class Authenticator:
@@ -44,6 +50,7 @@ class Authenticator:
         self._is_exposed = is_exposed
         self._file = None if path is None else WatchedFiles(OPTION, (path,), lambda: _read(path))
         self._changes = TokenChanges()
+        self._expired: set[Token] = set()
         if self._file is not None:
             self._file.on_change(self._changes.tell)
 
@@ -62,15 +69,30 @@ class Authenticator:
             )
         return None
 
+    def expiries_ms(self) -> dict[str, int]:
+        """When the first token of each name expires, in Unix time."""
+        found: dict[str, int] = {}
+        for token in () if self._file is None else self._file.value.expiring:
+            assert token.expires_ms is not None
+            found[token.name] = min(token.expires_ms, found.get(token.name, token.expires_ms))
+        return found
+
     async def watch(self) -> None:
-        """Read the file again whenever it changes, until cancelled."""
-        if self._file is not None:
-            await self._file.watch()
+        """Refresh the tokens regularly, until cancelled."""
+        while self._file is not None:
+            await asyncio.sleep(LOOK_SECONDS)
+            self.refresh()
 
     def refresh(self) -> None:
-        """Read the file again now if it has changed."""
-        if self._file is not None:
-            self._file.refresh()
+        """Read the file again if it has changed, and end the requests of expired tokens."""
+        if self._file is None:
+            return
+        self._file.refresh()
+        now_ms, before = wall_ms(), self._expired
+        self._expired = {each for each in self._file.value.expiring if each.has_expired(now_ms)}
+        if names := sorted(token.name for token in self._expired - before):
+            _log.warning("these tokens have expired: %s", ", ".join(names))
+            self._changes.tell()
 
     def admit(self, request: web.Request, roles: Roles) -> Permit | None:
         """The permit of *request*, which must have one of *roles*; None if no token is needed.
@@ -97,6 +119,9 @@ class Authenticator:
     def _find(self, written: str) -> Caller | None:
         assert self._file is not None, "without a file there are no tokens"
         token = self._file.value.find(written)
+        if token is not None and token.has_expired(wall_ms()):
+            when = timestamps.written(token.expires_ms)
+            raise _invalid(f"the token {token.name} expired at {when}")
         return None if token is None else caller_of(token)
 
 
@@ -105,11 +130,14 @@ def _unauthorized(headers: Mapping[str, str]) -> Problem:
     if "Authorization" not in headers:
         detail = "a token is needed: send it as `Authorization: Bearer TOKEN`, or set QUORATE_TOKEN"
         return Problem("unauthorized", detail, headers={"WWW-Authenticate": _REALM})
-    return Problem(
-        "unauthorized",
-        "the token is not valid: it is mistyped, was revoked, or belongs to another cluster",
-        headers={"WWW-Authenticate": f'{_REALM}, error="invalid_token"'},
+    return _invalid(
+        "the token is not valid: it is mistyped, was revoked, or belongs to another cluster"
     )
+
+
+def _invalid(detail: str) -> Problem:
+    headers = {"WWW-Authenticate": f'{_REALM}, error="invalid_token"'}
+    return Problem("unauthorized", detail, headers=headers)
 
 
 def _read(path: Path) -> KnownTokens:

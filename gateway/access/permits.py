@@ -17,7 +17,7 @@ from quorate.gateway.schema.problems import Problem
 
 
 class TokenChanges:
-    """Counts the changes of the tokens file, and reports each to the requests that wait."""
+    """Counts the changes and expiries of tokens, and reports each to the requests that wait."""
 
     def __init__(self) -> None:
         self.count = 0

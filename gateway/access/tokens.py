@@ -19,6 +19,7 @@ from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.access.roles import Role, with_included
 from quorate.gateway.validation import field_types
 from quorate.gateway.validation.field_types import Invalid
+from quorate.gateway.wire import timestamps
 from quorate.gateway.wire.ids import random_bits
 
 T = TypeVar("T")
@@ -29,7 +30,7 @@ _PREFIX = "quorate_"  # Lets people and secret scanners recognize a token.
 _RANDOM_BYTES = 32
 _DIGEST = re.compile(r"[0-9a-f]{64}")
 _PATTERN = re.compile(r"[A-Za-z0-9*][A-Za-z0-9._:*-]{0,127}")
-_FIELDS = ("name", "sha256", "roles", "queues")
+_FIELDS = ("name", "sha256", "roles", "queues", "expires")
 _check_name = field_types.name()
 
 
@@ -41,6 +42,11 @@ class Token(NamedTuple):
     roles: tuple[Role, ...]
     # Patterns of the allowed queues, in which `*` stands for any text. None allows all queues.
     queues: tuple[str, ...] | None = None
+    expires_ms: int | None = None  # In Unix time.
+
+    def has_expired(self, now_ms: int) -> bool:
+        """Whether the token is no longer valid at this time."""
+        return self.expires_ms is not None and self.expires_ms <= now_ms
 
 
 def new_token() -> str:
@@ -67,6 +73,7 @@ class KnownTokens:
     def __init__(self, tokens: Iterable[Token] = ()) -> None:
         self._key = _random_bytes()
         self._by_mark = {self._mark(token.digest): token for token in tokens}
+        self.expiring = [each for each in self._by_mark.values() if each.expires_ms is not None]
 
     def find(self, sent: str) -> Token | None:
         """The token that was *sent*; None if it is not known."""
@@ -82,6 +89,8 @@ def described(token: Token) -> str:
     lines.append(f"roles = {_listed(token.roles)}")
     if token.queues is not None:
         lines.append(f"queues = {_listed(token.queues)}")
+    if token.expires_ms is not None:
+        lines.append(f"expires = {timestamps.written(token.expires_ms)}")
     return "\n".join(lines)
 
 
@@ -111,13 +120,19 @@ def read(text: str) -> tuple[Token, ...]:
     return tokens
 
 
-def token_of(name: str, digest: bytes, roles: Sequence[str], queues: Sequence[str]) -> Token:
+def token_of(
+    name: str,
+    digest: bytes,
+    roles: Sequence[str],
+    queues: Sequence[str],
+    expires: str | None = None,
+) -> Token:
     """A token from values that a user typed. Without *queues*, it is valid for all queues.
 
     Raises:
         ConfigurationError: a value is invalid.
     """
-    given = {"name": name, "sha256": digest.hex(), "roles": [*roles]}
+    given = {"name": name, "sha256": digest.hex(), "roles": [*roles], "expires": expires}
     return _valid(given | ({"queues": [*queues]} if queues else {}))
 
 
@@ -150,7 +165,20 @@ def _valid(given: Mapping[str, Any]) -> Token:
         queues = _texts(name, "queues", queues)
         if Role.ADMIN in roles:
             raise ConfigurationError(f"queues of {name}: not allowed with the role admin")
-    return Token(name, bytes.fromhex(digest), roles, queues)
+    return Token(name, bytes.fromhex(digest), roles, queues, _expiry_ms(name, given.get("expires")))
+
+
+def _expiry_ms(name: str, given: object) -> int | None:
+    if given is None:
+        return None
+    written = str(given)  # A string, or a date of TOML.
+    for parse in (timestamps.parse_day, timestamps.parse):
+        if (found := parse(written.replace(" ", "T", 1))) is not None:
+            return found
+    raise ConfigurationError(
+        f"expires of {name}: must be a day such as 2030-01-31, or a time with its zone such as"
+        f" 2030-01-31T09:30:00Z, not {written!r:.40}"
+    )
 
 
 def _roles(name: str, given: object) -> tuple[Role, ...]:

@@ -77,7 +77,9 @@ def why_untrusted(error: aiohttp.ClientConnectorCertificateError) -> str:
 def _why_refused(error: aiohttp.ClientResponseError) -> str:
     if error.status == _UNAUTHORIZED:
         if error.request_info.headers.get("Authorization", "").startswith("Bearer "):
-            return "it refused the token, which is mistyped, was revoked, or is for another cluster"
+            return (
+                "it refused the token, which is mistyped, expired, revoked, or for another cluster"
+            )
         return f"it needs a valid token: set {TOKEN}, or pass the token to the client"
     if not isinstance(error, aiohttp.WSServerHandshakeError):
         return f"it answered with HTTP {error.status}"

@@ -7,7 +7,7 @@ import { command, empty, p } from "./parts.js";
 export const login = () =>
 	empty(
 		"Log in",
-		token() && p("This token is not valid: it is mistyped, or was revoked."),
+		token() && p("This token is not valid: it is mistyped, has expired, or was revoked."),
 		h(
 			"form.login",
 			{

@@ -41,6 +41,7 @@ async def scrape(request: web.Request, service: Service) -> web.StreamResponse:
         *_node_metrics(service),
         _upkeep_metric(service),
         *_installation_metrics(service.installation),
+        _token_metric(service),
         *(await _state_metrics(service) if has_state else ()),
         *_gateway_metrics(service),
     ]
@@ -197,6 +198,14 @@ def _installation_metrics(installation: Installation) -> Iterator[Metric]:
         "option",
         {name: (ms - wall_ms()) / 1000 for name, ms in installation.expiries_ms().items()},
     )
+
+
+def _token_metric(service: Service) -> Metric:
+    left = {
+        name: (ms - wall_ms()) / 1000 for name, ms in service.authenticator.expiries_ms().items()
+    }
+    description = "Time until the first token of this name expires."
+    return gauges("token_remaining_seconds", description, "token", left)
 
 
 def _member_metrics(status: ClusterStatus) -> Iterator[Metric]:

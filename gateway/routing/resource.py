@@ -18,7 +18,7 @@ from typing import Any, NamedTuple, TypeVar, get_args, get_origin, get_type_hint
 from aiohttp import web
 from prometheus_client.core import Metric
 
-from quorate.gateway.access.permits import check_all_queues
+from quorate.gateway.access.permits import check_all_queues, renewed_caller
 from quorate.gateway.access.redaction import check_parameters, hides_content, redactor
 from quorate.gateway.access.roles import Role, Roles
 from quorate.gateway.routing.calls import BodyParser, Call, Handler, HttpCall
@@ -220,10 +220,12 @@ class Route:
         redact = redactor(self.response)
 
         def is_hidden(call: Call) -> bool:
-            hides = hides_content()
-            if hides:
+            if (caller := renewed_caller()) is None:
+                return False
+            caller.check_roles(self.roles)  # A connection outlives a changed token for a moment.
+            if not caller.sees_content:
                 check_parameters(self.query.shape, call.query)
-            return hides
+            return not caller.sees_content
 
         async def answer(call: Call) -> Reply[Any]:
             was_hidden = is_hidden(call)

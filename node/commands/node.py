@@ -203,7 +203,6 @@ def _settings(
     http: str,
     data: Path,
     raft_bind: str | None,
-    secret_file: Path | None,
     tls_cert: str | None,
     tls_key: str | None,
     tls_ca: str | None,
@@ -218,7 +217,7 @@ def _settings(
     tuning = {name: others.pop(name) for name in _REPLICA_OPTIONS}
     raft_addresses = _members_with(node_id, members)
     http_address = parse_address(http)
-    secret = read_secret(secret_file)
+    secret = read_secret(others.pop("secret_file"))
     second = read_second_secret(others.pop("second_secret_file"), secret)
     bind = parse_address(raft_bind or raft_addresses[node_id])
     tls = parse_tls(tls_cert, tls_key, tls_ca)

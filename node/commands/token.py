@@ -8,6 +8,7 @@ import click
 
 from quorate.gateway.access.roles import Role, with_included
 from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
+from quorate.gateway.wire.ids import wall_ms
 from quorate.node.terminal import echo
 
 
@@ -34,7 +35,13 @@ def token() -> None:
     help="A queue for which the token is valid, such as 'billing.*'; may be given several times;"
     " default: all queues.",
 )
-def new(*, name: str, roles: tuple[str, ...], queues: tuple[str, ...]) -> int:
+@click.option(
+    "--expires",
+    metavar="DATE",
+    help="When the token stops working: a day such as 2030-01-31 (at 00:00 UTC), or a time such as"
+    " 2030-01-31T09:30:00Z; default: never.",
+)
+def new(*, name: str, roles: tuple[str, ...], queues: tuple[str, ...], expires: str | None) -> int:
     """Print a new token, and the lines to add to the nodes' tokens file.
 
     The token is printed only once. Give it to the program that needs it, as QUORATE_TOKEN. NAME
@@ -44,7 +51,10 @@ def new(*, name: str, roles: tuple[str, ...], queues: tuple[str, ...]) -> int:
     --role submit >> tokens.toml
     """
     secret = new_token()
-    lines = described(token_of(name, digest_of(secret), roles, queues))
+    entry = token_of(name, digest_of(secret), roles, queues, expires)
+    if entry.has_expired(wall_ms()):
+        raise click.BadParameter(f"{expires} is in the past", param_hint="--expires")
+    lines = described(entry)
     echo(f"The token of {name}, which is shown only once:\n\n{secret}\n", err=True)
     if Role.WORK in roles and Role.SUBMIT not in with_included(map(Role, roles)):
         echo("If your handlers submit tasks, the token needs --role submit too.\n", err=True)

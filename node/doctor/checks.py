@@ -17,6 +17,7 @@ _CHECKS = (
     ("disks", host_checks.disks, "syncs are quick, and no file is damaged"),
     ("backups", host_checks.backups, "no regular backup is overdue"),
     ("certificates", host_checks.certificates, "none expires within two weeks"),
+    ("tokens", host_checks.tokens, "none expires within two weeks"),
     ("protection", host_checks.protection, "nothing is missing"),
 )
 

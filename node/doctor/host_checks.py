@@ -1,4 +1,4 @@
-"""The checks of each node's installation: disk, backups, certificates and protection.
+"""The checks of each node's installation: disk, backups, certificates, tokens and protection.
 
 They do no I/O. A field that older releases lack is read with `get`.
 """
@@ -18,7 +18,7 @@ SMALL_NODE_SHARE = 0.95  # Of the cluster's quota.
 FULL_SHARE = 0.8  # Of what unfinished tasks may use.
 SLOW_SYNC_SECONDS = 0.1  # For the 99th percentile.
 BACKUP_INTERVALS = 2
-CERTIFICATE_SECONDS = 14 * 86_400
+EXPIRY_SECONDS = 14 * 86_400
 
 
 def _untold(what: str, node: Node) -> Finding:
@@ -140,8 +140,20 @@ def _expiry(what: str, expiry_ms: int, survey: Survey, advice: str) -> Iterator[
     left = (expiry_ms - survey.now_ms) / 1000
     if left <= 0:
         yield Finding(Level.ERROR, f"{what} expired {duration(-left)} ago", advice)
-    elif left < CERTIFICATE_SECONDS:
+    elif left < EXPIRY_SECONDS:
         yield Finding(Level.WARNING, f"{what} expires in {duration(left)}", advice)
+
+
+def tokens(survey: Survey) -> Iterator[Finding]:
+    """No token expires within two weeks. An expired one may be meant to, so it is no error."""
+    if not any(node.samples for node in survey.answering):
+        yield Finding(Level.UNKNOWN, "no node has shown its metrics, which have the tokens' dates")
+    advice = "Replace it if it is still needed, and delete it from the tokens file."
+    for node in survey.answering:
+        for name, labels, left, *_ in node.samples:
+            if name == "quorate_token_remaining_seconds" and left < EXPIRY_SECONDS:
+                said = f"a token expires in {duration(left)}" if left > 0 else "a token has expired"
+                yield Finding(Level.WARNING, said, advice, (node.id,), labels["token"])
 
 
 def protection(survey: Survey) -> Iterator[Finding]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import datetime as dt
 import re
 import shutil
 import time
@@ -23,6 +24,8 @@ from quorate.cluster.replication.upgrade import Upgrade
 from quorate.cluster.state_machine.commands import Tick
 from quorate.cluster.state_machine.records.archive import ArchiveSettings
 from quorate.cluster.state_machine.tasks.queries import GetCounts
+from quorate.gateway.access.authenticator import Authenticator
+from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
 from quorate.node.backups import BackupSettings
 from quorate.node.doctor.checks import examine
 from quorate.node.doctor.findings import Level
@@ -321,6 +324,25 @@ async def the_backup_directory_cannot_be_made(nodes):
 @case("CertificateExpires", doctor="certificates")
 async def a_certificate_has_three_days_left(nodes):
     await nodes.restart("node1", tls=certificate(nodes.data, "node1", days=3))
+
+
+async def use_a_token(nodes, *, days):
+    token, path = new_token(), nodes.data / "tokens.toml"
+    expires = (dt.datetime.now(dt.UTC) + dt.timedelta(days=days)).isoformat()
+    path.write_text(described(token_of("prometheus", digest_of(token), ["monitor"], (), expires)))
+    nodes.http.headers["Authorization"] = f"Bearer {token}"
+    nodes.patch.setenv("QUORATE_TOKEN", token)
+    await nodes.restart("node1", tokens=Authenticator(path))
+
+
+@case("TokenExpires", doctor="tokens")
+async def a_token_has_three_days_left(nodes):
+    await use_a_token(nodes, days=3)
+
+
+@case("TokenExpires", count=0)
+async def a_token_has_a_month_left(nodes):
+    await use_a_token(nodes, days=30)
 
 
 @case("CertificateExpires", count=0)

@@ -118,6 +118,6 @@ async def test_a_certificate_of_another_authority_is_refused(
     }
     members = await group(2, security=security)
 
-    await members.members["node1"].until(lambda: "CERTIFICATE_VERIFY_FAILED" in caplog.text)
+    await members.members["node1"].until(lambda: "is not trusted by --tls-ca" in caplog.text)
 
     assert not members.members["node1"].driver.mesh.connections

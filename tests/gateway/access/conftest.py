@@ -29,10 +29,12 @@ class Guarded(NamedTuple):
     authenticator: Authenticator
     path: Path
 
-    def issue(self, name: str, roles: Sequence[str], queues: Sequence[str] = ()) -> str:
+    def issue(
+        self, name: str, roles: Sequence[str], queues: Sequence[str] = (), expires=None
+    ) -> str:
         """Add a token to the file, and return it."""
         token = new_token()
-        lines = described(token_of(name, digest_of(token), roles, queues))
+        lines = described(token_of(name, digest_of(token), roles, queues, expires))
         self.path.write_text(f"{self.path.read_text()}{lines}\n\n")
         self.authenticator.refresh()
         return token

@@ -50,6 +50,8 @@ async def test_a_node_that_halts_ends_all_waits_and_answers_nothing_from_its_sta
     paths = [r.path for r in ROUTES if r.method == "GET" and "{" not in r.path]
     statuses = {path: (await web.get(path, headers=owner)).status for path in [*paths, "/events"]}
     assert {path for path, status in statuses.items() if status == 200} == WITHOUT_STATE
+    for path in paths:
+        assert "payroll" not in await (await web.get(path, headers=bearer(monitor))).text(), path
     assert 500 not in statuses.values()
     assert "payroll" not in await (await web.get("/readyz")).text()
     for path in ("/cluster", "/cluster/nodes"):

@@ -194,3 +194,26 @@ async def test_new_fields_show_no_text_until_they_are_listed():
 async def test_a_second_role_cannot_undo_it_unnoticed(guarded, other):
     with pytest.raises(ConfigurationError, match=f"monitor cannot be combined with {other}"):
         guarded.issue("both", ["monitor", other])
+
+
+@pytest.mark.integration
+async def test_commands_show_names_or_name_the_role_they_need(
+    guarded, marked, tokens, command_line
+):
+    async def run(command):
+        words = (*command.format(**marked.tasks).split(), "--url", guarded.url)
+        done = await asyncio.to_thread(command_line.run, *words, QUORATE_TOKEN=tokens["monitor"])
+        assert places_in(done.stdout + done.stderr) <= NAMES
+        return done
+
+    views = ("{failed}", "{failed} --events", "{blocked} --steps", "{dependent} --tree")
+    lists = ("tasks", "failures", "queues", "schedules", "limits", "workers", "dlq", "cluster")
+    for command in (*lists, *(f"task {view}" for view in views)):
+        assert (await run(command)).returncode == 0, command
+    for command in (
+        "tasks --text a",
+        "task {completed} --result",
+        "output {processing}",
+        "check quorate.node.worker.builtin_tasks",
+    ):
+        assert "the role read" in (await run(command)).stderr, command

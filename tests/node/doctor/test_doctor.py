@@ -47,9 +47,9 @@ def said(findings):
     return [(each["level"], *each["nodes"], each["message"]) for each in findings]
 
 
-def with_token(folder, name="doctor"):
+def with_token(folder, name="doctor", role="admin"):
     token, path = new_token(), folder / "tokens.toml"
-    path.write_text(described(token_of(name, digest_of(token), ["admin"], ())))
+    path.write_text(described(token_of(name, digest_of(token), [role], ())))
     return token, path
 
 
@@ -59,7 +59,7 @@ def https_of(files):
 
 @pytest.mark.slow
 async def test_a_protected_cluster_with_backups_has_no_findings(doctor, tmp_path):
-    token, tokens = with_token(tmp_path)
+    token, tokens = with_token(tmp_path, role="monitor")
     https, authority = certificate(tmp_path, HOST, days=90), trustme.CA()
     authority.cert_pem.write_to_path(tmp_path / "ca.pem")
     async with ServedNodes(tmp_path, 3, secret=SECRET, disk_bytes_max=64 << 20) as nodes:
@@ -82,7 +82,7 @@ async def test_a_protected_cluster_with_backups_has_no_findings(doctor, tmp_path
         status, found = await doctor(first, QUORATE_TOKEN=token, QUORATE_CA_FILE=https.authority)
         refused, why = await doctor(first, QUORATE_CA_FILE=https.authority)
 
-    assert (status, len(found)) == (0, 10)
+    assert (status, len(found)) == (0, 11)
     assert [each for findings in found.values() for each in findings if each["level"] != "ok"] == []
     assert (refused, list(why)) == (1, ["nodes"])
     assert "QUORATE_TOKEN" in why["nodes"][0]["detail"]
