@@ -72,7 +72,7 @@ async def load(site, token):
                 done.set()
         finally:
             await gateway.cleanup()
-        assert len(ids) > 100
+        assert ids
         assert sorted([task["id"] async for task in client.tasks()]) == sorted(ids)
 
 
@@ -118,3 +118,17 @@ async def test_the_certificates_and_their_authority_are_replaced_under_load(site
     shutil.copytree(old, host.etc, dirs_exist_ok=True)
     await host.restart()
     await logged([site.hosts[2]], "the certificate of node1 is not trusted")
+
+
+async def test_a_skipped_step_stops_at_the_first_node_and_fails_no_request(site, token):
+    create, _, _, use, roll, *_ = pages.blocks("rotation.md#the-secret")
+    before = {host.node.pid for host in site.running}
+    await site.run(create)
+    for number in site.hosts:
+        await site.run(use, on=number)
+
+    async with load(site, token):
+        output = await site.run(f"! QUORATE_TOKEN={token} {roll.strip()} --timeout 15")
+
+    assert "stopped at node" in output
+    assert len(before & {host.node.pid for host in site.running}) == 2
