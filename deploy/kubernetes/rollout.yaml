@@ -67,7 +67,7 @@ spec:
       annotations:
         # Each change of the nodes starts a new pod here, which is ready when they are up to date.
         # So `kubectl rollout status` and `helm upgrade --wait` wait for the nodes.
-        checksum/nodes: b1250a4e15c41a13c281f288e983c6c2f34ce1b2c966a75b9989e283209028de
+        checksum/nodes: 55a3ffd8e4c1872ba2c6d289a4f5224a7b9e6b8bf173d241d95761b4fd36d4a8
     spec:
       serviceAccountName: quorate-rollout
       # Otherwise Kubernetes sets variables such as QUORATE_PORT, which Quorate reads as settings.
