@@ -73,6 +73,10 @@ def plan_operation(state: State, query: PlanOperation) -> Command[Noted] | None:
         repairs_too = operation.filter is not None and operation.filter.is_damaged
         if command is None and repairs_too and state.maintenance.mode is None:
             command = repairs.plan_repairs(state, repairs.PlanRepairs(query.lost, query.is_paused))
+        if operation.kind is OperationKind.ERASE:  # A lost page of the index would hide tasks.
+            command = repairs.plan_repairs(state, repairs.PlanRepairs(query.lost, query.is_paused))
+            if command is not None and state.maintenance.mode is not None:
+                return None
     return command or archived_tasks.plan_action(state, archived_tasks.PlanAction(query.lost))
 
 

@@ -79,3 +79,10 @@ def test_only_high_seeds_draw_large_bodies_by_themselves():
 
     assert len(drawn) >= 10
     assert min(drawn) >= ALL_FEATURES_FROM
+
+
+@pytest.mark.slow
+def test_erased_tenants_leave_the_state_and_the_disks():
+    report = simulate(draw(6, profile="erased"))
+
+    assert (report.verdict, report.violations) == ("held", ())

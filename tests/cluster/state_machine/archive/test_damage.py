@@ -4,6 +4,9 @@ import pytest
 
 from quorate.cluster.state_machine import packing
 from quorate.cluster.state_machine.archiving import removals
+from quorate.cluster.state_machine.commands import Tick
+from quorate.cluster.state_machine.erasing.erasures import EraseTenant
+from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance, EndMaintenance
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import Idempotency
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, CancelOperation
@@ -19,12 +22,12 @@ DAMAGED = TaskFilter(is_damaged=True)
 IDS = [f"t{number}" for number in range(8)]
 
 
-def dead_letters(ids=IDS, *, rules=5, **settings):
+def dead_letters(ids=IDS, *, rules=5, tenant=None, **settings):
     """Blocks of two dead letters. The types are a and a, then a and b, and so on."""
     driver = Archiving(TINY._replace(**settings), rules=rules)
     driver.worker(slots=100)
     for number, id_ in enumerate(ids):
-        options = {"idempotency": Idempotency(id_, b""), "meta": (("n", id_),)}
+        options = {"idempotency": Idempotency(id_, b""), "meta": (("n", id_),), "tenant": tenant}
         driver.submit(id_, type="aaab"[number % 4], payload=b"%600d" % number, **options)
         driver.fail(id_, retry=False)
     driver.after(2_000)
@@ -162,3 +165,15 @@ def test_a_page_waits_for_its_lost_block_and_a_late_command_changes_nothing():
     assert (page in pages_of(driver), left(driver)) == (False, IDS[:2] + IDS[4:])
     driver.do(ActOnTasks("all", OperationKind.DELETE, TaskFilter()))
     assert not driver.do(rebuilding).is_news
+
+
+@pytest.mark.parametrize("first", [Tick(), BeginMaintenance()])
+def test_a_lost_page_hides_no_task_from_an_erasure(first):
+    driver, _ = dead_letters(tenant="acme", buckets=1, page_postings=4)
+    lose(driver, *[page.body for page in driver.archive.sections[DEAD].terms.buckets[0].pages])
+
+    driver.entry(first, EraseTenant("o", "acme"))
+    driver.settle()
+    driver.do(EndMaintenance())
+
+    assert left(driver) == []

@@ -182,3 +182,17 @@ def test_a_purge_counts_the_waiting_workflows_that_it_leaves(driver):
     driver.do(PurgeQueue("o", "default"))
 
     assert outcome(driver) == (1, 1)
+
+
+@sources_only
+def test_a_deletion_erases_the_right_event_after_older_ones_were_dropped(driver, monkeypatch):
+    monkeypatch.setattr(event_history, "EVENTS_MAX", 3)
+    driver.limit("api")
+    driver.start("a")
+    driver.add("a", *map(saved, "xyz"))
+    driver.limit("db")
+    driver.fail("a", error=ADDRESS)
+
+    driver.do(DeleteTask("a"))
+
+    assert [each.error for each in driver.machine.state.ring] == ["limit db", "(erased)", None]
