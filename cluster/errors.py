@@ -22,6 +22,7 @@ QuorateError
 ├── EntryRaised             a log entry raised an exception when a command replayed it
 ├── UnsupportedVersion      a log, snapshot or peer is newer than this program
 ├── ResourceFailed          a `@resource` could not be opened, or failed while it was open
+├── EncryptionError         a key is missing or wrong, or an encrypted value was changed
 └── ConfigurationError      an option is invalid or missing
 """
 
@@ -140,6 +141,10 @@ class UnsupportedVersion(QuorateError):
 
 class ResourceFailed(QuorateError):
     """A `@resource` could not be opened, or failed while it was open. The message names it."""
+
+
+class EncryptionError(QuorateError):
+    """A key is missing or wrong, or an encrypted value was changed."""
 
 
 class ConfigurationError(QuorateError, ValueError):

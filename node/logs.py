@@ -125,6 +125,11 @@ def formatter_for(process_name: str) -> logging.Formatter:
     return TerminalFormatter() if is_on_terminal() else LineFormatter(process_name)
 
 
+def extra_fields(record: logging.LogRecord) -> list[tuple[str, object]]:
+    """The names and values that `extra=` has given to *record*."""
+    return [(key, value) for key, value in vars(record).items() if key not in _STANDARD]
+
+
 def extra_text(record: logging.LogRecord) -> str:
     """The fields of `extra=` that are not None, such as ` request_id=R9 city="New York"`."""
     text = ""
@@ -233,7 +238,7 @@ def _ids_of(record: logging.LogRecord) -> dict[str, object]:
 
 
 def _extra_of(record: logging.LogRecord) -> dict[str, object]:
-    named = ((str(key), value) for key, value in vars(record).items() if key not in _STANDARD)
+    named = ((str(key), value) for key, value in extra_fields(record))
     return {name: _for_json(value) for name, value in named if not name.startswith("_")}
 
 

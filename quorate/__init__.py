@@ -21,6 +21,7 @@ Where to read on, for example with help(quorate.task):
     task, schedule, Limit, Queue      declare handlers, and when they may run
     Context, Step, Signal             progress, cancellation and workflows, inside a handler
     resource, middleware              what handlers share, and code that runs around them
+    Encrypted, scrubber               keep secrets out of the cluster, its errors and logs
     configure                         the cluster that `submit` uses; by default QUORATE_URL
     Client, BlockingClient, Handle    submit, find, cancel and retry tasks
     types                             what they return, for type checkers
@@ -35,6 +36,7 @@ from quorate.cluster import compiled as _compiled
 
 if _typing.TYPE_CHECKING:
     from quorate import types as types
+    from quorate.cluster.errors import EncryptionError as EncryptionError
     from quorate.cluster.errors import NoQuorum as NoQuorum
     from quorate.cluster.errors import NotCommitted as NotCommitted
     from quorate.cluster.errors import OutcomeUnknown as OutcomeUnknown
@@ -69,9 +71,12 @@ if _typing.TYPE_CHECKING:
     from quorate.gateway.client.store import Entry as Entry
     from quorate.gateway.client.store import Written as Written
     from quorate.gateway.client.submissions import Submission as Submission
+    from quorate.gateway.conversion.encryption.annotation import Encrypted as Encrypted
+    from quorate.gateway.conversion.encryption.envelopes import decrypt as decrypt
     from quorate.node.worker.context import Context as Context
     from quorate.node.worker.context import GiveUp as GiveUp
     from quorate.node.worker.middleware import middleware as middleware
+    from quorate.node.worker.middleware import scrubber as scrubber
     from quorate.node.worker.resources import Resource as Resource
     from quorate.node.worker.resources import resource as resource
     from quorate.node.worker.retry import Retry as Retry

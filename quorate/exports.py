@@ -14,7 +14,7 @@ from typing import Any
 _TABLE = {
     "cluster.errors": (
         "NoQuorum", "NotCommitted", "OutcomeUnknown", "Overloaded", "QuorateError",
-        "ResourceFailed",
+        "ResourceFailed", "EncryptionError",
     ),
     "gateway.client.blocking": ("BlockingClient", "BlockingHandle"),
     "gateway.client.client": ("Client",),
@@ -29,8 +29,10 @@ _TABLE = {
     "gateway.client.signals": ("Signal",),
     "gateway.client.store": ("BlockingBucket", "Bucket", "Entry", "Written"),
     "gateway.client.submissions": ("Submission",),
+    "gateway.conversion.encryption.annotation": ("Encrypted",),
+    "gateway.conversion.encryption.envelopes": ("decrypt",),
     "node.worker.context": ("Context", "GiveUp"),
-    "node.worker.middleware": ("middleware",),
+    "node.worker.middleware": ("middleware", "scrubber"),
     "node.worker.resources": ("Resource", "resource"),
     "node.worker.retry": ("Retry",),
     "node.worker.schedules": ("schedule",),
@@ -45,6 +47,7 @@ HOMES = {name: home for home, names in _TABLE.items() for name in names}
 # With these, `import *` would replace what a program has imported before, such as `queue.Queue`.
 _COMMON = {
     "BlockingBucket", "Bucket", "Entry", "Queue", "Signal", "Written", "middleware", "resource",
+    "Encrypted", "EncryptionError", "decrypt", "scrubber",
 }  # fmt: skip
 
 

@@ -79,6 +79,7 @@ SEAMS = {
     "docker": {"chaos/targets/engine.py"},
     "boto3": {"node/backup_storage/s3.py"},
     "botocore": {"node/backup_storage/s3.py"},
+    "cryptography": {"gateway/conversion/encryption/keys.py"},
     "pyrage": {"node/backup_storage/age.py"},
     "pydantic": {"gateway/conversion/pydantic_types.py"},
     "opentelemetry": {

@@ -45,7 +45,8 @@ def test_type_checkers_see_the_names_of_the_table():
 def test_completion_offers_the_names_of_the_table_and_each_exists():
     offered = {getattr(quorate, name).__name__ for name in public(quorate)}
 
-    assert offered == {*exports.HOMES, "quorate.types"}
+    # `Encrypted` is an alias of `Annotated`.
+    assert offered == {*exports.HOMES, "quorate.types", "Annotated"} - {"Encrypted"}
 
 
 @pytest.mark.parametrize("package", [quorate, gateway, node])

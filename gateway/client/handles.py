@@ -95,6 +95,7 @@ class Handle(Generic[R]):
 
         Raises:
             TaskFailed, TaskCancelled, TaskExpired: the task ended without a result.
+            EncryptionError: the result is encrypted, and cannot be decrypted.
             TimeoutError: the task has not ended yet, or no node could be reached.
             TaskUnknown: there is no task with this id, or it is no longer kept.
         """
@@ -113,7 +114,7 @@ class Handle(Generic[R]):
             return self._returns.read(result)
         except Misfit as error:
             log.warning("the result of task %s was not converted: it %s", self.id, error)
-            return result
+            return self._returns.decrypted(result)
 
     async def ended(self, *, timeout: Duration | None = None) -> types.Task:  # noqa: ASYNC109 - As in `result`.
         """Wait until the task has ended, successfully or not, and return it.

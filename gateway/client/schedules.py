@@ -11,6 +11,7 @@ from quorate.gateway.client.calls import Calls
 from quorate.gateway.client.failover import Object
 from quorate.gateway.client.portal import Portal
 from quorate.gateway.client.submissions import Submission, requested
+from quorate.gateway.conversion.encryption.envelopes import deterministic
 from quorate.gateway.wire.ids import new_id
 from quorate.gateway.wire.timestamps import Duration, PointInTime, of_caller
 
@@ -144,6 +145,7 @@ def _task(submission: Submission[Any]) -> dict[str, Any]:
     An id that the caller set explicitly stays in the body, so that the node reports it as an error.
     """
     body = submission.body()
+    body["data"] = deterministic(body["data"])  # Otherwise each `quorate apply` would change it.
     if "id" not in submission.options:
         del body["id"]
     return body

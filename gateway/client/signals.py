@@ -60,7 +60,7 @@ class _TypedSignal(GenericAlias):
 
 def hint_of(signal: Signal[Any]) -> Any:
     """Return the declared type of the signal's data."""
-    return signal._annotation.hint
+    return signal._annotation.declared
 
 
 def as_sent(signal: Signal[Any] | str, data: Any) -> tuple[str, Any]:

@@ -22,6 +22,7 @@ import msgpack
 from quorate.gateway.client.declarations import LimitUnits, Queue, name_of, units_by_name
 from quorate.gateway.client.mistakes import suggestion, warn
 from quorate.gateway.conversion.annotations import Annotation, shown
+from quorate.gateway.conversion.encryption.envelopes import deterministic, is_marked
 from quorate.gateway.conversion.values import from_text, simplified, to_text
 from quorate.gateway.wire.ids import new_id
 from quorate.gateway.wire.timestamps import Duration, PointInTime, in_seconds, of_caller
@@ -221,9 +222,18 @@ class Submission(Generic[R_co]):
             body |= requested(self.options)
             if "run_at" in body:
                 body["run_at"] = of_caller(body["run_at"])
+            if self.argument == ALL_ARGUMENTS and is_marked(self.data):
+                body["data"] = comparable(self.data, self.options)
         if self.argument is not None:
             body["argument"] = self.argument
         return body
+
+
+def comparable(data: Any, options: Mapping[str, Any]) -> Any:
+    """Encrypt *data* deterministically if the *options* make the cluster compare it."""
+    if options.get("unique") is not None and options.get("unique_key") is None:
+        return deterministic(data, sorts=True)
+    return deterministic(data) if options.get("id") or options.get("idempotency_key") else data
 
 
 class Submittable(Protocol[P, R_co]):

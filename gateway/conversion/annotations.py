@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import logging
+import re
 import sys
 from collections.abc import Callable, Iterable, Mapping
 from functools import cached_property
@@ -12,8 +13,16 @@ from typing import TYPE_CHECKING, Annotated, Any, Union, get_args, get_origin
 
 import msgpack
 
-from quorate.gateway.conversion.hints import evaluated
-from quorate.gateway.conversion.values import Ambiguous
+from quorate.gateway.conversion.encryption.envelopes import decrypt, encrypt, is_envelope
+from quorate.gateway.conversion.encryption.places import (
+    Places,
+    has_encrypted,
+    named_in,
+    without_mark,
+)
+from quorate.gateway.conversion.hints import evaluated, module_of
+from quorate.gateway.conversion.scrubbing import remember
+from quorate.gateway.conversion.values import Ambiguous, plain, will_encrypt
 
 if TYPE_CHECKING:
     from quorate.gateway.conversion.shapes.base import Changed, Shape
@@ -24,6 +33,8 @@ VALUE_CHARACTERS_MAX = 100  # Longer values are shortened in error messages.
 _OPEN = (Any, object, inspect.Parameter.empty, dict, dict[str, Any], Mapping[str, Any])
 _SCALARS = (bool, int, float, str)
 _JSON = (*_OPEN, *_SCALARS, NoneType, list)
+# Pydantic's reasons that quote nothing. Others may, and so may the path to a value.
+_SAFE_REASON = re.compile(r"(\w+: Field required|Input should be a valid [a-z ,]+)$")
 
 _log = logging.getLogger(__name__)
 
@@ -47,7 +58,10 @@ class Annotation:
         self, hint: Any, *, owner: str, is_optional: bool = False, is_result: bool = False
     ) -> None:
         """Take the type from *hint*. *owner* names the parameter or result in log messages."""
-        self.hint = hint
+        self.declared = hint
+        self._places = Places(hint)
+        self.is_encrypted = not self._places.is_clear  # Whether any part of its values is.
+        self.hint = hint = without_mark(hint) if self.is_encrypted else hint
         self._owner = owner
         self._is_optional = is_optional  # If true, None fits as well.
         self._is_result = is_result  # If true, its values are not written by `write`.
@@ -64,7 +78,14 @@ class Annotation:
 
         Raises:
             Misfit: the value does not fit.
+            EncryptionError: it cannot be decrypted.
         """
+        if self.is_encrypted:
+            return self.privately(self.read_clear, self.decrypted(value))
+        return self.read_clear(value)
+
+    def read_clear(self, value: Any) -> Any:
+        """Like `read`, for a value that is not encrypted."""
         if self._fits(value) or (conversion := self._conversion) is None:
             return value
         is_flag = type(value) is str and bool in self._scalars
@@ -82,10 +103,46 @@ class Annotation:
         Raises:
             Misfit: `read` would not accept the written value, or would return another value.
             TypeError, ValueError, OverflowError: the value has no plain form.
+            EncryptionError: it cannot be encrypted.
         """
+        if self.is_encrypted:
+            self._places.check(value)
+            return self.encrypted(self.privately(self._write_clear, value))
+        return self._write_clear(value)
+
+    def encrypted(self, value: Any) -> Any:
+        """The plain form of *value*, encrypted where the annotation says so. It need not fit."""
+        if type(value) is not str:
+            self._places.check(value)
+            value = self.privately(plain, value)
+        return self._places.replace(value, encrypt)
+
+    def decrypted(self, value: Any) -> Any:
+        """The plain *value* in clear, if the annotation expects encrypted parts."""
+        if not self.is_encrypted:
+            return value
+        if not is_envelope(value):  # It may have been stored before the annotation was added.
+            self._places.replace(value, lambda part: None if is_envelope(part) else remember(part))
+        return decrypt(value)
+
+    def privately(self, convert: Callable[[Any], Any], value: Any) -> Any:
+        """Convert the clear form of an encrypted value. A `Misfit` does not quote it."""
+        if type(value) is self.hint and self._is_of_json and self._scalars:
+            return value
+        token = will_encrypt.set(True)
+        try:
+            return convert(value)
+        except Misfit as error:
+            reason = _SAFE_REASON.search(str(error))
+        finally:
+            will_encrypt.reset(token)
+        text = f"must be {self!r}, not this {type(value).__name__} (encrypted, so it is not shown)"
+        raise Misfit(f"{text}: {reason[0]}" if reason else text)
+
+    def _write_clear(self, value: Any) -> Any:
         if self._is_of_json:
             if type(value) is str and self._refuses_text:
-                self.read(value)
+                self.read_clear(value)
             return value
         if self._fits(value):
             return value
@@ -94,7 +151,7 @@ class Annotation:
         first: Misfit | None = None
         for written in conversion.forms_of(value):
             try:
-                changed = conversion.change(value, self.read(written))
+                changed = conversion.change(value, self.read_clear(written))
             except Misfit as misfit:
                 first = first or misfit
                 continue
@@ -212,7 +269,9 @@ def _evaluated(annotation: Any, function: Callable[..., Any]) -> Any:
     try:
         return evaluated(annotation, function)
     except Exception:  # noqa: BLE001 - An annotation may be any expression.
-        return getattr(annotation, "__forward_arg__", annotation)
+        text = getattr(annotation, "__forward_arg__", annotation)
+    is_encrypted = any(map(has_encrypted, named_in(text, [module_of(function)])))
+    return f"Encrypted[{text}]" if is_encrypted and not has_encrypted(text) else text
 
 
 def shown(value: object) -> str:

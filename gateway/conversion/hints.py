@@ -25,11 +25,15 @@ def evaluated(annotation: Any, function: Callable[..., Any]) -> Any:
     Raises:
         Exception: the annotation, which may be any expression, raised it.
     """
-    written = _as_written(function)
-    module = getattr(written, "__globals__", {})
+    written, module = _as_written(function), module_of(function)
     holder = SimpleNamespace(__annotations__={"it": annotation})
     evaluate = partial(get_type_hints, holder, module, include_extras=True)
     return with_missing_names(evaluate, [_type_parameters(written), module])["it"]
+
+
+def module_of(function: Callable[..., Any]) -> dict[str, Any]:
+    """The namespace in which the annotations of *function* are written."""
+    return getattr(_as_written(function), "__globals__", {})
 
 
 def hints_of(kind: type) -> dict[str, Any]:
@@ -63,14 +67,15 @@ def with_missing_names(evaluate: Callable[[dict[str, Any]], T], places: list[Nam
         except NameError as error:
             if error.name is None or error.name in names:
                 raise
-            for found in _meanings(error.name, places):
+            for found in meanings(error.name, places):
                 names[error.name] = found
                 break
             else:
                 raise
 
 
-def _meanings(name: str, places: list[Namespace]) -> Iterator[Any]:
+def meanings(name: str, places: list[Namespace]) -> Iterator[Any]:
+    """What *name* stands for in *places*, or in their imports for type checkers."""
     yield from (place[name] for place in places if name in place)
     for module in places:
         names = {key: module.get(key) for key in ("__name__", "__package__", "__spec__")}

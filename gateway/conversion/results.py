@@ -12,7 +12,15 @@ from functools import cached_property, lru_cache, partial
 from types import FunctionType, MethodType, NoneType, UnionType
 from typing import Any, Union, get_args, get_origin
 
-from quorate.gateway.conversion.annotations import Annotation, Misfit, annotations_of, shown
+from quorate.cluster.errors import EncryptionError
+from quorate.gateway.conversion.annotations import (
+    Annotation,
+    Misfit,
+    annotations_of,
+    shown,
+    signature_of,
+)
+from quorate.gateway.conversion.encryption.envelopes import is_envelope
 
 _CACHED_MAX = 4_096
 _SCALARS = (bool, int, float, str, NoneType)
@@ -36,10 +44,20 @@ class ResultType:
         return self.annotation.has_sets
 
     def read(self, value: Any) -> Any:
-        """Convert a plain value. Raises `Misfit` if it does not fit."""
+        """Convert a plain value. Raises `Misfit` if it does not fit, or `EncryptionError`."""
+        annotation = self.annotation
+        if annotation.is_encrypted:
+            return annotation.privately(self._read_clear, annotation.decrypted(value))
+        if self._is_open:
+            return value
+        if type(value) is dict and is_envelope(value):
+            raise EncryptionError(f"the value is encrypted, but {annotation!r} is not Encrypted")
+        return self._read_clear(value)
+
+    def _read_clear(self, value: Any) -> Any:
         if self._is_open or type(value) is self._hint:
             return value
-        converted = self.annotation.read(value)
+        converted = self.annotation.read_clear(value)
         if type(converted) not in self._fitting:
             if not self._fits(converted, self._hint):
                 raise Misfit(f"must be {self.annotation!r}, not {shown(value)}")
@@ -67,6 +85,7 @@ ANYTHING = ResultType(Annotation(Any, owner="a step"))
 
 # By module and annotation, because a handler may define its functions anew in each run.
 _of_functions: dict[tuple[str, object], ResultType] = {}
+_of_parameters: dict[object, dict[str, Annotation]] = {}
 
 
 def of_function(function: Callable[..., Any]) -> ResultType:
@@ -82,6 +101,29 @@ def of_function(function: Callable[..., Any]) -> ResultType:
         if len(_of_functions) >= _CACHED_MAX:
             _of_functions.clear()
         found = _of_functions[key] = _evaluated(function)
+    return found
+
+
+def encrypted_parameters(function: Callable[..., Any]) -> dict[str, Annotation]:
+    """The annotations of those parameters of any callable in which `Encrypted` occurs."""
+    if isinstance(function, partial):
+        return encrypted_parameters(function.func)
+    try:
+        key: object = (function.__module__, *function.__annotations__.items())
+        if type(function) not in (FunctionType, MethodType):
+            key = None  # The annotations of a class say nothing about its calls.
+        elif key in _of_parameters:
+            return _of_parameters[key]
+    except (AttributeError, NameError, TypeError):  # It has none, or they have no hash.
+        key = None
+    try:
+        every = annotations_of("a step", function, signature_of(function).parameters.values())
+    except (AttributeError, TypeError, ValueError):  # It has no signature.
+        return {}
+    if len(_of_parameters) >= _CACHED_MAX:
+        _of_parameters.clear()
+    del every["return"]
+    found = _of_parameters[key] = {name: each for name, each in every.items() if each.is_encrypted}
     return found
 
 

@@ -11,6 +11,7 @@ import re
 import sys
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Set, ValuesView
+from contextvars import ContextVar
 from dataclasses import fields, is_dataclass
 from enum import Enum
 from functools import lru_cache, partial
@@ -20,8 +21,13 @@ from typing import Any, NoReturn
 
 import msgpack
 
+from quorate.gateway.conversion.encryption.places import NOWHERE, encrypted_fields, is_in_use
+
 _PLAIN = (NoneType, int, float, str, bytes, list, tuple, dict)  # What msgpack itself supports.
 _BYTES_TAG = re.compile(r"\$+bytes")
+
+# Whether the caller encrypts the fields that are annotated so. Otherwise they have no plain form.
+will_encrypt: ContextVar[bool] = ContextVar("quorate.will_encrypt", default=False)
 
 
 class Ambiguous(ValueError):
@@ -92,14 +98,27 @@ def _simplifier(kind: type) -> Callable[[Any], Any]:
     is_model = hasattr(kind, "__pydantic_serializer__")
     if is_dataclass(kind) and not is_model:
         names = [field.name for field in fields(kind)]
-        return lambda value: {name: getattr(value, name) for name in names}
+        by_name = partial(_by_name, names)
+        return partial(_unless_encrypted, by_name) if encrypted_fields(kind) else by_name
     # Refuse iterators, because they may block and can be read only once. Refuse secrets, because
     # pydantic would replace them by asterisks.
     if issubclass(kind, Iterator) or hasattr(kind, "get_secret_value"):
         return _refuse
     from quorate.gateway.conversion.pydantic_types import dump_model, dump_simple  # noqa: PLC0415
 
-    return partial(_dumped, dump_model if is_model else dump_simple)
+    if is_model:  # Pydantic converts the objects in its fields too, whatever their classes.
+        return partial(_unless_encrypted, partial(_dumped, dump_model))
+    return partial(_dumped, dump_simple)
+
+
+def _by_name(names: list[str], value: object) -> dict[str, Any]:
+    return {name: getattr(value, name) for name in names}
+
+
+def _unless_encrypted(simplify: Callable[[object], Any], value: object) -> Any:
+    if is_in_use() and not will_encrypt.get():
+        NOWHERE.check(value)
+    return simplify(value)
 
 
 def _sorted(items: Set[Any]) -> list[Any]:

@@ -21,6 +21,7 @@ def dropped_fields(annotation: Annotation, value: Any) -> list[str]:
 
     Each is named once, with the class that lacks it: `Order.needs_review`.
     """
+    value = annotation.decrypted(value)
     shape = annotation.shape if isinstance(value, dict | list) else None
     return [] if shape is None else list(dict.fromkeys(_dropped(shape, value)))
 

@@ -83,6 +83,7 @@ COMMANDS = {
     "operations": Home("operations", "operations", "List running bulk operations, or cancel one"),
     "audit": Home("audit", "audit", "List who did which manual or administrative thing"),
     "token": Home("token", "token", "Create access tokens for the HTTP API"),
+    "encryption-key": Home("encryption_key", "encryption_key", "Print a key for encrypted values"),
     "cluster": Home("cluster", "cluster", "Show the nodes; add, remove, restart or upgrade them"),
     "doctor": Home("doctor", "doctor", "Check the cluster, and say what to do"),
 }
@@ -117,6 +118,7 @@ GROUPS = {
         "doctor",
         "token",
         "audit",
+        "encryption-key",
         "maintenance",
         "backup",
         "restore",

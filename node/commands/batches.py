@@ -35,7 +35,7 @@ def whole_tasks(file: Iterable[bytes]) -> Iterator[PlacedTask]:
     for place, value, _ in json_records(file):
         if not isinstance(value, dict):
             raise Unreadable(f"{place} is not a JSON object: {as_json(value)[:40]}")
-        yield place, {"id": new_id(), **value}
+        yield place, value
 
 
 def tasks_of_type(
@@ -61,10 +61,11 @@ def task_of(type_: str, record: Any, options: Mapping[str, Any]) -> Task:
 def batches(tasks: Iterable[PlacedTask]) -> Iterator[Batch]:
     """Yield each batch as soon as it is full.
 
-    The tasks already have ids, so a batch can safely be sent twice.
+    Each task gets an id, so a batch can safely be sent twice.
     """
     batch, size, dependencies = Batch([], []), 0, 0
     for place, task in tasks:
+        task.setdefault("id", new_id())
         task_bytes = len(encode(task, Format.MSGPACK))
         own = len(ids) if isinstance(ids := task.get("depends_on"), list) else 0
         is_full = len(batch.tasks) == BATCH_TASKS_MAX or size + task_bytes > BATCH_BYTES_MAX

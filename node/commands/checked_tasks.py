@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from quorate.cluster.errors import EncryptionError
+from quorate.gateway.client.submissions import comparable
 from quorate.node.commands.batches import PlacedTask, task_of
 from quorate.node.commands.cells import Notation
 from quorate.node.commands.records import Record, Unreadable
@@ -38,16 +40,21 @@ class Application:
             raise Unreadable(f"--app has no handler for the type {type_!r}, only for {known}")
         return self._handlers[type_]
 
-    def check(self, task: Mapping[str, Any]) -> None:
-        """Do with a request body what a worker does before it calls the handler.
+    def prepare(self, task: dict[str, Any], options: Mapping[str, Any]) -> None:
+        """Check a request body as a worker does, and encrypt in it what the handler wants so.
+
+        *options* are those that the user has chosen.
 
         Raises:
             Unreadable: the worker would refuse the task.
         """
         handler = self.handler_of(task.get("type"))
         try:
-            handler.read(handler.bind(task.get("data"), task.get("argument")))
-        except NotStarted as error:
+            arguments = handler.read(handler.bind(task.get("data"), task.get("argument")))
+            if handler.takes_encrypted:
+                submission = handler.submission(**arguments)
+                task.update(data=comparable(submission.data, options), argument=submission.argument)
+        except (NotStarted, EncryptionError, TypeError) as error:
             raise Unreadable(str(error)) from None
 
     def whole_tasks(self, tasks: Iterable[PlacedTask]) -> list[PlacedTask]:
@@ -59,7 +66,7 @@ class Application:
         tasks, mistakes = list(tasks), []
         for place, task in tasks:
             try:
-                self.check(task)
+                self.prepare(task, task)
             except Unreadable as error:
                 mistakes.append(f"{place}: {error}")
         _refuse(mistakes)
@@ -80,7 +87,7 @@ class Application:
         for place, value, is_row in records:
             try:
                 task = task_of(type_, rows.data_of(value) if is_row else value, options)
-                self.check(task)
+                self.prepare(task, options)
             except (ValueError, Unreadable) as error:
                 mistakes.setdefault(str(error), f"{place}: {error}")  # A wrong header is told once.
             else:

@@ -111,7 +111,7 @@ def submit(
     if modules:
         with _application(modules) as application:
             body = requested(application.handler_of(type_).options) | body
-            application.check(body)
+            application.prepare(body, chosen)
     return _submit_one(
         body, url, patience, waits=waits, timeout=wait_timeout, wants_json=wants_json
     )

@@ -19,9 +19,10 @@ def quorate_cluster() -> Iterator[MemoryCluster]:
     """A cluster with one node, in memory. During the test, it is the default cluster.
 
     `serve` starts workers, `run_until_idle` waits for them, and `advance` lets time pass.
-    `submitted` lists the tasks of a handler.
+    `submitted` lists the tasks of a handler. Without an encryption key, the test gets one.
     """
+    from quorate.gateway.conversion.encryption.keys import key_of_test  # noqa: PLC0415
     from quorate.node.testing.cluster import MemoryCluster  # noqa: PLC0415 - Keeps other tests fast.
 
-    with MemoryCluster() as cluster:
+    with key_of_test(), MemoryCluster() as cluster:
         yield cluster

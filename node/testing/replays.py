@@ -14,6 +14,7 @@ from typing import Any, TypeVar
 from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.state_machine.step_values import StepKind
 from quorate.gateway.client.read_only import read_only
+from quorate.gateway.conversion.encryption.envelopes import decrypt
 from quorate.node.checking.exports import read_export
 from quorate.node.checking.findings import LEVELS, is_accepted
 from quorate.node.checking.judging import can_start, judge_data, judge_steps
@@ -77,7 +78,7 @@ def assert_replays(
     if isinstance(run.outcome, Failed):
         text = f"the task in {file} fails when it runs from {run_from!r}: {run.outcome.error}"
         raise AssertionError(text) from run.error  # noqa: TRY004 - It is the test that fails.
-    return run.outcome.result if isinstance(run.outcome, Completed) else None
+    return decrypt(run.outcome.result) if isinstance(run.outcome, Completed) else None
 
 
 def _checked(accepted: Collection[str]) -> Collection[str]:

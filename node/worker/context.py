@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Literal, NoReturn, ParamSpec, Protocol, T
 
 from quorate.gateway.client.current_run import log_fields
 from quorate.gateway.client.signals import Signal, hint_of
+from quorate.gateway.conversion.scrubbing import RunSecrets
 from quorate.node.worker.resources import Resource
 from quorate.node.worker.steps import compensation
 from quorate.node.worker.steps.errors import is_saved
@@ -41,6 +42,7 @@ T6 = TypeVar("T6")
 StopReason = Literal["cancelled", "timeout", "lease lost", "shutdown", "suspended", "failed"]
 SleepTime = float | timedelta | datetime
 
+SECRETS_FIELD = "_quorate_secrets"  # Of a log record. The worker removes it before any handler.
 _MEMBERS = {"progress", "checkpoint"}
 
 
@@ -106,6 +108,8 @@ class TaskLog(logging.LoggerAdapter[logging.Logger]):
         task_id = self.extra["task_id"] if self.extra else ""
         # The caller may be a thread of the handler's own, which lacks the run's context variables.
         kwargs["extra"] = {**(self.extra or {}), **(kwargs.get("extra") or {})}
+        if self.context is not None and self.context._secrets is not None:
+            kwargs["extra"][SECRETS_FIELD] = self.context._secrets
         return f"task {task_id}: {msg}", kwargs
 
 
@@ -229,9 +233,10 @@ class Context:
     on_checkpoint: Callable[[Any], None] = ignore
     on_emit: Callable[[Any], None] = ignore
     signals: Mapping[Any, Sequence[Any]] = field(default_factory=dict, repr=False)
-    # Only the worker uses these two. They are fields so that `dataclasses.replace` copies them.
+    # Only the worker uses these three. They are fields so that `dataclasses.replace` copies them.
     _source: WorkflowSource | None = field(default=None, repr=False, compare=False)
     _workflow: Workflow | None = field(default=None, repr=False, compare=False)
+    _secrets: RunSecrets | None = field(default=None, repr=False, compare=False)
     if TYPE_CHECKING:
         dependencies: _Dependencies = field(default=_Dependencies())
     else:  # The slot of a field would replace the descriptor.

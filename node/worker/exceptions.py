@@ -2,7 +2,7 @@
 
 The description has a limited size, and contains only values that the cluster accepts. Describing an
 exception never raises another one, even if its `__str__` or the `__repr__` of an attribute is
-broken.
+broken. Call it with the context variables of the run, whose secrets it removes.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from typing import Any
 
 import msgpack
 
+from quorate.gateway.conversion.scrubbing import run_secrets, scrubbed
 from quorate.gateway.wire.encoding import Format, decode
 
 TRACEBACK_BYTES_MAX = 16_000
@@ -66,9 +67,9 @@ def describe(error: BaseException) -> Description:
 
 
 def message_of(error: BaseException) -> str:
-    """The exception's message."""
+    """The exception's message, scrubbed."""
     try:
-        return str(error)
+        return scrubbed(str(error))
     except Exception as another:  # noqa: BLE001 - A user's exception class may have a broken `__str__`.
         return f"no message, because the exception's __str__ raised {type(another).__name__}"
 
@@ -80,7 +81,7 @@ def encodable(text: str) -> str:
 
 def repr_of(value: object) -> str:
     """The start of the value's `repr`, or a placeholder if that raises an exception."""
-    return _repr.repr(value)
+    return scrubbed(_repr.repr(run_secrets.get().scrub_value(value)))
 
 
 def frames_of_handler(error: BaseException) -> TracebackType | None:
@@ -101,7 +102,7 @@ def _traceback(error: BaseException) -> str:
     frames = frames_of_handler(error)
     text = ""
     for frames_max in _FRAMES:
-        text = encodable("".join(map(_shortened, _parts(error, frames, frames_max))))
+        text = encodable("".join(map(_shown, _parts(error, frames, frames_max))))
         if len(text.encode()) <= TRACEBACK_BYTES_MAX:
             return text
     half = TRACEBACK_BYTES_MAX // 2 - 50
@@ -123,7 +124,8 @@ def _parts(error: BaseException, frames: TracebackType | None, frames_max: int) 
         return [message]
 
 
-def _shortened(part: str) -> str:
+def _shown(part: str) -> str:
+    part = scrubbed(part)
     if len(part) <= _PART_CHARACTERS_MAX:
         return part
     return f"{part[:_PART_CHARACTERS_MAX]}… {len(part):,} characters\n"
@@ -164,6 +166,7 @@ def _members(error: BaseException) -> Iterator[tuple[str, Any]]:
 
 def _plain(value: Any) -> Any:
     """Return *value* if it is small and the cluster accepts it, else a truncated string form."""
+    value = run_secrets.get().scrub_value(value)
     if not isinstance(value, str):
         try:
             packed = msgpack.packb(value)

@@ -21,6 +21,7 @@ from quorate.cluster.state_machine.step_values import FIRST_REPLAY
 from quorate.gateway.client.current_run import current_run
 from quorate.gateway.client.middleware import Middleware, entered
 from quorate.gateway.conversion.results import of_function
+from quorate.gateway.conversion.scrubbing import RunSecrets, run_secrets
 from quorate.gateway.wire import timestamps
 from quorate.node.worker.context import (
     NO_PROGRESS,
@@ -125,7 +126,9 @@ class HandlerRun:
         self._work: asyncio.Future[Any] | None = None
         self.context = _context_of(lease, reporter, resources, output)
         self.context._source = self
+        self.context._secrets = secrets = RunSecrets()
         self._variables.run(current_run.set, self.context)
+        self._variables.run(run_secrets.set, secrets)
         if output is not None and output.keeps_logs:
             self._variables.run(keep_logs, output.keep_line)
 
@@ -369,8 +372,9 @@ class HandlerRun:
     def _failure(self, error: BaseException) -> Failed:
         if isinstance(error, asyncio.CancelledError) and self.context.cancelled.reason:
             return STOPPED  # A handler on a thread has raised it.
-        failed = self._judge_start(failure(error, advises=self.context.parent is None))
-        self.variables_for_logs().run(self._log, failed, error)
+        variables, advises = self.variables_for_logs(), self.context.parent is None
+        failed = self._judge_start(variables.run(failure, error, advises=advises))
+        variables.run(self._log, failed, error)
         if self._link is None or self._is_first_replay or not failed.started:
             return failed
         if isinstance(error, ProcessFailedError) and failed.exception is None:

@@ -1,4 +1,4 @@
-"""The `@middleware` decorator, for code that runs around each run of a handler.
+"""The decorators `@middleware` and `@scrubber`, for code that applies to each run of a handler.
 
 It gives a generator the form of all middleware (`gateway/client/middleware.py`), and does no I/O.
 """
@@ -38,7 +38,7 @@ class RunMiddleware:
             inspect.signature(function).bind(None)
         except TypeError:
             raise TypeError(f"the middleware {self.name} must take only the context") from None
-        self.function = function
+        self.function: Callable[[Any], Any] = function
         update_wrapper(self, function, updated=())
 
     def __call__(self, context: Context) -> _Around:
@@ -64,6 +64,38 @@ class RunMiddleware:
         )
 
 
+class Scrubber(RunMiddleware):
+    """A function that removes secrets from a text. As middleware, it adds itself to each run."""
+
+    def __init__(self, function: Callable[[str], str]) -> None:
+        """Raises `TypeError` if *function* is not a plain function that takes a text."""
+        self.name = name_of(function)
+        self.number = next(_numbers)
+        if inspect.iscoroutinefunction(function) or inspect.isgeneratorfunction(function):
+            raise TypeError(f"the scrubber {self.name} must be a plain function")
+        try:
+            inspect.signature(function).bind("")
+        except TypeError:
+            raise TypeError(f"the scrubber {self.name} must take only the text") from None
+        self.function = function
+        update_wrapper(self, function, updated=())
+
+    def __call__(self, given: Context | str) -> Any:
+        if isinstance(given, str):
+            return self.function(given)
+        if given._secrets is not None:
+            given._secrets.scrubbers += (self.function,)
+        return None
+
+
+def scrubber(function: Callable[[str], str], /) -> Scrubber:
+    """Pass each error, traceback and log line of a run through *function*, which returns the text.
+
+    A worker finds it as it finds middleware. It may get a text more than once, on any thread.
+    """
+    return Scrubber(function)
+
+
 def middleware(function: Callable[[Context], Iterator[None]], /) -> RunMiddleware:
     """Make middleware of a generator that takes the context, and yields where the handler runs.
 
@@ -79,7 +111,8 @@ def checked(items: Iterable[RunMiddleware]) -> tuple[RunMiddleware, ...]:
     for each in found:
         if not isinstance(each, RunMiddleware):
             raise TypeError(f"{each!r} is not middleware: decorate it with @middleware")
-    return tuple(dict.fromkeys(found))
+    # Scrubbers come first, so that they apply to what other middleware raises and logs.
+    return tuple(sorted(dict.fromkeys(found), key=lambda each: type(each) is not Scrubber))
 
 
 class _Around:

@@ -9,7 +9,7 @@ import inspect
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from copy import copy
 from functools import cached_property, update_wrapper
-from types import NoneType, UnionType
+from types import CoroutineType, NoneType, UnionType
 from typing import (
     TYPE_CHECKING,
     Any,
@@ -30,6 +30,7 @@ from typing import (
 import msgpack
 
 from quorate.cluster.constants import DEFAULT_QUEUE, PAYLOAD_BYTES_MAX
+from quorate.cluster.errors import EncryptionError
 from quorate.gateway.client.declarations import name_of
 from quorate.gateway.client.mistakes import suggestion
 from quorate.gateway.client.submissions import (
@@ -41,10 +42,19 @@ from quorate.gateway.client.submissions import (
     warn_of_unknown,
 )
 from quorate.gateway.conversion.annotations import Annotation, Misfit, annotations_of, signature_of
+from quorate.gateway.conversion.encryption.envelopes import (
+    ARGUMENT,
+    has_envelope,
+    is_envelope,
+    is_marked,
+    unmarked,
+)
+from quorate.gateway.conversion.encryption.keys import first_key
+from quorate.gateway.conversion.scrubbing import remember
 from quorate.gateway.conversion.sorted_sets import with_sorted_sets
 from quorate.gateway.conversion.values import plain, simplified
 from quorate.gateway.wire.encoding import INTEGER_MAX, INTEGER_MIN, Format, Undecodable, decode
-from quorate.node.worker.context import Context, NotStarted
+from quorate.node.worker.context import Context, GiveUp, NotStarted
 from quorate.node.worker.former_names import checked_steps, checked_types
 from quorate.node.worker.signatures import (
     data_parameters,
@@ -148,6 +158,7 @@ class Handler(Generic[P, R]):
         self._required = {each.name for each in self.parameters if each.default is each.empty}
         self._main = main_parameter(self.parameters)
         update_wrapper(self, function)
+        self._evaluated: dict[str, Annotation] = {}  # The copies that `using` makes share it.
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
         # The context may be passed as `context=`, whatever the function calls it.
@@ -190,6 +201,10 @@ class Handler(Generic[P, R]):
         submission.options = self.options.copy()  # `using` has warned of unknown ones.
         is_single = len(self.parameters) == 1 and (args or kwargs or self._sends_default)
         submission.argument = self.parameters[0].name if is_single else ALL_ARGUMENTS
+        if self.takes_encrypted and has_envelope(submission.data):
+            members: Any = {submission.argument: submission.data} if is_single else submission.data
+            submission.data = {**members, ARGUMENT: submission.argument}
+            submission.argument = ALL_ARGUMENTS
         submission.returns = self.returns
         return submission
 
@@ -205,7 +220,14 @@ class Handler(Generic[P, R]):
         The annotations are evaluated on first use, because the handler's module is still being
         imported when `@task` runs.
         """
-        return annotations_of(self.name, self.function, self.parameters)
+        if not self._evaluated:
+            self._evaluated.update(annotations_of(self.name, self.function, self.parameters))
+        return self._evaluated
+
+    @cached_property
+    def takes_encrypted(self) -> bool:
+        """Whether a parameter, or a part of one, is `Encrypted`."""
+        return any(self.annotations[name].is_encrypted for name in self._names)
 
     def encode(self, /, *args: P.args, **kwargs: P.kwargs) -> Any:
         """Convert a call's arguments to the task's data. `bind` and `read` convert it back.
@@ -239,6 +261,15 @@ class Handler(Generic[P, R]):
         Raises:
             NotStarted: the data does not match the parameters of this version.
         """
+        if argument not in (ALL_ARGUMENTS, None) or not is_marked(payload):
+            return self._bind(payload, argument)
+        arguments = self._bind(*unmarked(payload))
+        for name, value in arguments.items():
+            if not self.annotations[name].is_encrypted and has_envelope(value):
+                raise NotStarted(f"{self.name}: {name} is encrypted, but not annotated Encrypted")
+        return arguments
+
+    def _bind(self, payload: Any, argument: str | None) -> dict[str, Any]:
         if len(self.parameters) == 1:
             if argument == ALL_ARGUMENTS and not self._takes_whole(payload):
                 return self._bind_members(payload)
@@ -271,6 +302,8 @@ class Handler(Generic[P, R]):
                 converted[name] = self.annotations[name].read(value)
             except Misfit as error:
                 raise NotStarted(f"{self.name}: {name} {error}") from error.__cause__
+            except EncryptionError as error:
+                raise NotStarted(f"{self.name}: {name} cannot be decrypted: {error}") from None
         return converted
 
     def call(self, context: Context, arguments: dict[str, Any]) -> Any:
@@ -282,11 +315,31 @@ class Handler(Generic[P, R]):
             NotStarted: an argument does not fit its annotation.
         """
         converted = self.read(arguments)
+        function = self._encrypting if self.annotations["return"].is_encrypted else self.function
         if not self.has_context:
-            return self.function(**converted)
+            return function(**converted)
         if self._has_sets and (context._source is None or context._source.sorts_sets):
             with_sorted_sets(converted)
-        return self.function(context, **converted)
+        return function(context, **converted)
+
+    def _encrypting(self, /, *args: Any, **kwargs: Any) -> Any:
+        try:
+            first_key()
+        except EncryptionError as error:
+            raise NotStarted(f"{self.name}: the result cannot be encrypted: {error}") from None
+        remember(None)  # The function's local variables will have the result.
+        return self._encrypted(self.function(*args, **kwargs))
+
+    def _encrypted(self, result: Any) -> Any:
+        if isinstance(result, CoroutineType):
+            return self._encrypted_later(result)
+        try:
+            return self.returns.encrypted(result)
+        except Exception as error:  # noqa: BLE001 - The user's class may raise any error.
+            raise GiveUp(f"the result cannot be reported: {error}") from None
+
+    async def _encrypted_later(self, work: Coroutine[Any, Any, Any]) -> Any:
+        return self._encrypted(await work)
 
     @cached_property
     def _has_sets(self) -> bool:
@@ -360,7 +413,7 @@ class Handler(Generic[P, R]):
 
     def _is_for_main(self, main: str, payload: Any, argument: str | None) -> bool:
         """Whether the data is one value, although the handler has several parameters."""
-        if isinstance(payload, dict):
+        if isinstance(payload, dict) and not is_envelope(payload):
             # An object that only wraps another one is probably for a parameter that was renamed.
             is_wrapper = len(payload) == 1 and isinstance(next(iter(payload.values())), dict)
             return (

@@ -22,6 +22,7 @@ from quorate.celery.backend import Backend
 from quorate.celery.deliveries import REJECTED, RETURNED, REVOKED, Delivery, Obstacle
 from quorate.celery.link import ClusterUnavailable
 from quorate.celery.messages import encodable
+from quorate.gateway.conversion.scrubbing import scrubbed
 from quorate.node.worker.outcomes import Completed, Failed, Outcome
 
 TEXT_CHARACTERS_MAX = 7_000  # Of an error or a traceback. Each may take four bytes.
@@ -176,10 +177,11 @@ class _Reporting(Request):
 
 def _outcome_of(error: BaseException, traceback: str | None = None) -> Outcome:
     name = type(error).__name__
-    text = encodable(f"{name}: {error}".removesuffix(": "))[:TEXT_CHARACTERS_MAX]
+    text = encodable(scrubbed(f"{name}: {error}".removesuffix(": ")))[:TEXT_CHARACTERS_MAX]
     if isinstance(error, Retry | Ignore):  # A retry or a replacement is another task.
         return Completed(text, 4 * len(text))
-    exception = {"type": name, "traceback": encodable(traceback or text)[-TEXT_CHARACTERS_MAX:]}
+    shown = encodable(scrubbed(traceback or text))
+    exception = {"type": name, "traceback": shown[-TEXT_CHARACTERS_MAX:]}
     return Failed(text, retry=False, exception=exception)
 
 

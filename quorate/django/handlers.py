@@ -17,6 +17,7 @@ from django.urls import get_resolver
 from django.utils.module_loading import autodiscover_modules
 
 from quorate.django.backend import QuorateBackend
+from quorate.django.encryption import of_arguments, of_result
 from quorate.django.interface import Task
 from quorate.django.results import as_call
 from quorate.django.runs import Run
@@ -110,6 +111,8 @@ def handler_of(task: Task[..., Any], backend: QuorateBackend) -> Handler[..., An
         return await Run(task, backend, context, args or [], kwargs or {}).call_async()
 
     function = run_async if iscoroutinefunction(task.func) else run
+    arguments, result = of_arguments(task).declared, of_result(task).declared
+    function.__annotations__ |= {"args": arguments, "kwargs": arguments, "return": result}
     in_process = getattr(task, "process", False)
     if in_process:  # A process imports a handler by these names, and splits the second at dots.
         function.__module__ = PROCESSES

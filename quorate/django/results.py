@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from django.conf import settings
 from django.utils import timezone
 
+from quorate.django.encryption import of_arguments, of_result
 from quorate.django.interface import Task, TaskError, TaskResult, TaskResultStatus
 from quorate.django.task import PRIORITY_ENTRY
 from quorate.gateway.client.submissions import Submission
@@ -131,6 +132,7 @@ def result_of(stored: Stored, task: Task[..., Any], runs: Runs) -> TaskResult[An
     """Return the result of *task*."""
     # The data may not be a dict if a program other than Django submitted the task.
     data = as_call(stored["data"]) if isinstance(stored["data"], dict) else {}
+    arguments = of_arguments(task)
     unfinished = TaskResultStatus.RUNNING if _is_running(stored) else TaskResultStatus.READY
     result: TaskResult[Any] = TaskResult(
         task=task,
@@ -140,13 +142,13 @@ def result_of(stored: Stored, task: Task[..., Any], runs: Runs) -> TaskResult[An
         started_at=runs.started_at,
         last_attempted_at=as_date(stored["started_at"]),
         finished_at=as_date(stored["finished_at"]) if stored["status"] in _FINISHED else None,
-        args=data.get("args", []),
-        kwargs=data.get("kwargs", {}),
+        args=arguments.decrypted(data.get("args", [])),
+        kwargs=arguments.decrypted(data.get("kwargs", {})),
         backend=task.backend,
         errors=_errors(stored),
         worker_ids=runs.worker_ids,
     )
-    change(result, _return_value=stored["result"])
+    change(result, _return_value=of_result(task).decrypted(stored["result"]))
     return result
 
 

@@ -10,6 +10,7 @@ from typing import Any, Literal, Self, cast
 from django.utils import timezone
 
 from quorate.cluster.state_machine.new_task import PRIORITY_NORMAL
+from quorate.django.encryption import of_arguments, of_result
 from quorate.django.interface import InvalidTask, Task, normalize_json
 from quorate.gateway.client.declarations import LimitUnits
 from quorate.gateway.client.submissions import (
@@ -22,6 +23,7 @@ from quorate.gateway.client.submissions import (
     SubmitOptions,
     requested,
 )
+from quorate.gateway.conversion.encryption.envelopes import ARGUMENT
 from quorate.gateway.conversion.values import from_text, to_text
 from quorate.gateway.validation.fields import Shape
 from quorate.gateway.validation.task_options import OF_TYPE, OF_USERS
@@ -130,7 +132,11 @@ def submission_of(
     if task.run_after is not None:
         is_aware = timezone.is_aware(task.run_after)
         options["run_at"] = task.run_after if is_aware else timezone.make_aware(task.run_after)
+    if (annotation := of_arguments(task)).is_encrypted:
+        data = {name: annotation.encrypted(each) for name, each in data.items()}
+        data[ARGUMENT] = ALL_ARGUMENTS
     submission = Submission(task.module_path, data, **options)
+    submission.returns = of_result(task)
     submission.argument = ALL_ARGUMENTS  # `enqueue` has already validated the arguments.
     return submission
 

@@ -85,6 +85,9 @@ CHECKS = {
     ("json", '{"lease_token"'): lambda text: problems.parse(
         CALLS["add_steps"].body.shape, json.loads(text)
     ),
+    ("json", '{\n  "type"'): lambda text: problems.parse(
+        CALLS["submit"].body.shape, json.loads(text)
+    ),
     ("toml", "[[token]]"): check_tokens,
     ("yaml", ("nodes:", "workers:")): check_helm_values,
     ("ini", ""): lambda text: check_first_words(text, "deploy/quorate-worker.service"),

@@ -82,7 +82,8 @@ def surroundings_in(
     )
     middleware: list[RunMiddleware] = []
     for value in values:
-        is_middleware = type(value) is RunMiddleware  # `isinstance` would evaluate lazy objects.
+        # `isinstance` would evaluate lazy objects.
+        is_middleware = issubclass(type(value), RunMiddleware)
         if is_middleware and not any(_is_same(value.function, o.function) for o in middleware):
             middleware.append(value)
     in_order = attrgetter("number")

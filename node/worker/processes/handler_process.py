@@ -25,6 +25,7 @@ import msgpack
 from quorate.gateway.client.current_run import current_run
 from quorate.gateway.client.defaults import adopt_parent_cluster
 from quorate.gateway.client.middleware import Middleware, entered
+from quorate.gateway.conversion.scrubbing import RunSecrets, run_secrets
 from quorate.gateway.conversion.values import simplified
 from quorate.gateway.wire import timestamps
 from quorate.node.local.child_process import hold_on_to_parent
@@ -89,6 +90,9 @@ def main(descriptor: int, process_name: str, level: str) -> None:
                 reporter.say("begun")
                 trace = fields.pop("trace", None)
                 context = reporter.context(fields, resources, answers)
+                # Set outside the run, because its failure is described after it.
+                context._secrets = RunSecrets()
+                run_secrets.set(context._secrets)
                 around: list[Middleware[Context]] = [partial(continued, trace), in_own_scopes]
                 if setup.get("keeps_logs"):
                     around.insert(0, reporter.keep_logs)

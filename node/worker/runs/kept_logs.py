@@ -11,6 +11,7 @@ from contextvars import ContextVar
 from typing import Any
 
 from quorate.gateway.client.current_run import Run, current_run
+from quorate.gateway.conversion.scrubbing import scrubbed
 from quorate.gateway.wire import timestamps
 from quorate.node.logs import extra_text
 from quorate.node.worker.exceptions import encodable
@@ -52,7 +53,7 @@ class _Collector(logging.Handler):
         return True
 
     def _line_of(self, record: logging.LogRecord, run: Run) -> dict[str, Any]:
-        message = self.format(record).removeprefix(f"task {run.task_id}: ")
+        message = scrubbed(self.format(record).removeprefix(f"task {run.task_id}: "))
         if len(message) > MESSAGE_CHARACTERS_MAX:
             half = MESSAGE_CHARACTERS_MAX // 2  # The end of a traceback matters most.
             message = f"{message[:half]} … {message[-half:]}"

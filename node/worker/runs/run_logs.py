@@ -1,8 +1,8 @@
-"""The log records of a worker: they name their task, and no log handler can harm the worker.
+"""The log records of a worker: they name their task, show no secret, and cannot harm the worker.
 
 It formats nothing: `node/logs.py` does, or the user's own configuration.
 
-Both need a wrapper around `Logger.handle`, the one place that all records of all loggers pass. A
+All need a wrapper around `Logger.handle`, the one place that all records of all loggers pass. A
 record factory would not do, because `extra={"attempt": …}` raises if a record has that attribute.
 """
 
@@ -18,9 +18,10 @@ from dataclasses import dataclass
 from functools import partial
 
 from quorate.gateway.client.current_run import current_run, log_fields
-from quorate.node.logs import TASK_FIELDS, formatter_for, may_block
+from quorate.gateway.conversion.scrubbing import NO_RUN, RunSecrets, run_secrets
+from quorate.node.logs import TASK_FIELDS, extra_fields, formatter_for, may_block
 from quorate.node.terminal import echo
-from quorate.node.worker.context import Context
+from quorate.node.worker.context import SECRETS_FIELD, Context
 from quorate.node.worker.exceptions import RaisedInProcess
 from quorate.node.worker.outcomes import CANCELLED, STOPPED, Completed, Failed, Outcome, Suspended
 
@@ -99,6 +100,8 @@ def log_with_traceback(logger: logging.Logger, message: str, error: RaisedInProc
 
 def _handle(logger: logging.Logger, record: logging.LogRecord) -> None:
     assert _wrapping.handle is not None, "`mark_records` has set it"
+    if (secrets := vars(record).pop(SECRETS_FIELD, run_secrets.get())) is not NO_RUN:
+        _scrub(record, secrets)
     if (run := current_run.get()) is not None:
         for name, value in log_fields(run).items():
             if getattr(record, name, None) is None:
@@ -116,6 +119,23 @@ def _handle(logger: logging.Logger, record: logging.LogRecord) -> None:
         backlog.put(partial(contextvars.copy_context().run, job))
     else:
         job()
+
+
+def _scrub(record: logging.LogRecord, secrets: RunSecrets) -> None:
+    """Replace the parts of *record* that show a secret. The others keep their objects."""
+    for name, value in extra_fields(record):
+        vars(record)[name] = secrets.scrub_value(value)
+    try:
+        message = record.getMessage() if record.args else record.msg
+    except Exception:  # noqa: BLE001 - Python would print the arguments that do not fit.
+        message = (record.msg, record.args)
+    if (shown := secrets.scrub_value(message)) is not message:
+        record.msg, record.args = shown, ()
+    if record.exc_info:
+        with contextlib.suppress(Exception):  # Then no formatter can show it either.
+            text = record.exc_text or logging.Formatter().formatException(record.exc_info)
+            if (shown := secrets.scrub(text)) != text:
+                record.exc_info, record.exc_text = None, shown
 
 
 def _guarded(handle: _Job, record: logging.LogRecord) -> None:

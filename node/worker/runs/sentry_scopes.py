@@ -7,12 +7,19 @@ from __future__ import annotations
 
 import sys
 from contextlib import AbstractContextManager
+from functools import partial
 from typing import Any
 
+from quorate.gateway.conversion.scrubbing import RunSecrets, run_secrets
 from quorate.node.worker.context import Context
 
 IDENTIFIER = "quorate"  # The name under which the SDK knows the integration.
 _SDK = "sentry_sdk"
+# The parts of an event that have the program's texts.
+_WITH_TEXTS = (
+    "breadcrumbs", "contexts", "exception", "extra", "logentry", "message", "request", "spans",
+    "tags", "threads", "user",
+)  # fmt: skip
 
 
 def in_own_scopes(context: Context) -> AbstractContextManager[object] | None:
@@ -24,6 +31,7 @@ def in_own_scopes(context: Context) -> AbstractContextManager[object] | None:
         return None
     scope = sdk.Scope.get_isolation_scope().fork()
     scope.clear_breadcrumbs()
+    scope.add_event_processor(partial(_scrubbed, run_secrets.get()))
     sdk.Scope.set_isolation_scope(scope)
     sdk.Scope.set_current_scope(sdk.Scope.get_current_scope().fork())
     integration = sdk.get_client().get_integration(IDENTIFIER)
@@ -35,6 +43,24 @@ def modules_that_set_up() -> list[str]:
     sdk = _sdk()
     integration = None if sdk is None else sdk.get_client().get_integration(IDENTIFIER)
     return [] if integration is None or integration.module is None else [integration.module]
+
+
+def _scrubbed(secrets: RunSecrets, event: dict[str, Any], hint: dict[str, Any]) -> dict[str, Any]:
+    if event.keys().isdisjoint(("exception", "stacktrace", "threads", "type")):
+        # The record of a scrubbed exception has only its text.
+        if traceback := getattr(hint.get("log_record"), "exc_text", None):
+            event.setdefault("extra", {})["traceback"] = traceback
+        # The SDK would attach the stack with its local variables after all processors.
+        sdk = sys.modules[_SDK]
+        if sdk.get_client().options["attach_stacktrace"]:
+            stack = sdk.utils.current_stacktrace(include_local_variables=False)
+            event["threads"] = {"values": [{"stacktrace": stack, "current": True}]}
+    # Local variables may have what was computed from a decrypted value, or will be encrypted.
+    for part in ("exception", "threads") if secrets.has_values else ():
+        for each in event.get(part, {}).get("values", ()):
+            for frame in (each.get("stacktrace") or {}).get("frames", ()):
+                frame.pop("vars", None)
+    return event | {part: secrets.scrub_value(event[part]) for part in _WITH_TEXTS if part in event}
 
 
 def _sdk() -> Any:

@@ -227,7 +227,7 @@ class Attempts:
             error = HandlerCancelledError(f"step {step.name!r} raised CancelledError by itself")
         choice = error.choice if isinstance(error, Retry) else {}
         is_last = function.own.attempt >= function.own.max_attempts and "counts" not in choice
-        fields = failure_fields(error)
+        fields = function.variables.copy().run(failure_fields, error)
         if (isinstance(error, GiveUp) or is_last) and not replay.ends_at_errors:
             if function.has_timed_out:  # Without an exception, it keeps its `step_key`.
                 fields = {"error": fields["error"]}

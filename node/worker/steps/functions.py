@@ -158,6 +158,8 @@ def _wrapped(step: Single) -> Ended | Awaitable[Any]:
 
 def _completed(step: Single, result: Any) -> Ended:
     try:
+        if step.returns.annotation.is_encrypted and step.kind == "function":
+            result = step.returns.annotation.encrypted(result)
         copy, size = kept_with_size(
             result, LARGE_BYTES_MAX if step.kind == "task" else PAYLOAD_BYTES_MAX
         )

@@ -22,6 +22,7 @@ from quorate.node.worker.steps.errors import INVALID_PREFIX, StepFailed
 
 CACHE_BYTES_MAX = 64 << 20
 _STEP_BYTES = 400  # A step without its outcome.
+KEY_SEPARATOR = "~"  # Follows the id of the key in a keyed digest.
 SKIPPED_PREFIX = "skipped:"  # Of the step which says that no run must wait for the earlier ones.
 
 
@@ -93,6 +94,7 @@ class Journal:
     newest: str | None = None  # The last step that the handler has added.
     has_compensations = False
     has_patches = False
+    key_ids: frozenset[str] = frozenset()  # Of the keys in the digests of its steps.
     is_by_inputs = False  # Whether steps are named after their inputs.
 
     def __init__(self) -> None:
@@ -127,6 +129,9 @@ class Journal:
 
     def _note(self, name: str, saved: Saved) -> None:
         self.has_compensations |= saved.compensates is not None
+        for digest in (saved.inputs, name.rpartition("#")[2]) if saved.inputs else ():
+            if KEY_SEPARATOR in digest:
+                self.key_ids |= {digest.partition(KEY_SEPARATOR)[0]}
         if is_asked_for(name):
             self.is_by_inputs |= saved.inputs is not None and "-" in name.rpartition("#")[2]
             if self.newest is None or saved.added > self.steps[self.newest].added:

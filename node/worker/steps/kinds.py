@@ -133,6 +133,7 @@ class Single(Part):
     is_awaited = False  # Set only where `Matching` needs to know.
     has_emitted = False
     inputs: str | None = None
+    key_id: str | None = None  # Of the key for its digests, if its inputs may be secret.
     options: Object = MappingProxyType({})  # Those of a function, from `using`.
 
     def __init__(
@@ -224,17 +225,18 @@ class Signal(Part):
         return self.position
 
     def settle(self, replay: Replay) -> None:
-        self.is_settled = True
         if self._is_late:
+            self.is_settled = True
             assert self._timeout is not None, "only a timeout makes a signal late"
             message = f"no signal {self.signal!r} arrived before step {self._timeout.name!r} ended"
             self.error = SignalTimeout(message)
             self.error.advise(f"{self._timeout.name!r}, or to the first step that was undone")
             return
+        self._read(replay)  # First, because a signal that cannot be decrypted stays unread.
+        self.is_settled = True
         replay.read[self.signal] = replay.read.get(self.signal, 0) + 1 + self._skipped
         if self._timeout is not None:
             replay.cancel(self._timeout)
-        self._read(replay)
 
     @property
     def _rejection(self) -> str:
@@ -249,7 +251,8 @@ class Signal(Part):
         try:
             self.value = replay.result_of(self.name, self._returns)
         except Misfit as error:
-            self.error = InvalidSignal(f"the data of the signal {self.signal!r} {error}")
+            text = f"the data of the signal {self.signal!r} {error}"
+            self.error = InvalidSignal(replay.secrets.scrub(text))
             replay.reject(Single(self.workflow, self._rejection, "function"), self.error)
 
     def _is_skipped(self, replay: Replay) -> bool:

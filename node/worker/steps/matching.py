@@ -19,9 +19,11 @@ from quorate.cluster.state_machine.step_values import (
     PATCH_PREFIX,
     TIMER_PREFIX,
 )
+from quorate.gateway.conversion.encryption.keys import Key, key_of
 from quorate.node.worker.context import GiveUp
 from quorate.node.worker.steps import inputs
 from quorate.node.worker.steps.journal import Journal, is_asked_for
+from quorate.node.worker.steps.keyed_digests import keyed
 from quorate.node.worker.steps.kinds import Call, Single, StepsChanged
 from quorate.node.worker.tasks import Handler
 
@@ -61,10 +63,13 @@ class Matching:
         self._early: list[Single] = []  # Made before the journal was complete.
         self._unreached: dict[str, None] = {}  # Compensations of earlier runs.
         self._former: dict[str, str] = {}  # From digests with added fields to the saved ones.
+        self._keys: list[Key] = []  # Those of the saved digests.
+        self._forms: dict[str, str] = {}  # Equal calls must keep one form of their digest.
         self._odd: list[tuple[Single, bool]] = []  # Unsaved steps, and saved ones that differ.
 
     def load(self) -> None:
-        """Note that the journal has all steps of earlier runs."""
+        """Note that the journal has all steps of earlier runs. It may raise `EncryptionError`."""
+        self._keys = [key_of(each) for each in self._journal.key_ids]
         self._has_loaded = True
         if self._journal.has_compensations:
             self._unreached = self._compensations()
@@ -156,6 +161,8 @@ class Matching:
         self._odd.clear()
 
     def _match(self, step: Single) -> None:
+        if step.inputs is not None:
+            step.inputs = self._form(step, step.inputs)
         if step.kind == "task" and step.inputs is not None:
             self._use_former_type(step)
         if step.inputs is not None and self._journal.newest is not None:
@@ -220,18 +227,33 @@ class Matching:
     def _find_saved(self, step: Single, call: Call) -> bool:
         """Give *step* this *call* and its saved digest, if it has one with or without fields."""
         for added in chain([inputs.NO_FIELDS], inputs.guess_added(call, is_exact=False)):
-            if (digest := inputs.digest(self._salt, call, added)) in self._saved_inputs:
+            if (digest := self._digest(step, call, added)) in self._saved_inputs:
                 step.call, step.inputs = call, digest
-                self._former[inputs.digest(self._salt, call)] = digest
+                self._former[self._digest(step, call)] = digest
                 return True
         return False
 
-    def _saved_exact(self, call: Call, exact: str) -> str:
-        """The exact digest under which earlier code has saved *call*, or else *exact*."""
-        known = self._exact_digests
+    def _digest(self, step: Single, call: Call, added: inputs.Fields = inputs.NO_FIELDS) -> str:
+        return self._form(step, inputs.digest(self._salt, call, added))
+
+    def _form(self, step: Single, digest: str) -> str:
+        """The digest as it is saved: with or without a key."""
+        if step.key_id is None and not self._journal.key_ids:
+            return self._forms.setdefault(digest, digest)
+        if digest not in self._forms:
+            forms = [digest, *(keyed(key, digest) for key in self._keys)]
+            saved = (e for e in forms if e in self._saved_inputs or e in self._exact_digests)
+            new = digest if step.key_id is None else keyed(key_of(step.key_id), digest)
+            self._forms[digest] = next(saved, new)
+        return self._forms[digest]
+
+    def _saved_exact(self, step: Single, exact: str) -> str:
+        """The exact digest under which earlier code has saved *step*, or else *exact*."""
+        known, call = self._exact_digests, step.call
         if exact not in known and self._journal.is_by_inputs and self._has_unasked():
             guesses = inputs.guess_added(call, is_exact=True)
-            former = (inputs.exact_digest(self._salt, call, added)[0] for added in guesses)
+            digests = (inputs.exact_digest(self._salt, call, added)[0] for added in guesses)
+            former = (self._form(step, each) for each in digests)
             known[exact] = next((each for each in former if known.get(each) == each), exact)
         return known.get(exact, exact)
 
@@ -257,13 +279,13 @@ class Matching:
         return not any(e is not other and _family_of(e.name) == _family_of(name) for e in alike)
 
     def _has_changed(self, step: Single) -> bool:
-        digest = inputs.digest(self._salt, step.call)
+        digest = self._digest(step, step.call)
         return self._former.get(digest, digest) != step.inputs
 
     def _name_by_inputs(self, step: Single) -> str:
         base = base_of(step.name)
         exact, has_left_out = inputs.exact_digest(self._salt, step.call)
-        exact = self._saved_exact(step.call, exact)
+        exact = self._saved_exact(step, self._form(step, exact))
         self._uses[base, exact] += 1
         if has_left_out and self._uses[base, exact] > 1:
             self._warn(

@@ -11,10 +11,12 @@ from collections import deque
 from collections.abc import Iterable, Mapping, Set
 from typing import Any
 
+from quorate.cluster.errors import EncryptionError
 from quorate.cluster.state_machine.step_values import CANCEL, FIRST_REPLAY, NEWEST_REPLAY
 from quorate.gateway.conversion.results import ResultType
+from quorate.gateway.conversion.scrubbing import NO_RUN
 from quorate.gateway.conversion.sorted_sets import with_sorted_sets
-from quorate.node.worker.context import GiveUp
+from quorate.node.worker.context import GiveUp, NotStarted
 from quorate.node.worker.session.actions import Object
 from quorate.node.worker.steps.errors import SavedError
 from quorate.node.worker.steps.journal import Journal
@@ -35,6 +37,7 @@ class Replay:
     has_shown_cancel = False
     has_news = False  # Whether any wait may have ended since they were all looked at.
     is_leaving = False  # Whether further steps are left to the next run.
+    _lacks_key = False  # Whether the run cannot tell which saved step is which.
     is_frozen = False  # Whether the results of steps are left to it too.
     is_closing = False  # Whether the handler has ended, so that only what it owes goes on.
     _is_live = False  # Whether the run has come to a step that has not ended.
@@ -57,6 +60,7 @@ class Replay:
         renamed: Mapping[str, str] | None = None,
     ) -> None:
         self.journal = journal
+        self.secrets = NO_RUN  # The workflow sets those of its run.
         self.saved = journal.steps
         self.is_loaded = is_loaded  # Whether the journal has all steps of earlier runs.
         self.is_first_version = version == FIRST_REPLAY
@@ -75,7 +79,14 @@ class Replay:
         self._held: list[Unsaved] = []  # Final failures, until the functions beside them end.
         self._backing_off: dict[str, Single] = {}
         if is_loaded:
+            self._load()
+
+    def _load(self) -> None:
+        try:
             self.matching.load()
+        except EncryptionError as error:
+            self._lacks_key = self.is_frozen = True
+            self.fail(NotStarted(f"the saved steps cannot be matched: {error}"))
 
     @property
     def is_replaying(self) -> bool:
@@ -102,9 +113,12 @@ class Replay:
         """
         self._limit, self._is_protected, self.next_race = limit, step.is_protected, math.inf
         try:
-            position = step.look(self, {})
+            position = None if self._lacks_key else step.look(self, {})
         except StepsChanged as error:
             self.fail(error)
+            return None
+        except EncryptionError as error:
+            self.refuse(step, error)
             return None
         return position if position is not None and self.may_show(position) else None
 
@@ -134,6 +148,8 @@ class Replay:
             step.settle(self)
         except StepsChanged as error:
             self.fail(self.matching.mix_up() or error)
+        except EncryptionError as error:
+            self.refuse(step, error)
         if type(step) is not Patch:  # Adding a patch must not rename the timers after it.
             self.latest = step.name
         if position > self.shown:
@@ -142,7 +158,11 @@ class Replay:
 
     def result_of(self, name: str, returns: ResultType) -> Any:
         """The saved result of a completed step, converted. Raises `Misfit` if it does not fit."""
-        value = returns.read(self.saved[name].result())
+        result = self.saved[name].result()
+        if returns.annotation.is_encrypted:  # The caller may lack the run's context variables.
+            value = self.secrets.run(returns.read, result)
+        else:
+            value = returns.read(result)
         return with_sorted_sets(value) if returns.has_sets and not self.is_first_version else value
 
     def review(self) -> list[Wait]:
@@ -294,6 +314,10 @@ class Replay:
         """Note that the handler adds a step, so a plain retry keeps the failures so far."""
         while self.unhandled:
             self.unhandled.pop().advise("the first step that must run again")
+
+    def refuse(self, step: Part, error: EncryptionError) -> None:
+        """Leave the task to another worker. A handler that saw *error* might compensate for it."""
+        self.fail(NotStarted(f"step {step.name!r}: {error}"))
 
     def fail(self, error: BaseException) -> None:
         """Fail the attempt when the running functions are saved. The first error counts."""
@@ -455,5 +479,5 @@ class Replay:
             self._unsaved_patch = None
         if not self.is_loaded:
             self.is_cancelling |= CANCEL in self.saved
-            self.matching.load()
+            self._load()
         self.is_loaded = self.has_news = True

@@ -13,6 +13,7 @@ from types import FunctionType
 from typing import Any, NoReturn, TypeVar
 
 from quorate.cluster.constants import LARGE_BYTES_MAX
+from quorate.cluster.errors import EncryptionError
 from quorate.cluster.state_machine.step_values import (
     AFTER_EXCEPTION,
     AFTER_FAILURE,
@@ -25,14 +26,16 @@ from quorate.gateway.client.mistakes import suggestion
 from quorate.gateway.client.submissions import Submission, Submittable, check_data, requested
 from quorate.gateway.conversion import results
 from quorate.gateway.conversion.annotations import shown
+from quorate.gateway.conversion.encryption.places import is_in_use
+from quorate.gateway.conversion.scrubbing import NO_RUN
 from quorate.gateway.validation.field_types import Invalid
 from quorate.gateway.validation.task_options import OPTIONS
 from quorate.gateway.wire import timestamps
-from quorate.node.worker.context import Context, GiveUp
+from quorate.node.worker.context import Context, GiveUp, NotStarted
 from quorate.node.worker.former_names import check_step_name
 from quorate.node.worker.retry import SECONDS_MAX
 from quorate.node.worker.session.actions import Object
-from quorate.node.worker.steps import compensation
+from quorate.node.worker.steps import compensation, keyed_digests
 from quorate.node.worker.steps.branches import Branches, Owner
 from quorate.node.worker.steps.errors import is_saved
 from quorate.node.worker.steps.functions import running_step
@@ -58,6 +61,7 @@ class Workflow(ABC):
     ) -> None:
         self.context = context
         self.replay = replay
+        replay.secrets = context._secrets or NO_RUN
         self.waits_of_tasks: dict[object, Generator[Any, None, Any]] = {}
         self._lock = threading.RLock()
         self._branches = Branches(root)
@@ -235,6 +239,11 @@ class Workflow(ABC):
         if compensates := self._compensation():
             step.compensates, step.is_protected = compensates, step.kind != "sleep"
         with self._lock:
+            try:
+                if step.kind != "sleep" and (is_in_use() or self.replay.secrets.key_id):
+                    keyed_digests.prepare(step, self.replay.secrets)
+            except EncryptionError as error:
+                self.replay.refuse(step, error)
             self.replay.matching.add(step)
 
     def _compensation(self) -> str | None:
@@ -278,7 +287,10 @@ class Workflow(ABC):
         if isinstance(work, Handler):
             returns = results.of_function(work.function)
         elif not isinstance(work, Submission):
-            return self._child(name, work.submission(*args, **kwargs), (), {})
+            try:
+                return self._child(name, work.submission(*args, **kwargs), (), {})
+            except EncryptionError as error:
+                self._reject(NotStarted(f"step {name!r}: {error}"))
         elif args or kwargs:
             raise TypeError(f"step {name!r} has a Submission, which takes no further arguments")
         else:
@@ -287,8 +299,11 @@ class Workflow(ABC):
         step.call = (work, args, kwargs)
         self._add(step)
         if step.name not in self.replay.saved or not self.replay.is_loaded:
-            submission = work.submission(*args, **kwargs) if isinstance(work, Handler) else work
-            step.request, step.request_bytes = _child_fields(step.name, submission)
+            try:
+                submission = work.submission(*args, **kwargs) if isinstance(work, Handler) else work
+                step.request, step.request_bytes = _child_fields(step.name, submission)
+            except EncryptionError as error:
+                self.replay.refuse(step, error)
         return step
 
     def _group(self, kind: type[G], steps: Iterable[Step[Any]]) -> G:

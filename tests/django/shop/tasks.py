@@ -13,7 +13,7 @@ import threading
 from django.core.cache import cache, caches
 from django.db import connections
 
-from quorate import Context, GiveUp, Limit, Retry, middleware
+from quorate import Context, Encrypted, GiveUp, Limit, Retry, middleware
 from quorate.django import current_context, options, schedule
 from shop.models import Order
 
@@ -191,3 +191,10 @@ async def count_connections():
 
     await context.all(context.step("connect", connect) for _ in range(2))
     return [len(to_cache), sum(each.connection is not None for each in to_database)]
+
+
+@task
+def verify(shop: str, iban: Encrypted[str]) -> Encrypted[list[str]]:
+    if shop == "closed":
+        raise GiveUp(f"cannot verify {iban}")
+    return [shop, iban]

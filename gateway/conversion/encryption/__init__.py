@@ -1,0 +1,1 @@
+"""Encrypts the values that are annotated `Encrypted`. Nodes never use it, and have no key."""

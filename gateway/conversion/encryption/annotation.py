@@ -1,0 +1,14 @@
+"""`Encrypted[T]`: the type `T` for type checkers, with values that nodes cannot read.
+
+Quorate itself must not import this module: `places.py` saves work in programs that do not.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, TypeAlias, TypeVar
+
+from quorate.gateway.conversion.encryption.places import Mark
+
+T = TypeVar("T")
+
+Encrypted: TypeAlias = Annotated[T, Mark.ENCRYPTED]

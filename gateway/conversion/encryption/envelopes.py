@@ -1,0 +1,104 @@
+"""Envelopes, the plain values that stand for encrypted ones: `{"$encrypted": "gcm:ID:BASE64"}`.
+
+Stored tasks and other languages depend on this format (docs/reference/encryption.md).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import msgpack
+
+from quorate.cluster.errors import EncryptionError
+from quorate.gateway.conversion.encryption.keys import first_key, key_of
+from quorate.gateway.conversion.scrubbing import remember
+
+TAG = "$encrypted"
+# This member stands beside the arguments of a task with envelopes. No function has such a
+# parameter, so a worker whose code expects clear values refuses the task, even a released one.
+# Its value is the field `argument` that the task would have in clear.
+ARGUMENT = "$encrypted_argument"
+
+
+def decrypt(value: Any) -> Any:
+    """Return a copy of a plain value, with all encrypted values in it decrypted.
+
+    Use it where no annotation applies, as in `decrypt(await context.dependencies[0])`.
+
+    Raises:
+        EncryptionError: a key is missing or wrong, or a value was changed.
+    """
+    return _replaced(value, _opened)
+
+
+def encrypt(value: Any) -> dict[str, str]:
+    """The envelope of a plain value, with a random nonce."""
+    remember(value)
+    return {TAG: first_key().encrypt(msgpack.packb(value))}
+
+
+def is_envelope(value: Any) -> bool:
+    """Whether *value* itself is encrypted."""
+    return type(value) is dict and TAG in value and len(value) == 1
+
+
+def has_envelope(value: Any) -> bool:
+    """Whether any part of a plain value is encrypted."""
+    if type(value) is dict:
+        return is_envelope(value) or any(map(has_envelope, value.values()))
+    return type(value) is list and any(map(has_envelope, value))
+
+
+def is_marked(data: Any) -> bool:
+    """Whether a task's data has the member `ARGUMENT`."""
+    return type(data) is dict and ARGUMENT in data
+
+
+def unmarked(data: Any) -> tuple[Any, str]:
+    """The data and the field `argument` that a marked task would have without the mark."""
+    members = dict(data)
+    argument = str(members.pop(ARGUMENT))
+    return members.get(argument, members), argument
+
+
+def deterministic(data: Any, *, sorts: bool = False) -> Any:
+    """A task's data with equal bytes for equal values. If it *sorts*, in any order of fields."""
+
+    def again(envelope: dict[str, Any]) -> dict[str, str]:
+        clear = _clear_bytes(envelope)[0]
+        if sorts:
+            clear = msgpack.packb(msgpack.unpackb(clear, object_pairs_hook=_sorted))
+        return {TAG: first_key().encrypt(clear, is_deterministic=True)}
+
+    return _replaced(data, again) if is_marked(data) else data
+
+
+def _sorted(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    return dict(sorted(pairs))
+
+
+def _replaced(value: Any, replace: Callable[[dict[str, Any]], Any]) -> Any:
+    if is_envelope(value):
+        return replace(value)
+    if type(value) is dict:
+        return {key: _replaced(item, replace) for key, item in value.items()}
+    return [_replaced(item, replace) for item in value] if type(value) is list else value
+
+
+def _opened(envelope: dict[str, Any]) -> Any:
+    clear, key_id = _clear_bytes(envelope)
+    try:
+        value = msgpack.unpackb(clear)
+    except ValueError:
+        raise EncryptionError("the decrypted value is not MessagePack with text keys") from None
+    remember(value, key_id)
+    return value
+
+
+def _clear_bytes(envelope: dict[str, Any]) -> tuple[bytes, str]:
+    parts = str(envelope[TAG]).split(":", 2)
+    if len(parts) != 3 or parts[0] not in ("gcm", "siv"):
+        raise EncryptionError(f"{TAG} must be gcm:ID:BASE64 or siv:ID:BASE64")
+    method, key_id, encoded = parts
+    return key_of(key_id).decrypt(method, encoded), key_id

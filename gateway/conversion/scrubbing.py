@@ -1,0 +1,202 @@
+"""Removes secrets from the texts that leave a worker: errors, tracebacks and log lines.
+
+It never raises: a text that cannot be scrubbed is withheld. Scrub a text before shortening it,
+because half of a secret may not be recognized.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Iterator
+from contextvars import ContextVar
+from typing import Any
+from urllib.parse import quote, quote_plus
+
+MASK = "***"
+CHARACTERS_MIN = 3  # Shorter values occur in most texts by chance.
+WORD_CHARACTERS_MAX = 7  # Up to this length, a value is masked only as a whole word.
+PART_CHARACTERS = 12  # A part of a value is masked from this length.
+_PARTS_MAX = 100_000
+_END_CHARACTERS = 8_000  # Parts are taken from this much of each end of a value.
+_DEPTH_MAX = 100
+
+_IN_URLS = (
+    re.compile(r"(://[^\s/:'\"]*:)[^\s/\"]+(?=@)"),  # postgres://user:password@host
+    re.compile(r"(https?://)[^\s/:@?'\"]+(?=:?@)"),  # https://token@host
+    re.compile(
+        r"([?&#][\w.-]{0,40}(?:token|key|secret|password|passwd|pwd|signature|sig|auth"
+        r"|credentials?)=)[^\s&#'\"]+",
+        re.IGNORECASE,
+    ),
+)
+
+
+class RunSecrets:
+    """What one run must not show: its decrypted values, and what the program's scrubbers find."""
+
+    # Defaults of the class, because few runs change them.
+    scrubbers: tuple[Callable[[str], str], ...] = ()
+    key_id: str | None = None  # Of the first value that the run has decrypted.
+    _known: _Known | None = None
+
+    @property
+    def has_values(self) -> bool:
+        """Whether the run has had an encrypted value in clear."""
+        return self._known is not None
+
+    def add(self, value: Any) -> None:
+        """Mask the texts and numbers in this plain value from now on."""
+        # `setdefault` is atomic, and a run may have several threads.
+        known = self._known or vars(self).setdefault("_known", _Known())
+        if type(value) is str:
+            known.texts.append(value)
+        else:
+            known.texts += list(_texts_in(value))
+
+    def run(self, function: Callable[[Any], Any], value: Any) -> Any:
+        """Call *function* as a part of this run."""
+        token = run_secrets.set(self)
+        try:
+            return function(value)
+        finally:
+            run_secrets.reset(token)
+
+    def scrub(self, text: str) -> str:
+        """Return *text* without the run's secrets, and without those in URLs."""
+        if self._known is not None:
+            text = self._known.mask(text)
+        if "@" in text or "=" in text:
+            for pattern in _IN_URLS:
+                text = pattern.sub(rf"\1{MASK}", text)
+        for scrubber in self.scrubbers:
+            text = _applied(scrubber, text)
+        return text
+
+    def scrub_value(self, value: Any, around: tuple[int, ...] = ()) -> Any:
+        """Return *value* itself if it shows no secret, and otherwise a scrubbed copy or text."""
+        if value is None or type(value) is bool:
+            return value
+        if isinstance(value, dict | list | tuple) and id(value) not in around:
+            items = [*value, *value.values()] if isinstance(value, dict) else list(value)
+            inner = (*around, id(value))
+            is_deep = len(inner) > _DEPTH_MAX
+            clean = [MASK if is_deep else self.scrub_value(each, inner) for each in items]
+            if all(new is old for new, old in zip(clean, items, strict=True)):
+                return value
+            if isinstance(value, dict):
+                keys = (
+                    old if _is_name(old) else new for old, new in zip(items, clean, strict=True)
+                )
+                return dict(zip(keys, clean[len(clean) // 2 :], strict=False))
+            return clean if isinstance(value, list) else tuple(clean)
+        try:
+            text = str(value)
+        except Exception:  # noqa: BLE001 - The user's class may raise any error.
+            return value
+        return value if (shown := self.scrub(text)) == text else shown
+
+
+# The worker sets this for each run. Nothing is ever added to the default.
+NO_RUN = RunSecrets()
+run_secrets: ContextVar[RunSecrets] = ContextVar("quorate.run_secrets", default=NO_RUN)
+
+
+def scrubbed(text: str) -> str:
+    """Return *text* as the current run may show it."""
+    return run_secrets.get().scrub(text)
+
+
+def remember(value: Any, key_id: str | None = None) -> None:
+    """Mask a plain value in the current run, if there is one. The key *key_id* has decrypted it."""
+    if (secrets := run_secrets.get()) is not NO_RUN:
+        secrets.add(value)
+        secrets.key_id = secrets.key_id or key_id
+
+
+class _Known:
+    """The texts of a run's encrypted values. They are indexed only when something is scrubbed."""
+
+    def __init__(self) -> None:
+        self.texts: list[str] = []
+        self._indexed = 0
+        self._forms: set[str] = set()
+        self._parts: set[str] = set()
+
+    def mask(self, text: str) -> str:
+        self._index()
+        pieces: list[str] = []
+        at = 0
+        for start, end in sorted(self._spans(text)):
+            if start > at or not pieces:
+                pieces += (text[at:start], MASK)
+            at = max(at, end)
+        return "".join(pieces) + text[at:]
+
+    def _spans(self, text: str) -> Iterator[tuple[int, int]]:
+        for form in filter(text.__contains__, list(self._forms)):
+            start = text.find(form)
+            while start >= 0:
+                end = start + len(form)
+                is_word = not (text[start - 1 : start].isalnum() or text[end : end + 1].isalnum())
+                if is_word or len(form) > WORD_CHARACTERS_MAX:
+                    yield start, end
+                start = text.find(form, end)
+        # Python and pydantic shorten the values that they quote. Only the ends of a text are kept.
+        for start in _starts_in(text) if self._parts else ():
+            if text[start : start + PART_CHARACTERS] in self._parts:
+                yield start, start + PART_CHARACTERS
+
+    def _index(self) -> None:
+        count = len(self.texts)
+        for text in self.texts[self._indexed : count]:
+            for form in _forms_of(text) if len(text.strip()) >= CHARACTERS_MIN else ():
+                self._forms.add(form)
+                if len(self._parts) < _PARTS_MAX:
+                    self._parts.update(form[at : at + PART_CHARACTERS] for at in _starts_in(form))
+        self._indexed = count
+
+
+def _starts_in(text: str) -> Iterator[int]:
+    count = len(text) - PART_CHARACTERS + 1
+    yield from range(min(count, _END_CHARACTERS))
+    yield from range(max(count - _END_CHARACTERS, _END_CHARACTERS), count)
+
+
+def _forms_of(text: str) -> set[str]:
+    """The usual ways in which a message quotes *text*."""
+    forms = {text.strip(), repr(text)[1:-1]}
+    if len(text) <= _END_CHARACTERS:
+        raw = text.encode(errors="replace")
+        forms |= {json.dumps(text)[1:-1], repr(raw)[2:-1], quote(raw), quote_plus(raw)}
+    return forms
+
+
+def _texts_in(value: Any) -> Iterator[str]:
+    if isinstance(value, dict):
+        for key, item in value.items():
+            if not _is_name(key):
+                yield str(key)
+            yield from _texts_in(item)
+    elif isinstance(value, list | tuple):
+        for item in value:
+            yield from _texts_in(item)
+    elif isinstance(value, bytes):
+        yield from (value.decode(errors="replace"), repr(value)[2:-1])
+    elif value is not None and type(value) is not bool:
+        yield str(value)
+
+
+def _is_name(key: object) -> bool:
+    """Whether the key of a dict looks like the name of a field, and not like data."""
+    return isinstance(key, str) and key.isidentifier() and key.islower()
+
+
+def _applied(scrubber: Callable[[str], object], text: str) -> str:
+    try:
+        result = NO_RUN.run(scrubber, text)  # If it logs, it must not be called for its own line.
+    except BaseException as error:  # noqa: BLE001 - Its message may quote the text.
+        return f"text withheld, because a scrubber raised {type(error).__name__}"
+    if not isinstance(result, str):
+        return f"text withheld, because a scrubber returned {type(result).__name__}, not str"
+    return result

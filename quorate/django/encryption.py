@@ -1,0 +1,26 @@
+"""What `Encrypted` means for a Django task, whose values are JSON and are not converted.
+
+If it occurs in the annotation of any parameter, all arguments are encrypted.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from quorate.django.interface import Task
+from quorate.gateway.conversion.annotations import Annotation
+from quorate.gateway.conversion.encryption.places import ENCRYPTED_ANY
+from quorate.gateway.conversion.results import encrypted_parameters, of_function
+
+_CLEAR = Annotation(Any, owner="a Django task")
+_ENCRYPTED = Annotation(ENCRYPTED_ANY, owner="a Django task")
+
+
+def of_arguments(task: Task[..., Any]) -> Annotation:
+    """The annotation of the members `args` and `kwargs` of the task's data."""
+    return _ENCRYPTED if encrypted_parameters(task.func) else _CLEAR
+
+
+def of_result(task: Task[..., Any]) -> Annotation:
+    """The annotation of the task's result."""
+    return _ENCRYPTED if of_function(task.func).annotation.is_encrypted else _CLEAR

@@ -1,0 +1,52 @@
+"""`Encrypted` in the annotations of a Django task."""
+
+import pytest
+from django.conf import settings
+from django.db import transaction
+from django.test import override_settings
+from shop import tasks
+
+from quorate import BlockingClient
+from quorate.django import QuorateBackend, schedule
+from quorate.django.handlers import handler_of
+from quorate.django.models import OutboxRow
+from quorate.gateway.client.outbox.relays import flush_relays
+from quorate.node.worker.schedules import schedules_of
+from tests.encryption.judge import KEY, MARKER, VARIABLE, opened, shows
+from tests.tokens import with_least_rights
+
+pytestmark = pytest.mark.integration
+
+
+@pytest.fixture(autouse=True)
+def _key(monkeypatch):
+    monkeypatch.setenv(VARIABLE, KEY)
+
+
+@with_least_rights
+def test_only_the_project_sees_arguments_and_results(shop, work, finish, caplog):
+    configured = settings.TASKS["default"]
+    with_outbox = {**configured, "OPTIONS": {**configured["OPTIONS"], "outbox": True}}
+    with override_settings(TASKS={"default": with_outbox}):
+        with transaction.atomic():
+            failed = tasks.verify.enqueue("closed", iban=MARKER)
+            row = OutboxRow.objects.get().submission
+        flush_relays()
+    work()
+
+    done = finish(tasks.verify.enqueue("north", MARKER))
+
+    assert done.args == done.return_value == ["north", MARKER]
+    assert "cannot verify ***" in finish(failed).errors[0].traceback
+    with BlockingClient(shop.url) as client:
+        assert not shows([row, client.task(done.id), client.task(failed.id), caplog.text])
+
+
+def test_the_arguments_of_a_schedule_are_encrypted():
+    arguments = {"shop": "north", "iban": MARKER}
+    task = schedule(every=60, arguments=arguments)(tasks.verify)
+    handler = handler_of(task, QuorateBackend("default", settings.TASKS["default"]))
+
+    (stated,) = schedules_of([handler]).values()
+
+    assert opened(stated.task.data["kwargs"]) == arguments

@@ -1,0 +1,102 @@
+"""Errors, tracebacks and log lines leave a worker without secrets."""
+
+import json
+import logging
+from urllib.parse import quote_plus
+
+import pytest
+
+from quorate import Encrypted, Retry, middleware, scrubber, task
+from quorate.gateway.conversion.scrubbing import RunSecrets, scrubbed
+from tests.encryption import bank
+from tests.encryption.judge import MARKER, shows
+
+ODD = 'pä\'s "w"\n/ö'
+LONG = "".join(f"{number}x" for number in range(300))
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("postgres://app:p@ss@db:5432/shop", "postgres://app:***@db:5432/shop"),
+        ("redis://:secret@cache", "redis://:***@cache"),
+        ("'https://abc@example.com/a'", "'https://***@example.com/a'"),
+        ("url: /v1?page=2&api_key=abc&q=1 failed", "url: /v1?page=2&api_key=***&q=1 failed"),
+        ("/a?X-Amz-Signature=abc#access_token=d", "/a?X-Amz-Signature=***#access_token=***"),
+        ("http://example.com:80/ada@example.com?keyword=a key=b", None),
+    ],
+)
+def test_urls_lose_their_passwords_and_tokens(text, expected):
+    assert scrubbed(text) == (expected or text)
+
+
+@pytest.mark.parametrize(
+    ("value", "text", "expected"),
+    [
+        (ODD, f"{ODD!r} {json.dumps(ODD)} {quote_plus(ODD)}", "'***' \"***\" ***"),
+        (LONG, f"<{LONG[:24]}...{LONG[-23:]}>", "<***...***>"),
+        (
+            {"code": 123, "Ada": [b"\xff\x00"]},
+            r"code 123 1234 Ada \xff\x00",
+            "code *** 1234 *** ***",
+        ),
+        (["", "a", True], "a True", "a True"),
+    ],
+    ids=["escaped", "shortened", "nested", "too short"],
+)
+def test_decrypted_values_are_masked_as_messages_quote_them(value, text, expected):
+    secrets = RunSecrets()
+    secrets.add(value)
+
+    assert secrets.scrub(text) == expected
+
+
+@pytest.mark.parametrize("handler", bank.FAILING, ids=lambda each: each.name)
+def test_no_failure_shows_a_secret(quorate_cluster, client, caplog, handler):
+    quorate_cluster.serve(handler)
+
+    handle = handler.submit(MARKER, " sk-live ?token=hunter2")
+    ended = handle.ended(timeout=60)
+
+    assert "declined '*** [key] ?token=***'" in ended["error"]
+    records = [vars(each) for each in caplog.records]
+    left = str([ended | {"data": None}, handle.steps(), client.task_events(handle.id), records])
+    assert [each for each in (MARKER, "sk-live", "hunter2") if each in left + caplog.text] == []
+
+
+def test_a_step_masks_its_encrypted_argument(quorate_cluster):
+    def log_in(password: Encrypted[str]):
+        raise Retry(f"wrong: {password}")
+
+    @task("flow", max_attempts=1)
+    async def flow(context):
+        await context.step("log in", log_in, MARKER)
+
+    quorate_cluster.serve(flow)
+    handle = flow.submit()
+
+    assert "wrong: ***" in handle.ended(timeout=60)["error"]
+    assert not shows(handle.steps())
+
+
+def logs(text):
+    logging.getLogger("bank").warning("scrubbing")
+    return text.replace(MARKER, "gone")
+
+
+@pytest.mark.parametrize(
+    ("function", "expected"),
+    [(logs, "gone"), (lambda text: {}[text], "raised KeyError"), (len, "returned int")],
+)
+def test_a_scrubber_covers_middleware_and_withholds_if_broken(quorate_cluster, function, expected):
+    @middleware
+    def broken(_context):
+        raise ValueError(MARKER)
+        yield
+
+    quorate_cluster.serve(bank.fail_on_loop, middleware=[broken, scrubber(function)])
+
+    ended = bank.fail_on_loop.submit("x").ended(timeout=60)
+
+    assert expected in ended["error"]
+    assert not shows(ended)
