@@ -49,7 +49,6 @@ def test_celery_sends_a_task():
 
     with BlockingClient() as client:
         (sent,) = client.tasks(queue="celery")
-        client.cancel(sent["id"])  # `quorate check` would miss its handler.
     assert sent["type"] == "from_celery"
 
 
@@ -68,11 +67,19 @@ def test_a_task_is_submitted_shown_and_replayed():
         ("cluster", "node1"),
         ("workers", "worker1"),
         ("queues pause idle", "idle"),
-        ("check my_tasks", "schedules"),
     ],
 )
 def test_a_command_works(command, expected):
     assert expected in quorate(*command.split())
+
+
+def test_a_check_finds_a_task_without_a_handler():
+    with BlockingClient() as client:
+        client.submit("forgotten")
+
+    done = subprocess.run([*QUORATE, "check", "my_tasks"], capture_output=True, check=False)
+
+    assert b"forgotten: no_handler" in done.stdout
 
 
 def test_the_doctor_writes_a_bundle():
