@@ -25,10 +25,12 @@ def compiler() -> None:
 
 
 def dependencies() -> None:
-    """Install the dependencies that pyproject.toml lists, and the extras for backups."""
+    """Install the dependencies that pyproject.toml lists, and the extras for backups and keys."""
     project = tomllib.loads(Path("pyproject.toml").read_text())["project"]
     extras = project["optional-dependencies"]
-    _run(*PIP_INSTALL, *project["dependencies"], *extras["age"], *extras["s3"])
+    _run(
+        *PIP_INSTALL, *project["dependencies"], *extras["age"], *extras["s3"], *extras["encryption"]
+    )
 
 
 def quorate() -> None:

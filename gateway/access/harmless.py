@@ -50,7 +50,7 @@ FIELDS: Mapping[type, tuple[str, ...]] = {
         "type", "queue", "tenant", "requires", "limits", "schedule", "submitted_by",
         "code_version", "traceparent", "waiting_for", "step_counts",
     ),
-    types.TaskEvent: ("position", "kind"),
+    types.TaskEvent: ("position", "kind", "by"),
     types.TaskPage: ("next",),
     types.TaskPath: ("received_by", "appended_by"),
     types.TenantFigures: ("tenant", "queues"),

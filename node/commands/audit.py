@@ -25,7 +25,11 @@ COLUMNS = ("date", "by", "action", "target", "details")
 @click.option("--after", metavar="DATE", help="Only actions at this time or later.")
 @click.option("--before", metavar="DATE", help="Only actions before this time.")
 @click.option(
-    "--limit", type=click.IntRange(1), default=50, show_default=True, help="The most to list."
+    "--limit",
+    type=click.IntRange(1, 100_000),
+    default=50,
+    show_default=True,
+    help="The most to list.",
 )
 @click.option("--all", "wants_all", is_flag=True, help="List all records that match.")
 @client_options
