@@ -37,7 +37,7 @@ from quorate.chaos.simulation.clients.output import Emitter, Follower
 from quorate.chaos.simulation.clients.queue_admin import Steward
 from quorate.chaos.simulation.clients.schedule_admin import ScheduleAdmin
 from quorate.chaos.simulation.clients.store_user import StoreUser
-from quorate.chaos.simulation.clients.tagged_fleet import TaggedFleet
+from quorate.chaos.simulation.clients.tagged_fleet import RoundRobinFleet, TaggedFleet
 from quorate.chaos.simulation.clients.topics import Broadcaster
 from quorate.chaos.simulation.clients.uploads import LargeWorker, Uploader
 from quorate.chaos.simulation.clients.worker import Worker
@@ -370,6 +370,7 @@ class Simulation:
             (StoreUser, plan.store_users),
             (IdleFleet, int(plan.is_crowded)),
             (TaggedFleet, int(plan.is_crowded)),
+            (RoundRobinFleet, int(plan.is_crowded)),
             (Historian, int(plan.block_rows > 0)),
             (Archivist, int(plan.body_bytes > 0)),
             (Maximizer, plan.maximizers),

@@ -60,3 +60,8 @@ def _turns_per_worker(stack: ExitStack) -> None:
     replace(stack, Agenda, "_put", make)
     replace(stack, precedence, "first_of", lambda _: partial(min, key=by_sort_key))
     replace(stack, lines, "LINE_MIN", lambda _: 1_000)
+
+
+@planted("queues-by-age", removes="a worker's queues take turns if it asks", profile=PROFILE)
+def _queues_by_age(stack: ExitStack) -> None:
+    replace(stack, precedence, "_round_robin_order", lambda _: by_sort_key)

@@ -1,4 +1,4 @@
-"""Simulated tenants whose tasks need different workers, but share the one place of their queue."""
+"""Simulated tenants and queues that must take turns, with their workers."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.flow_control.commands import SetQueue
 from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.records.settings import QueueSettings
+from quorate.cluster.state_machine.rule_versions import ROUND_ROBIN_FROM
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Offer, Register
 from quorate.cluster.state_machine.scheduling.queries import WorkerLeases
 from quorate.cluster.state_machine.tasks.commands import Complete, Submit
@@ -18,20 +19,24 @@ from quorate.cluster.state_machine.tasks.commands import Complete, Submit
 QUEUE = "tagged"
 TAGS = ("a1", "a2", "a3", "b1", "c1")  # Each begins with the tenant that needs it.
 SLOTS = 2  # More than the queue's limit, so that a worker always has a free one.
+ROUND_ROBIN_QUEUES = ("turn1", "turn2", "turn3")
 
 
 class TaggedFleet(Client):
-    """Submits a burst of tasks for one tenant at a time, and has a worker for each tag."""
+    """Submits a burst of tasks for one tenant at a time, and has a worker for each tag.
+
+    The tenants need different workers, but share the one place of their queue.
+    """
 
     async def run(self) -> None:
         while not self.knows(4):
             await self.rest(1.0)
         await self.write_until_known(lambda _: SetQueue(QUEUE, QueueSettings(max_concurrency=1)))
-        await asyncio.gather(self._submit(), *map(self._keep_worker, TAGS))
+        await asyncio.gather(self._submit(TAGS), *map(self._keep_worker, TAGS))
 
-    async def _submit(self) -> None:
+    async def _submit(self, tags: tuple[str, ...]) -> None:
         for burst in count():
-            await self.write_until_known(partial(self._burst, burst, self.dice.choice(TAGS)))
+            await self.write_until_known(partial(self._burst, burst, self.dice.choice(tags)))
             await self.rest(0.8)
 
     def _burst(self, burst: int, tag: str, attempt: str) -> Submit:
@@ -45,9 +50,7 @@ class TaggedFleet(Client):
 
     async def _session(self, worker_id: str, tag: str) -> None:
         home = self.pick()
-        await self.write_until_known(
-            lambda name: Register(worker_id, name, (QUEUE,), (), (tag,), SLOTS, home.name)
-        )
+        await self.write_until_known(partial(self._register, worker_id, tag, home.name))
         await self.write_until_known(lambda _: Offer(worker_id, 1, SLOTS, is_standing=True))
         while True:
             await self.rest(0.3)
@@ -59,5 +62,27 @@ class TaggedFleet(Client):
             if isinstance(beat.value, Refused):
                 return
 
+    def _register(self, worker_id: str, tag: str, node: str, name: str) -> Register:
+        return Register(worker_id, name, (QUEUE,), (), (tag,), SLOTS, node)
+
     def _result(self, task_id: str, token: int, attempt: str) -> Complete:
         return Complete(task_id, token, self.body(attempt))
+
+
+class RoundRobinFleet(TaggedFleet):
+    """Submits a burst to one queue at a time, and has one worker whose queues take turns."""
+
+    async def run(self) -> None:
+        while not self.knows(ROUND_ROBIN_FROM):
+            await self.rest(1.0)
+        await asyncio.gather(self._submit(ROUND_ROBIN_QUEUES), self._keep_worker("turns"))
+
+    def _burst(self, burst: int, tag: str, attempt: str) -> Submit:
+        new = partial(NewTask.of, queue=tag, submitted_by=attempt)
+        ids = [f"{self.name}-{burst}-{number}" for number in range(5)]
+        return Submit(tuple(new(each, "turn", b"", "text/plain") for each in ids))
+
+    def _register(self, worker_id: str, tag: str, node: str, name: str) -> Register:
+        return Register(
+            worker_id, name, ROUND_ROBIN_QUEUES, (), (tag,), SLOTS, node, is_round_robin=True
+        )

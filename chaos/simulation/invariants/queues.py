@@ -23,7 +23,7 @@ from quorate.chaos.simulation.invariants.owners import OwnerPromises
 from quorate.chaos.simulation.invariants.refused_starts import RefusalPromises
 from quorate.chaos.simulation.invariants.retries import RetryPromises
 from quorate.chaos.simulation.invariants.schedules import SchedulePromises
-from quorate.chaos.simulation.invariants.tenants import TaggedTurns, TenantTurns
+from quorate.chaos.simulation.invariants.tenants import QueueTurns, TaggedTurns, TenantTurns
 from quorate.chaos.simulation.invariants.type_options import TypePromises
 from quorate.chaos.simulation.invariants.uploads import UploadPromises
 from quorate.cluster.state_machine.commands import Command
@@ -164,6 +164,7 @@ class Promises:
         self._flow = FlowPromises(machine)
         self._retries = RetryPromises(machine)
         self._tenants = TenantTurns(machine)
+        self._queue_turns = QueueTurns(machine)
         self._tagged = TaggedTurns(machine)
         self._owners = OwnerPromises(machine)
         self._uploads = UploadPromises(machine)
@@ -197,6 +198,7 @@ class Promises:
         yield from self._flow.after(answered, events)
         yield from self._retries.after(answered, events)
         yield from self._tenants.after(events)
+        yield from self._queue_turns.after(events)
         yield from self._tagged.after_entry(len(answered), events)
         yield from self._owners.after(answered)
         yield from self._uploads.after(answered, events)

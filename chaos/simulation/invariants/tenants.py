@@ -113,6 +113,24 @@ class TenantTurns:
             passed_by.append(task.tenant)
 
 
+class QueueTurns(TenantTurns):
+    """Checks the queues of `RoundRobinFleet`, as if they were the tenants of one queue.
+
+    A queue may be the last of one round and the first of the next, so two starts are allowed.
+    """
+
+    def _submitted(self, event: Event) -> None:
+        if event.task_id and event.queue in tagged_fleet.ROUND_ROBIN_QUEUES:
+            self._tasks[event.task_id] = _Task("", event.queue, is_free=True)
+
+    def _started(self, task: _Task) -> Iterator[Finding]:
+        for key, waiting in self._waiting.items():
+            if waiting and key[1] != task.tenant:
+                self._passed_by[key].append(task.tenant)
+                if self._passed_by[key].count(task.tenant) > 2:
+                    yield "queues take turns", f"{task.tenant} started three while {key[1]} waits"
+
+
 class TaggedTurns(TenantTurns):
     """Checks the queue of `TaggedFleet` instead, while each tag has a worker with a free slot."""
 
