@@ -68,7 +68,7 @@ class Revocations:
             await self._look()
         if not self._count:
             return [False] * len(envelopes)
-        task_ids = [str(each.headers.get("id")) for each in envelopes]
+        task_ids = [each.task_id for each in envelopes]
         times = await self._times_of(task_ids)
         for key, listed in self._lists.items():
             for task_id in listed.intersection(task_ids):

@@ -87,3 +87,13 @@ def test_too_many_queues_are_refused_with_the_limit(make_site):
 
     with Connection(site.url) as connection, pytest.raises(ValueError, match="1,000 queues"):
         connection.Consumer(queues).consume()
+
+
+def test_a_revocation_of_protocol_1_holds_for_a_later_worker(make_site):
+    site = make_site(task_protocol=1)
+    revoked = site.job("note", "revoked").delay()
+    revoked.revoke()
+    site.worker("solo", "--without-mingle")
+    until(revoked.ready)
+
+    assert (revoked.state, site.runs("revoked")) == ("REVOKED", 0)

@@ -112,6 +112,13 @@ def test_a_django_project_runs(make_site):
     assert until(lambda: site.tasks(type="django_project.committed", status="completed"))
 
 
+def shown(port, path):
+    """Flower's answer, which is empty until it has started."""
+    with suppress(OSError), urllib.request.urlopen(f"http://127.0.0.1:{port}{path}") as got:
+        return json.load(got)
+    return {}
+
+
 def test_flower_shows_the_tasks_that_beat_submits(cluster, make_site, free_port, monkeypatch):
     monkeypatch.setenv("FLOWER_UNAUTHENTICATED_API", "true")
     schedule = {"often": {"task": "jobs.add", "args": (20, 22), "schedule": 0.5}}
@@ -120,22 +127,16 @@ def test_flower_shows_the_tasks_that_beat_submits(cluster, make_site, free_port,
     site.start("flower", "--address=127.0.0.1", f"--port={free_port}")
     name = site.worker().name
 
-    def shown(path):
-        with (
-            suppress(OSError),
-            urllib.request.urlopen(f"http://127.0.0.1:{free_port}{path}") as got,
-        ):
-            return json.load(got)
-        return {}
-
-    assert {t["result"] for t in until(lambda: shown("/api/tasks?state=SUCCESS")).values()} == {
-        "42"
-    }
-    conf = until(lambda: shown("/api/workers?refresh=1").get(name, {}).get("conf"))
+    assert {
+        t["result"] for t in until(lambda: shown(free_port, "/api/tasks?state=SUCCESS")).values()
+    } == {"42"}
+    conf = until(lambda: shown(free_port, "/api/workers?refresh=1").get(name, {}).get("conf"))
     assert conf["result_backend"] == site.url
     site.client.pause_queue(f"{site.prefix}.eu")
     group([site.job("add", 1, 1, queue="eu")] * 5).delay()
-    lengths = {each["name"]: each for each in shown("/api/queues/length")["active_queues"]}
+    lengths = {
+        each["name"]: each for each in shown(free_port, "/api/queues/length")["active_queues"]
+    }
     assert (lengths["eu"]["messages"], lengths["eu"]["consumers"]) == (5, 1)
     with urllib.request.urlopen(f"http://127.0.0.1:{free_port}/broker") as page:
         assert '<tr id="eu">' in page.read().decode()
@@ -147,12 +148,13 @@ def test_the_documented_roles_suffice_over_https(make_site, command_line, tmp_pa
     pem = authority.issue_cert("127.0.0.1").private_key_and_cert_chain_pem
     pem.write_to_path(tmp_path / "node.pem")
     roles = {new_token(): ["submit", "store"], new_token(): ["work", "submit", "store", "topics"]}
+    roles[new_token()] = ["topics", "submit", "store"]
     entries = [
         token_of(each[0], digest_of(token), each, ["shop.*"]) for token, each in roles.items()
     ]
     (tmp_path / "tokens.toml").write_text("\n\n".join(map(described, entries)))
     host = f"127.0.0.1:{free_port}"
-    producer, working, stranger = (
+    producer, working, watching, stranger = (
         make_site([host], url=f"quorates://:{token}@{host}/shop?ca_file={tmp_path}/ca.pem")
         for token in (*roles, new_token())
     )
@@ -161,7 +163,9 @@ def test_the_documented_roles_suffice_over_https(make_site, command_line, tmp_pa
         *("--data", "data", "--tokens-file", "tokens.toml"),
         *("--http-tls-cert", "node.pem", "--http-tls-key", "node.pem"),
     ):
-        inspect = working.app.control.inspect([working.worker().name], timeout=WAIT)
+        watching.start("flower", "--address=127.0.0.1", f"--port={free_port + 2}")
+        name = working.worker().name
+        inspect = watching.app.control.inspect([name], timeout=WAIT)
         canvas = group([producer.job("add", 1, n) for n in (1, 2)]) | producer.job("total")
 
         assert canvas.delay().get(WAIT) == 5
@@ -174,3 +178,4 @@ def test_the_documented_roles_suffice_over_https(make_site, command_line, tmp_pa
         assert spared.get(WAIT) == 2
         with pytest.raises(OperationalError, match="token"):
             stranger.job("add", 1, 1).delay()
+        until(lambda: shown(free_port + 2, "/workers?json=1").get("data"))  # From its events.
