@@ -63,6 +63,7 @@ class Annotation:
         self.is_encrypted = not self._places.is_clear  # Whether any part of its values is.
         self.hint = hint = without_mark(hint) if self.is_encrypted else hint
         self._owner = owner
+        self._has_warned = False
         self._is_optional = is_optional  # If true, None fits as well.
         self._is_result = is_result  # If true, its values are not written by `write`.
         self._is_of_json = _is_of_json(hint)
@@ -121,9 +122,22 @@ class Annotation:
         """The plain *value* in clear, if the annotation expects encrypted parts."""
         if not self.is_encrypted:
             return value
-        if not is_envelope(value):  # It may have been stored before the annotation was added.
-            self._places.replace(value, lambda part: None if is_envelope(part) else remember(part))
+        if not is_envelope(value):
+            self._places.replace(value, self._note_if_clear)
         return decrypt(value)
+
+    def _note_if_clear(self, part: Any) -> None:
+        """Refusing it would not take it back, and would strand tasks from before the annotation."""
+        if part is None or is_envelope(part):
+            return
+        remember(part)
+        if not self._has_warned:
+            self._has_warned = True
+            _log.warning(
+                "%s is Encrypted, but the cluster has a value of it in clear: it was sent by the "
+                "name of its task type or signal, or by code without the annotation",
+                self._owner,
+            )
 
     def privately(self, convert: Callable[[Any], Any], value: Any) -> Any:
         """Convert the clear form of an encrypted value. A `Misfit` does not quote it."""

@@ -16,6 +16,7 @@ from typing_extensions import TypeAliasType
 
 from quorate import Encrypted, EncryptionError, Signal, Submission, decrypt, task
 from quorate.gateway.client.signals import as_sent
+from quorate.gateway.conversion.annotations import Annotation
 from quorate.node.worker.context import Context, GiveUp, NotStarted
 from quorate.node.worker.tasks import kept
 from tests.encryption.bank import Customer, mirror
@@ -299,3 +300,15 @@ def test_a_program_without_encrypted_values_does_not_import_cryptography(quorate
     command = [sys.executable, "-c", PLAIN, quorate_cluster.url]
 
     assert subprocess.check_output(command, text=True) == "A False\n"
+
+
+def test_a_value_that_was_stored_in_clear_is_reported_once(caplog):
+    annotation = Annotation(Secret, owner="the iban")
+
+    annotation.read(annotation.write(MARKER))
+    assert not caplog.records
+    assert [annotation.read(MARKER), annotation.read(MARKER)] == [MARKER, MARKER]
+
+    (message,) = caplog.messages
+    assert message.startswith("the iban is Encrypted, but the cluster has a value of it in clear")
+    assert MARKER not in message
