@@ -16,7 +16,7 @@ from hashlib import sha256
 from typing import Any, NamedTuple, TypeVar
 
 from quorate.cluster.errors import ConfigurationError
-from quorate.gateway.access.roles import Role, with_included
+from quorate.gateway.access.roles import Role
 from quorate.gateway.validation import field_types
 from quorate.gateway.validation.field_types import Invalid
 from quorate.gateway.wire import timestamps
@@ -183,7 +183,7 @@ def _expiry_ms(name: str, given: object) -> int | None:
 
 def _roles(name: str, given: object) -> tuple[Role, ...]:
     roles = tuple(map(Role, _texts(name, "roles", given, tuple(Role))))
-    if Role.MONITOR in roles and len(roles) > 1 and Role.READ not in with_included(roles):
+    if Role.MONITOR in roles and len(set(roles)) > 1:
         other = next(role for role in roles if role is not Role.MONITOR)
         raise ConfigurationError(
             f"roles of {name}: monitor cannot be combined with {other}, which shows content"

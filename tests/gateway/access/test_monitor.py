@@ -190,7 +190,7 @@ async def test_new_fields_show_no_text_until_they_are_listed():
     assert shown == {"count": 1, "names": ["(hidden)"], "counts": {}, **hidden}
 
 
-@pytest.mark.parametrize("other", ["submit", "work", "store", "topics"])
+@pytest.mark.parametrize("other", ["submit", "work", "store", "topics", "read", "admin"])
 async def test_a_second_role_cannot_undo_it_unnoticed(guarded, other):
     with pytest.raises(ConfigurationError, match=f"monitor cannot be combined with {other}"):
         guarded.issue("both", ["monitor", other])
