@@ -70,7 +70,11 @@ def audit(
 
 
 @audit.command()
-@click.option("--days", type=int, help="Keep records this long. Older ones are deleted at once.")
+@click.option(
+    "--days",
+    type=click.IntRange(7, 3_660),
+    help="Keep records this long. Older ones are deleted at once.",
+)
 @client_options
 def retention(*, days: int | None, url: str, patience: float, wants_json: bool) -> int:
     """Show or set how long records are kept."""

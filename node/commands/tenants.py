@@ -56,6 +56,7 @@ def erase(*, name: str, yes: bool, waits: bool, url: str, patience: float, wants
     a node may still have a copy, for example because it is down for longer than --patience.
     """
     if not yes:
+        echo("Values in the store, such as Celery's results, stay: delete them first.", err=True)
         confirm(f"End and permanently delete all tasks and schedules of the tenant {name}?")
 
     async def work(client: Client) -> int:
@@ -69,6 +70,8 @@ def erase(*, name: str, yes: bool, waits: bool, url: str, patience: float, wants
             echo(f"\nthe erasure goes on as the operation {operation_id}", err=True)
             raise
         echo(as_json(erasure) if wants_json else _report(erasure))
+        if not erasure["deleted"]:
+            echo(f"quorate: no task had the tenant {name!r}. Is the name right?", err=True)
         return int(erasure["stage"] != "finished" or any(each["kept"] for each in erasure["nodes"]))
 
     return with_client(url, patience, work)

@@ -465,7 +465,7 @@ def test_no_command_is_told_with_its_end_cut_off(
 def test_every_command_stands_in_one_group_of_the_help(command_line: CommandLine) -> None:
     shown = command_line.run("--help").stdout
 
-    listed = re.findall(r"^  (\w+)  ", shown, re.MULTILINE)
+    listed = re.findall(r"^  (\w[\w-]*)  ", shown, re.MULTILINE)
     assert sorted(listed) == sorted([*commands.COMMANDS, "chaos", "lab"])
     assert listed == [name for names in commands.GROUPS.values() for name in names]
     assert re.findall(r"^(\w.*):$", shown, re.MULTILINE) == ["Options", *commands.GROUPS]

@@ -203,12 +203,14 @@ def test_a_deletion_reports_a_running_task_and_an_erasure_removes_it(command_lin
         client.leave(worker)
         declined = quorate.run("tenants", "erase", "acme", given="n\n")
         erased = quorate.run("tenants", "erase", "acme", given="y\n")
+        mistyped = quorate.run("tenants", "erase", "acmee", "--yes")
 
     assert (some.returncode, some.stdout) == (1, "1 task deleted\n")
     assert "1 task skipped" in some.stderr
     assert (none.returncode, "running tasks match" in none.stderr) == (1, True)
     assert declined.returncode != 0
     assert (erased.returncode, erased.stdout.splitlines()[0].strip()) == (0, "1 task deleted")
+    assert "no task had the tenant 'acmee'" in mistyped.stderr
 
 
 def test_a_task_is_submitted_with_flow_control(quorate: Quorate, queue: str) -> None:
