@@ -13,7 +13,7 @@ import socket
 import subprocess
 import sys
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from types import SimpleNamespace
 from typing import Any, TypeVar
@@ -57,7 +57,7 @@ def start_thread(work: Callable[[], None], name: str) -> Callable[[], None]:
         thread.start()
         return thread.join
 
-    ended: Future[None] = Future()
+    ended: Future[None] = _new_future()
 
     def run() -> None:
         try:
@@ -84,6 +84,23 @@ def real_popen() -> type[subprocess.Popen[bytes]]:
     vars(module)["os"] = SimpleNamespace(**vars(os) | _monkey().saved.get("os", {}))
     popen: type[subprocess.Popen[bytes]] = module.Popen
     return popen
+
+
+def begin_on(loop: asyncio.AbstractEventLoop, work: Coroutine[Any, Any, T]) -> Future[T]:
+    """Start *work* on the loop of another thread. Wait for it with `result_of`."""
+    if _monkey() is None:
+        return asyncio.run_coroutine_threadsafe(work, loop)
+    future: Future[T] = _new_future()
+    chain = vars(asyncio.futures)["_chain_future"]
+    loop.call_soon_threadsafe(lambda: chain(loop.create_task(work), future))
+    return future
+
+
+def _new_future() -> Future[Any]:
+    """A future with a real lock. One of gevent may never wake a waiter on another thread."""
+    future: Future[Any] = Future()
+    future._condition = threading.Condition(_monkey().get_original("_thread", "RLock")())
+    return future
 
 
 def result_of(future: Future[T]) -> T:

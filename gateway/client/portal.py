@@ -15,7 +15,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from quorate.gateway import forks
-from quorate.gateway.threads import new_event_loop, result_of, start_thread
+from quorate.gateway.threads import begin_on, new_event_loop, result_of, start_thread
 
 T = TypeVar("T")
 
@@ -62,7 +62,7 @@ class Portal:
                 if not forks.allows_threads() and asyncio._get_running_loop() is None:
                     return self._loop.run_until_complete(work)
                 self.start()
-            future = asyncio.run_coroutine_threadsafe(work, self._loop)
+            future = begin_on(self._loop, work)
         try:
             return result_of(future)
         except CancelledError:  # The loop may have stopped.
@@ -77,7 +77,7 @@ class Portal:
         """Start *work* on the loop of a portal that is never closed, and do not wait for it."""
         self.start()
         assert self._loop is not None
-        return asyncio.run_coroutine_threadsafe(work, self._loop)
+        return begin_on(self._loop, work)
 
     def iterate(self, items: AsyncGenerator[T, None]) -> Iterator[T]:
         """Iterate over *items*; the loop produces each one when the caller requests it."""
@@ -102,7 +102,7 @@ class Portal:
                 cleanup.close()
                 return
             self._is_closed = True
-            asyncio.run_coroutine_threadsafe(_shut_down(self._loop, cleanup), self._loop)
+            begin_on(self._loop, _shut_down(self._loop, cleanup))
         if not self._is_on_loop():
             join = self.start()
             join()

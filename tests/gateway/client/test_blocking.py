@@ -216,6 +216,30 @@ def test_programs_with_gevent_may_have_several_clients(small_cluster: list[str])
     assert (done.stdout, done.stderr) == ("of the second of the first\n", "")
 
 
+CONTENDED = """
+from gevent import monkey
+monkey.patch_all()
+import asyncio, sys
+import gevent
+from quorate.gateway.client.portal import Portal
+
+async def make_hub():  # As each socket does that is made on the portal's thread.
+    gevent.get_hub()
+
+portal = Portal("contended")
+portal.run(make_hub())
+sys.setswitchinterval(1e-6)
+print(sum(portal.run(asyncio.sleep(0, 1)) for _ in range(30_000)))
+"""
+
+
+@pytest.mark.integration
+def test_no_call_of_a_program_with_gevent_misses_its_result():
+    assert (
+        subprocess.check_output([sys.executable, "-P", "-c", CONTENDED], timeout=120) == b"30000\n"
+    )
+
+
 def test_an_iterator_keeps_a_temporary_client_open(quorate_cluster):
     letters = BlockingClient(quorate_cluster.url).dead_letters()
 
