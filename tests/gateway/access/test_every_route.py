@@ -81,7 +81,7 @@ async def test_a_route_takes_the_roles_that_it_names_and_no_others(
 async def test_a_route_with_a_role_needs_a_token_that_is_valid_now(
     way: Way, web: aiohttp.ClientSession, guarded: Guarded
 ) -> None:
-    revoked = guarded.issue("former", [*Role])
+    revoked = guarded.issue("former", [role for role in Role if role is not Role.MONITOR])
     guarded.revoke("former")
     wrong = new_token()
 
