@@ -11,7 +11,7 @@ import pytest
 
 from quorate.node.commands.events import command_line as line_of
 from quorate.node.commands.events import event_line
-from tests.conftest import CommandLine
+from tests.conftest import CommandLine, one_node
 
 EVENT = {
     "position": "1-5b2e9c-1f4-3",
@@ -129,12 +129,16 @@ def test_no_cluster_is_one_sentence_and_1(
     assert len(done.stderr.splitlines()) == 1
 
 
+@pytest.fixture
+def own_node(command_line):
+    """In the shared cluster, other tests leave tasks and lost workers behind."""
+    with one_node(command_line) as urls:
+        yield urls[0]
+
+
 @pytest.mark.slow
-def test_keys_tells_how_many_there_are_of_what(
-    command_line: CommandLine, small_cluster: list[str]
-) -> None:
-    url = ("--url", small_cluster[0])
-    command_line.run("delete", "--all", "--yes", *url)  # Other tests leave tasks behind.
+def test_keys_tells_how_many_there_are_of_what(command_line: CommandLine, own_node: str) -> None:
+    url = ("--url", own_node)
     task_id = command_line.run("submit", "nobody", "--queue", "elsewhere", *url).stdout.strip()
 
     table = command_line.run("keys", *url).stdout
@@ -148,10 +152,9 @@ def test_keys_tells_how_many_there_are_of_what(
 
 @pytest.mark.slow
 def test_keys_tells_people_that_there_are_more_and_machines_names_alone(
-    command_line: CommandLine, small_cluster: list[str]
+    command_line: CommandLine, own_node: str
 ) -> None:
-    url = ("--url", small_cluster[0])
-    command_line.run("delete", "--all", "--yes", *url)  # Other tests leave tasks behind.
+    url = ("--url", own_node)
     for _ in range(4):
         command_line.run("submit", "nobody", "--queue", "elsewhere", *url)
 
