@@ -77,8 +77,8 @@ def calls() -> dict[str, float]:
     with timed("chord"):
         body = chord([add.s(1, 0) for _ in range(500)], total.s()).delay()
         assert body.get(timeout=WAIT_SECONDS, interval=0.001) == 500
-    unread = ResultSet([app.AsyncResult(each.id) for each in body.parent.results[:300]])
-    with timed("completed_count"):
+    with timed("completed_count"):  # With Redis, making the set already gets the results.
+        unread = ResultSet([app.AsyncResult(each.id) for each in body.parent.results[:300]])
         assert unread.completed_count() == 300
     assert app.control.ping(limit=1, timeout=WAIT_SECONDS)
     task_ids = [uuid() for _ in range(3_000)]
