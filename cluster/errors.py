@@ -1,4 +1,4 @@
-"""Every error that Quorate raises, in one tree.
+"""The base class of Quorate's errors, and the errors that several parts share.
 
 QuorateError
 ├── NotCommitted            the command was not and will not be applied; safe to repeat

@@ -1,5 +1,5 @@
 """The worker: runs the handlers of tasks and reports their outcomes.
 
 The files at the top are what handlers import, and they load none of the worker. `worker.py` and
-`executor.py` build it from the folders. docs/architecture.md lists the layers.
+`executor.py` build it from the folders. docs/internals/source.md lists the layers.
 """

@@ -69,8 +69,16 @@ def check_celery_url(text):
 
 def check_flowchart(text):
     """Each box has a label, so no arrow leads to a misspelt name."""
-    labelled = set(re.findall(r"(\w+)\[", text))
-    assert set(re.findall(r"(\w+) -->", text)) | set(re.findall(r"--> (\w+)", text)) <= labelled
+    labelled = set(re.findall(r"(\w+)\(?\[", text))
+    starts = re.findall(r"(\w+) <?[-=]{2}>", text)
+    ends = re.findall(r"[-=]{2}>(?:\|.*?\|)? (\w+)", text)
+    assert {*starts, *ends} <= labelled
+
+
+def check_sequence(text):
+    """Each arrow joins declared participants. Mermaid would draw a misspelt one as a new one."""
+    joined = {name for pair in re.findall(r"(\w+)--?>>(\w+)", text) for name in pair}
+    assert joined == set(re.findall(r"participant (\w+)", text))
 
 
 def checked_on_a_node(_text):
@@ -93,6 +101,7 @@ CHECKS = {
     ("ini", ""): lambda text: check_first_words(text, "deploy/quorate-worker.service"),
     ("dockerfile", ""): lambda text: check_first_words(text, "Dockerfile"),
     ("mermaid", "flowchart"): check_flowchart,
+    ("mermaid", "sequenceDiagram"): check_sequence,
     ("", "quorate/"): check_folders,
     ("", "QuorateError"): check_errors,
     ("", "→"): check_frames,
@@ -146,6 +155,8 @@ def test_the_blocks_commands_and_requests_of_a_page_fit_the_api(page):
         ("python", "handle.result(60)", TypeError),
         ("python", "greet.using(countdown=5)", AssertionError),
         ("python", "# examples/images.py\nimport missing", AssertionError),
+        ("mermaid", "flowchart TB\nlog[Log] -->|is applied| stat", AssertionError),
+        ("mermaid", "sequenceDiagram\nparticipant one\none->>tow: entry", AssertionError),
         ("ruby", "puts 1", AssertionError),
     ],
 )
