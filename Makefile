@@ -18,7 +18,7 @@ unexport PYTHONDONTWRITEBYTECODE
 export COMPILE_LIBRARIES := $(PYTHONDONTWRITEBYTECODE)
 
 .DEFAULT_GOAL := help
-.PHONY: help demo test integrations pythons search cover check bench picture compiled wheel clean
+.PHONY: help demo test integrations pythons search cover check docs bench picture compiled wheel clean
 
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
@@ -60,6 +60,9 @@ check: $(VENV)/.for-development ## Check lint rules, formatting and types
 	@$(bin)/mypy
 	@if [ -x $(bin)/biome ]; then $(bin)/biome check --error-on-warnings; fi
 
+docs: $(VENV)/.for-development ## Build the manual as a site with search, in build/manual/site
+	@$(bin)/python -m scripts.manual $(if $(MERMAID),--mermaid '$(MERMAID)')
+
 bench: $(VENV)/.for-development ## Measure how fast tasks are submitted and run, and compare with the targets
 	@scripts/timed 'make bench' $(bin)/python benchmarks/tasks.py --json \
 		--only submit_sdk_64_per_second drain_tasks_per_second
@@ -74,8 +77,8 @@ wheel: $(VENV)/.for-use ## Build a compiled wheel in dist/, which installs witho
 	@QUORATE_COMPILED=$${QUORATE_COMPILED:-auto} $(bin)/python -m pip wheel --quiet --no-deps --wheel-dir dist .
 	@ls dist/*.whl
 
-clean: ## Remove .venv, dist and all caches
-	rm -rf $(VENV) dist .mypy_cache .pytest_cache .ruff_cache .hypothesis .coverage
+clean: ## Remove .venv, build, dist and all caches
+	rm -rf $(VENV) build dist .mypy_cache .pytest_cache .ruff_cache .hypothesis .coverage
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 
 # The stamp files depend on pyproject.toml, so .venv is rebuilt only when that changes. A PYTHON given
