@@ -267,13 +267,18 @@ def test_no_import_runs_upwards_in_the_gateway() -> None:
     assert not upward
 
 
+def _lines_of_code(function: ast.FunctionDef | ast.AsyncFunctionDef) -> int:
+    docstring = ast.get_docstring(function, clean=False) or ""
+    return (function.end_lineno or 0) - function.lineno + 1 - len(docstring.splitlines())
+
+
 def test_no_function_is_too_long() -> None:
     wrong = [
         f"{module.path}:{node.lineno} {node.name}"
         for module in source()
         for node in module.nodes
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
-        and (node.end_lineno or 0) - node.lineno >= FUNCTION_LINES_MAX
+        and _lines_of_code(node) > FUNCTION_LINES_MAX
     ]
 
     assert not wrong

@@ -27,16 +27,30 @@ class Audit(Calls):
     async def audit_page(
         self, *, limit: int = 50, cursor: str | None = None, **filters: Unpack[AuditFilters]
     ) -> types.AuditPage:
-        """Return a page of records, newest first. Its `next` is the *cursor* for the next page."""
+        """Return a page of records, newest first. Its `next` is the *cursor* for the next page.
+
+        Args:
+            limit: the most entries on the page, up to 1,000.
+            cursor: the `next` of the page before, or None for the first page.
+            **filters: the `AuditFilters` that a record must match.
+        """
         return await self.call("audit", page_body(limit, cursor, as_members(filters)))
 
     async def audit(
         self, **filters: Unpack[AuditFilters]
     ) -> AsyncGenerator[types.AuditRecord, None]:
-        """Yield every record, newest first. Each page is requested when it is needed."""
+        """Yield every record, newest first. Each page is requested when it is needed.
+
+        Args:
+            **filters: the `AuditFilters` that a record must match.
+        """
         async for record in self._all("audit", "records", as_members(filters)):
             yield record
 
     async def set_audit_retention(self, *, days: int) -> None:
-        """Keep records for this long. Older ones are deleted at once."""
+        """Keep records for this long. Older ones are deleted at once.
+
+        Args:
+            days: the age at which a record is deleted.
+        """
         await self.call("set_audit_retention", {"days": days})

@@ -123,6 +123,12 @@ class BlockingClient(BlockingSchedules):
     """`Client` with blocking methods. Threads can share a client, and a forked process can use it.
 
     In an async program, use `Client` instead: a `BlockingClient` would block the event loop.
+
+    Examples:
+        ```python
+        with BlockingClient() as client:
+            print(client.submit(greet, "World").result(timeout=60))
+        ```
     """
 
     def __init__(

@@ -55,10 +55,21 @@ class Calls:
         after_index: int | None = None,
         answer_seconds: float = ANSWER_SECONDS,
     ) -> Any:
-        """Call any operation of the gateway by its name, as `Caller.call` does.
+        """Call any operation of the WebSocket protocol by its name, and return its answer.
 
-        Reads are linearizable. With *after_index*, a read is instead served from the node's local
-        state, once the node has applied the log up to that index.
+        Args:
+            name: the operation, such as "task".
+            body: its parameters.
+            wait: for a long poll, how long the node may wait before it answers.
+            patience_seconds: replaces the client's patience for this call.
+            after_index: serve a read from the node's local state, once the node has applied the log
+                up to this index. Without it, reads are linearizable.
+            answer_seconds: if there is no answer this long after *wait*, the next node is asked.
+
+        Raises:
+            RequestRefused: the cluster rejected the request.
+            NotCommitted: no node executed the call in time.
+            OutcomeUnknown: no response arrived in time, but the call may have been executed.
         """
         extras: Mapping[str, object] = _NOTHING
         if after_index is not None:
@@ -173,32 +184,76 @@ class Pages(Calls):
     # Tasks.
 
     async def task(self, task_id: str, *, wait: Duration = 0) -> types.Task:
-        """Return a task. With *wait*, wait up to that many seconds until it has ended."""
+        """Return a task with all its fields.
+
+        Args:
+            task_id: the task's id.
+            wait: wait up to this long, at most 60 seconds, until the task has ended.
+
+        Raises:
+            TaskUnknown: there is no task with this id, or it is no longer kept.
+        """
         return await self.call("task", {"id": task_id}, wait=wait)
 
     async def data(self, task_id: str) -> Any:
-        """Return the data of a task. `task` shows data over 1 MiB only as `data_bytes`."""
+        """Return the data of a task. `task` shows data over 1 MiB only as `data_bytes`.
+
+        Args:
+            task_id: the task's id.
+
+        Raises:
+            TaskUnknown: there is no task with this id, or it is no longer kept.
+        """
         return await download(self._caller, task_id, "data")
 
     async def result(self, task_id: str, *, step: str | None = None) -> Any:
-        """Return the result of a completed task or *step*, of any size. It does not wait."""
+        """Return the result of a completed task or *step*, of any size. It does not wait.
+
+        Args:
+            task_id: the task's id.
+            step: the full name of a step, such as "reserve#1".
+
+        Raises:
+            TaskUnknown: there is no task with this id, or it is no longer kept.
+        """
         return await download(self._caller, task_id, "result", step)
 
     async def tasks_page(
         self, *, limit: int = 50, cursor: str | None = None, **filters: Unpack[ListFilters]
     ) -> types.TaskPage:
-        """Return a page of tasks, newest first. Its `next` is the *cursor* for the next page."""
+        """Return a page of tasks, newest first. Its `next` is the *cursor* for the next page.
+
+        Args:
+            limit: the most entries on the page, up to 1,000.
+            cursor: the `next` of the page before, or None for the first page.
+            **filters: as in `tasks`.
+        """
         return await self.call("tasks", page_body(limit, cursor, as_parameters(filters)))
 
     async def tasks(self, **filters: Unpack[ListFilters]) -> AsyncGenerator[types.Task, None]:
-        """Yield every task, newest first. Each page is requested when it is needed."""
+        """Yield every task, newest first. Each page is requested when it is needed.
+
+        Args:
+            **filters: the `ListFilters` that a task must match, all of them.
+
+        Examples:
+            ```python
+            async for failed in client.tasks(status="failed", meta={"customer": "42"}):
+                print(failed["id"], failed["error"])
+            ```
+        """
         async for task in self._all("tasks", "tasks", as_parameters(filters)):
             yield task
 
     async def failures(
         self, *, limit: int = 50, **filters: Unpack[FailureFilters]
     ) -> list[types.FailureGroup]:
-        """Return failed tasks in groups of the same type and error, with counts, newest first."""
+        """Return failed tasks in groups of the same type and error, with counts, newest first.
+
+        Args:
+            limit: the most groups to return.
+            **filters: the `FailureFilters` that a task must match.
+        """
         body = {"limit": limit, **as_parameters(filters)}
         answer = await self.call("failures", body, answer_seconds=SEARCH_SECONDS)
         return answer["failures"]
@@ -210,18 +265,37 @@ class Pages(Calls):
         type: str | None = None,  # noqa: A002 - The field's own name.
         limit: int = 50,
     ) -> types.Waits:
-        """Return how many blocked tasks wait at which step, by type, the largest group first."""
+        """Return how many blocked tasks wait at which step, by type, the largest group first.
+
+        Args:
+            queue: count only the tasks of this queue.
+            type: count only the tasks of this type.
+            limit: the most groups to return.
+        """
         body = {"queue": queue, "type": type, "limit": limit}
         return await self.call("waits", body, answer_seconds=SEARCH_SECONDS)
 
     async def task_events(self, task_id: str) -> list[types.TaskEvent]:
-        """Return the task's history, one event for each change of state."""
+        """Return the task's history, one event for each change of state.
+
+        Args:
+            task_id: the task's id.
+
+        Raises:
+            TaskUnknown: there is no task with this id, or it is no longer kept.
+        """
         return (await self.call("task_events", {"id": task_id}))["events"]
 
     async def cancel(self, task_id: str, *, force: bool = False) -> types.MovedTask:
         """Cancel a waiting task, or ask the worker of a running one to stop. Returns the task.
 
-        With *force*, the task and its descendants end at once, and no compensation runs.
+        Args:
+            task_id: the task's id.
+            force: end the task and its descendants at once. No compensation runs.
+
+        Raises:
+            RequestRefused: the task has ended in another way (`not_cancellable`).
+            TaskUnknown: there is no task with this id, or it is no longer kept.
         """
         return await self.call("cancel", {"id": task_id, **({"force": True} if force else {})})
 
@@ -230,10 +304,17 @@ class Pages(Calls):
     ) -> types.RetriedTask:
         """Queue a failed, cancelled or expired task again. Returns the task.
 
-        *from_step*, such as "reserve#1", discards that step and all later ones, except signals.
-        *signals* says whether to keep or discard those that arrived after that step. Without it,
-        they are kept, and a warning is logged. The task names them in `reused_signals` or
-        `discarded_signals`.
+        Args:
+            task_id: the task's id.
+            from_step: discard this step, such as "reserve#1", and all later ones, except signals.
+            signals: whether to "keep" or "discard" the signals that arrived after that step.
+                Without it, they are kept, and a warning is logged. The task names them in
+                `reused_signals` or `discarded_signals`.
+
+        Raises:
+            RequestRefused: the task cannot be retried in its present state (`not_retryable`).
+            OutcomeUnknown: the response was lost. The client does not repeat a retry.
+            TaskUnknown: there is no task with this id, or it is no longer kept.
         """
         body = {"id": task_id} if from_step is None else {"id": task_id, "from": from_step}
         if signals is not None and signals != "keep":  # Nodes of 0.3 do not know the field.
@@ -250,7 +331,15 @@ class Pages(Calls):
         return task
 
     async def later_signals(self, task_id: str, from_step: str) -> list[str]:
-        """Return the step names of the signals that a retry from this step would reuse."""
+        """Return the step names of the signals that a retry from this step would reuse.
+
+        Args:
+            task_id: the task's id.
+            from_step: the step, such as "reserve#1".
+
+        Raises:
+            TaskUnknown: there is no task with this id, or it is no longer kept.
+        """
         found = await self.call("later_signals", {"id": task_id, "from": from_step})
         return list(found["signals"])
 
@@ -259,13 +348,25 @@ class Pages(Calls):
 
         Returns the task. Any other unfinished task stays as it is.
 
+        Args:
+            task_id: the task's id.
+
         Raises:
             TaskEnded: the task has ended.
+            TaskUnknown: there is no task with this id, or it is no longer kept.
         """
         return await self.call("wake", {"id": task_id})
 
     async def delete_task(self, task_id: str) -> None:
-        """Delete a task permanently, unless it is running."""
+        """Delete a task permanently, unless it is running.
+
+        Args:
+            task_id: the task's id.
+
+        Raises:
+            RequestRefused: the task cannot be deleted now (`not_removable`).
+            TaskUnknown: there is no task with this id, or it is no longer kept.
+        """
         await self.call("delete_task", {"id": task_id})
 
     @overload
@@ -290,11 +391,16 @@ class Pages(Calls):
     ) -> types.Signalled:
         """Send a signal to a task. The answer names its `step`, and may say `duplicate`.
 
-        A signal with the *id* of one of the task's newest 1,000 signals is not stored again.
+        Args:
+            task_id: the task's id.
+            name: a `Signal`, or the signal's name.
+            data: what the workflow's `context.signal` returns.
+            id: a signal with the id of one of the task's newest 1,000 signals is not stored again.
 
         Raises:
             TypeError: *name* is a `Signal`, and *data* do not fit its type.
             TaskEnded, StepsFull: the signal was not stored.
+            TaskUnknown: there is no task with this id, or it is no longer kept.
         """
         name, data = as_sent(name, data)
         signal = {"name": name, "data": data, "id": new_id() if id is None else id}
@@ -303,11 +409,27 @@ class Pages(Calls):
     async def steps_page(
         self, task_id: str, *, cursor: str | None = None, wait: Duration = 0
     ) -> types.StepPage:
-        """Return the steps that were added or ended after *cursor*, or *wait* for a change."""
+        """Return the steps that were added or ended after *cursor*, or *wait* for a change.
+
+        Args:
+            task_id: the task's id.
+            cursor: the `next` of the page before, or None for the first page.
+            wait: how long to wait if there is no such step.
+
+        Raises:
+            TaskUnknown: there is no task with this id, or it is no longer kept.
+        """
         return await self.call("steps", {"id": task_id, "cursor": cursor}, wait=wait)
 
     async def steps(self, task_id: str) -> list[types.Step]:
-        """Return all steps of a task, in the order in which they were added."""
+        """Return all steps of a task, in the order in which they were added.
+
+        Args:
+            task_id: the task's id.
+
+        Raises:
+            TaskUnknown: there is no task with this id, or it is no longer kept.
+        """
         by_name: dict[str, types.Step] = {}
         cursor, has_more = None, True
         while has_more:
@@ -322,19 +444,56 @@ class Pages(Calls):
         """Start an operation that retries all matching failed tasks. Returns the operation's id.
 
         To retry cancelled or expired tasks instead, set *status* to "cancelled" or "expired".
+
+        Args:
+            **filters: the `ActionFilters` that a task must match, or `all=True`.
+
+        Raises:
+            InvalidRequest: there is neither a filter nor `all=True`.
+            RequestRefused: too many operations are in progress (`operations_full`).
+
+        Examples:
+            ```python
+            operation_id = await client.retry_tasks(type="shop.charge", text="card declined")
+            print((await client.operation(operation_id))["done"])
+            ```
         """
         return await self._act_on_tasks("retry_tasks", filters)
 
     async def cancel_tasks(self, **filters: Unpack[ActionFilters]) -> str:
-        """Start cancelling all unfinished tasks that match. Returns the operation's id."""
+        """Start cancelling all unfinished tasks that match. Returns the operation's id.
+
+        Args:
+            **filters: the `ActionFilters` that a task must match, or `all=True`.
+
+        Raises:
+            InvalidRequest: there is neither a filter nor `all=True`.
+            RequestRefused: too many operations are in progress (`operations_full`).
+        """
         return await self._act_on_tasks("cancel_tasks", filters)
 
     async def delete_tasks(self, **filters: Unpack[DeletionFilters]) -> str:
-        """Start deleting all tasks that match, except running ones. Returns the operation's id."""
+        """Start deleting all tasks that match, except running ones. Returns the operation's id.
+
+        Args:
+            **filters: the `DeletionFilters` that a task must match, or `all=True`.
+
+        Raises:
+            InvalidRequest: there is neither a filter nor `all=True`.
+            RequestRefused: too many operations are in progress (`operations_full`).
+        """
         return await self._act_on_tasks("delete_tasks", filters)
 
     async def wake_tasks(self, **filters: Unpack[ActionFilters]) -> str:
-        """Start waking all blocked workflows that match. Returns the operation's id."""
+        """Start waking all blocked workflows that match. Returns the operation's id.
+
+        Args:
+            **filters: the `ActionFilters` that a task must match, or `all=True`.
+
+        Raises:
+            InvalidRequest: there is neither a filter nor `all=True`.
+            RequestRefused: too many operations are in progress (`operations_full`).
+        """
         return await self._act_on_tasks("wake_tasks", filters)
 
     async def count_tasks(
@@ -342,7 +501,15 @@ class Pages(Calls):
         action: Literal["retry", "cancel", "delete", "wake"],
         **filters: Unpack[DeletionFilters],
     ) -> int:
-        """Return how many tasks the *action*, such as that of `retry_tasks`, would change."""
+        """Return how many tasks the *action*, such as that of `retry_tasks`, would change.
+
+        Args:
+            action: "retry", "cancel", "delete" or "wake".
+            **filters: those that you would give to the action.
+
+        Raises:
+            InvalidRequest: there is neither a filter nor `all=True`.
+        """
         body = {**as_members(filters), "dry_run": True, "id": new_id()}
         answer = await self.call(f"{action}_tasks", body, answer_seconds=SEARCH_SECONDS)
         return int(answer["matching"])
@@ -358,11 +525,25 @@ class Pages(Calls):
         return [worker async for worker in self._all("workers", "workers", {})]
 
     async def worker(self, worker_id: str) -> types.Worker:
-        """Return one worker."""
+        """Return one worker.
+
+        Args:
+            worker_id: the worker's id.
+
+        Raises:
+            RequestRefused: there is no worker with this id (`worker_unknown`).
+        """
         return await self.call("worker", {"id": worker_id})
 
     async def drain(self, worker_id: str) -> types.Draining:
-        """Ask a worker to finish its running tasks, accept no new ones and exit."""
+        """Ask a worker to finish its running tasks, accept no new ones and exit.
+
+        Args:
+            worker_id: the worker's id.
+
+        Raises:
+            RequestRefused: the worker's session has ended (`worker_unknown`, `worker_lost`).
+        """
         return await self.call("drain", {"id": worker_id})
 
     async def health(self) -> types.Health:
@@ -378,9 +559,12 @@ class Pages(Calls):
     ) -> AsyncGenerator[types.Event, None]:
         """Yield events as they happen.
 
-        With *after*, begin after the event with this `position`; with *from_oldest*, begin with the
-        oldest event that is kept. If a node fails, the stream continues on the next one without
-        gaps or duplicates.
+        If a node fails, the stream continues on the next one without gaps or duplicates.
+
+        Args:
+            after: begin after the event with this `position`.
+            from_oldest: begin with the oldest event that is kept.
+            **filters: only the events of this `queue`, `task`, `worker` or `kind`.
 
         Raises:
             EventsGone: events that this reader has not received are no longer kept.
@@ -404,6 +588,9 @@ class Pages(Calls):
         *path* only after it is complete and has been checked. An existing file at *path* is
         replaced at that point, unless the copy lacks damaged data. A named pipe, a device or an
         open file gets the bytes as they arrive.
+
+        Args:
+            path: a file's name, or a file that is open for writing bytes.
 
         Raises:
             StorageError: the file cannot be written, or a pipe got only a part of the backup.
@@ -440,19 +627,39 @@ class Queues(Calls):
         return [queue async for queue in self._all("queues", "queues", {})]
 
     async def queue(self, name: str) -> types.Queue:
-        """Return one queue. An unused queue name returns an empty queue, not an error."""
+        """Return one queue. An unused queue name returns an empty queue, not an error.
+
+        Args:
+            name: the queue's name.
+        """
         return await self.call("queue", {"name": name})
 
     async def pause_queue(self, name: str) -> None:
-        """Stop leasing the queue's tasks. Running tasks continue."""
+        """Stop leasing the queue's tasks. Running tasks continue.
+
+        Args:
+            name: the queue's name.
+        """
         await self.call("pause_queue", {"name": name})
 
     async def resume_queue(self, name: str) -> None:
-        """Lease the queue's tasks again."""
+        """Lease the queue's tasks again.
+
+        Args:
+            name: the queue's name.
+        """
         await self.call("resume_queue", {"name": name})
 
     async def purge_queue(self, name: str) -> str:
-        """Start removing all waiting tasks from the queue. Returns the operation's id."""
+        """Start removing all waiting tasks from the queue. Returns the operation's id.
+
+        Args:
+            name: the queue's name.
+
+        Raises:
+            OutcomeUnknown: the response was lost. The client does not repeat a purge.
+            RequestRefused: too many operations are in progress (`operations_full`).
+        """
         return str((await self.call("purge_queue", {"name": name}))["operation"])
 
     # Dead letters.
@@ -460,30 +667,70 @@ class Queues(Calls):
     async def dead_letters_page(
         self, *, limit: int = 50, cursor: str | None = None, **filters: Unpack[DeadFilters]
     ) -> types.DeadLetterPage:
-        """Return a page of dead letters, oldest first. `total` counts those on all pages."""
+        """Return a page of dead letters, oldest first. `total` counts those on all pages.
+
+        Args:
+            limit: the most entries on the page, up to 1,000.
+            cursor: the `next` of the page before, or None for the first page.
+            **filters: only those of this `queue` or `type`.
+        """
         return await self.call("dead_letters", page_body(limit, cursor, filters))
 
     async def dead_letters(
         self, **filters: Unpack[DeadFilters]
     ) -> AsyncGenerator[types.Task, None]:
-        """Yield every dead letter, oldest first."""
+        """Yield every dead letter, oldest first.
+
+        Args:
+            **filters: only those of this `queue` or `type`.
+        """
         async for task in self._all("dead_letters", "tasks", filters):
             yield task
 
     async def retry_dead_letter(self, task_id: str) -> types.MovedTask:
-        """Queue one dead letter again. Returns the task."""
+        """Queue one dead letter again. Returns the task.
+
+        Args:
+            task_id: the task's id.
+
+        Raises:
+            RequestRefused: the task cannot be retried in its present state (`not_retryable`).
+            TaskUnknown: there is no task with this id, or it is no longer kept.
+        """
         return await self.call("retry_dead_letter", {"id": task_id})
 
     async def delete_dead_letter(self, task_id: str) -> None:
-        """Delete one dead letter permanently."""
+        """Delete one dead letter permanently.
+
+        Args:
+            task_id: the task's id.
+
+        Raises:
+            RequestRefused: the task is no dead letter (`not_removable`).
+            TaskUnknown: there is no task with this id, or it is no longer kept.
+        """
         await self.call("delete_dead_letter", {"id": task_id})
 
     async def retry_dead_letters(self, **filters: Unpack[DeadFilters]) -> str:
-        """Start an operation that retries all matching dead letters. Returns the operation's id."""
+        """Start an operation that retries all matching dead letters. Returns the operation's id.
+
+        Args:
+            **filters: only those of this `queue` or `type`.
+
+        Raises:
+            RequestRefused: too many operations are in progress (`operations_full`).
+        """
         return str((await self.call("retry_dead_letters", filters))["operation"])
 
     async def operation(self, operation_id: str) -> types.Operation:
-        """Return an operation's progress: `done`, `total` and `finished`."""
+        """Return an operation's progress: `done`, `total` and `finished`.
+
+        Args:
+            operation_id: the id that was returned when the operation started.
+
+        Raises:
+            RequestRefused: the id is unknown, or no longer kept (`operation_unknown`).
+        """
         return await self.call("operation", {"id": operation_id})
 
     async def operations(self) -> list[types.Operation]:
@@ -491,15 +738,36 @@ class Queues(Calls):
         return list((await self.call("operations"))["operations"])
 
     async def cancel_operation(self, operation_id: str) -> types.Operation:
-        """Stop an operation, and return it. The tasks that it has changed stay changed."""
+        """Stop an operation, and return it. The tasks that it has changed stay changed.
+
+        Args:
+            operation_id: the id that was returned when the operation started.
+
+        Raises:
+            RequestRefused: the id is unknown, or no longer kept (`operation_unknown`).
+        """
         return await self.call("cancel_operation", {"id": operation_id})
 
     async def erase_tenant(self, tenant: str) -> str:
-        """Start to end and delete all that a tenant has. Returns the id for `erasure`."""
+        """Start to end and delete all that a tenant has. Returns the id for `erasure`.
+
+        Args:
+            tenant: the name that its tasks have in the option `tenant`.
+
+        Raises:
+            RequestRefused: too many operations are in progress (`operations_full`).
+        """
         return str(
             (await self.call("erase_tenant", {"tenant": tenant, "id": new_id()}))["operation"]
         )
 
     async def erasure(self, operation_id: str) -> types.Erasure:
-        """Return an erasure's progress. Its `stage` is "finished" once every node has erased."""
+        """Return an erasure's progress. Its `stage` is "finished" once every node has erased.
+
+        Args:
+            operation_id: the id that was returned when the operation started.
+
+        Raises:
+            RequestRefused: the id is unknown, or no longer kept (`operation_unknown`).
+        """
         return await self.call("erasure", {"id": operation_id})

@@ -46,6 +46,13 @@ class Client(
     """A client for one cluster. Event loops, threads and forked processes can share it.
 
     To close its connections early, use it as an async context manager, or call `close`.
+
+    Examples:
+        ```python
+        async with Client() as client:
+            handle = await client.submit(greet, "World")
+            print(await handle.result(timeout=60))
+        ```
     """
 
     def __init__(
@@ -59,20 +66,23 @@ class Client(
         client_cert: str | Path | None = None,
         client_key: str | Path | None = None,
     ) -> None:
-        """Create a client for the cluster with nodes at *urls*. It connects on the first call.
+        """Create a client. It connects on the first call.
 
-        Without *urls*, each call goes to the process's default cluster, and omitted options come
-        from `configure`.
+        Args:
+            urls: the nodes' addresses, as a list or a string with commas. Without them, each call
+                goes to the process's default cluster, and omitted options come from `configure`.
+            patience_seconds: for how long a failed call is retried on the next node; 30 by default.
+                With 0, a call is sent once.
+            traceparent: a function that is called for each submission. It returns the caller's W3C
+                trace context, for the handler's `Context`. With OpenTelemetry, you do not need it.
+            token: needed if the nodes require tokens. By default `QUORATE_TOKEN`.
+            ca_file: for `https://`, the CA certificates to trust instead of the system's. By
+                default `QUORATE_CA_FILE`.
+            client_cert: the client's own certificate. By default `QUORATE_CLIENT_CERT`.
+            client_key: the key of that certificate. By default `QUORATE_CLIENT_KEY`.
 
-        A failed call is retried on the next node for up to *patience_seconds* (30). *traceparent*
-        is called for each submission and returns the caller's W3C trace context, which is passed on
-        to the handler's `Context`. Programs that use OpenTelemetry do not need *traceparent*.
-
-        *token* is needed if the nodes require tokens. The three file arguments apply to `https://`
-        URLs. *ca_file* contains the CA certificates to trust instead of the system's. *client_cert*
-        and *client_key* are the client's own certificate and its key. If one of these four
-        arguments is omitted, its value comes from `QUORATE_TOKEN`, `QUORATE_CA_FILE`,
-        `QUORATE_CLIENT_CERT` or `QUORATE_CLIENT_KEY`.
+        Raises:
+            ValueError: an address is invalid.
         """
         options = ClientOptions(
             patience_seconds=patience_seconds,
@@ -120,6 +130,11 @@ class Client(
 
         Returns once a majority of the nodes has stored the task.
 
+        Args:
+            task: a handler, or the name of a task type.
+            *args: the handler's arguments. After a name, the task's data.
+            **kwargs: the handler's arguments. After a name, the task's options (`SubmitOptions`).
+
         Raises:
             InvalidRequest: some fields are invalid; `errors` has a message for each of them.
             ClusterFull: after `patience_seconds`, the memory or disk quota was still used up.
@@ -128,6 +143,13 @@ class Client(
             OutcomeUnknown: the task may have been submitted. If you set an `id` or an
                 `idempotency_key`, you can submit it again without creating a second task.
             TypeError, ValueError, OverflowError: the data cannot be serialized.
+
+        Examples:
+            ```python
+            await client.submit(greet, "World")
+            await client.submit(greet.using(priority="high"), name="World")
+            await client.submit("my_tasks.greet", "World", priority="high")
+            ```
         """
         submission = submission_of(task, args, kwargs)
         outgoing, callers = one_task(submission), self._callers.current()
@@ -143,8 +165,17 @@ class Client(
     async def submit_many(self, submissions: Iterable[Submission[R]]) -> list[Handle[R]]:
         """Submit up to 1,000 tasks atomically. The handles have the same order as *submissions*.
 
+        Args:
+            submissions: the tasks, each from `Handler.submission` or `Submission`.
+
         Raises:
             InvalidRequest: as in `submit`; `errors` names the item, such as `tasks[9].priority`.
+
+        Examples:
+            ```python
+            handles = await client.submit_many(greet.submission(name) for name in ["Ann", "Bob"])
+            greetings = [await handle for handle in handles]
+            ```
         """
         outgoing = many_tasks(submissions)
         if not outgoing.tasks:
@@ -161,7 +192,9 @@ class Client(
     def handle(self, task_id: str, task: Submittable[..., Any] | None = None) -> Handle[Any]:
         """Return a handle for a task that was submitted earlier. Sends no request.
 
-        If *task* is a handler, the result is converted to the handler's return type.
+        Args:
+            task_id: the task's id.
+            task: the task's handler. With it, the result is converted to the handler's return type.
         """
         return Handle(self, task_id, returns=getattr(task, "returns", None))
 

@@ -82,13 +82,24 @@ class Declaration:
 
 
 class Limit(Declaration):
-    """A limit that tasks of any queue can share: `Limit("crm", rate="10/minute", per="tenant")`.
+    """A limit that tasks of any queue can share.
 
-    *concurrency* is how many units running tasks may use together, and *rate* how many they may use
-    in a period. If *per* is "tenant", each tenant has a separate limit.
+    Args:
+        name: the limit's name in the cluster.
+        concurrency: how many units running tasks may use together.
+        rate: how many units they may use in a period: a text such as "10/minute", or a `Rate`.
+        per: with "tenant", each tenant has a separate limit.
 
     Raises:
         ValueError: a value is invalid, or there is neither a concurrency nor a rate.
+
+    Examples:
+        ```python
+        crm = Limit("crm", rate="10/minute", per="tenant")
+
+        @task(limits=[crm])
+        def sync_contact(address: str) -> None: ...
+        ```
     """
 
     __slots__ = ()
@@ -107,11 +118,23 @@ class Limit(Declaration):
 
 
 class Queue(Declaration):
-    """A queue with its settings: `Queue("images", max_concurrency=5)`.
+    """A queue with its settings.
+
+    Args:
+        name: the queue's name.
+        **settings: its `QueueSettings`.
 
     Raises:
         TypeError: a setting is unknown.
         ValueError: a value is invalid.
+
+    Examples:
+        ```python
+        images = Queue("images", max_concurrency=5)
+
+        @task(queue=images)
+        def resize(path: str) -> None: ...
+        ```
     """
 
     __slots__ = ()

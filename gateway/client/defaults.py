@@ -88,15 +88,23 @@ def configure(
 ) -> None:
     """Set the cluster and the options for `handler.submit`, and for clients without addresses.
 
-    The *options* are those of `Client`. The functions in *before_submit* get each `Submission` of
-    any client in this process, in order. Each may change it, or return another one.
-
     A later call changes only what it names, and a call without arguments resets everything. Clients
     that exist already follow the change.
+
+    Args:
+        urls: the nodes' addresses, as a list or a string with commas.
+        before_submit: functions that get each `Submission` of any client in this process, in order.
+            Each may change it, or return another one.
+        **options: those of `Client`, such as `token`.
 
     Raises:
         ConfigurationError: a URL, the token or a file is invalid.
         TypeError: an option is unknown, or *before_submit* is not a list of plain functions.
+
+    Examples:
+        ```python
+        configure("http://127.0.0.1:5000,http://127.0.0.1:5001", patience_seconds=5)
+        ```
     """
     if unknown := options.keys() - ClientOptions.__annotations__.keys():
         known = ["urls", "before_submit", *ClientOptions.__annotations__]

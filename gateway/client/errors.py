@@ -39,7 +39,14 @@ if TYPE_CHECKING:
 
 
 class RequestRefused(QuorateError):
-    """The cluster rejected the request. An immediate retry would be rejected as well."""
+    """The cluster rejected the request. An immediate retry would be rejected as well.
+
+    Attributes:
+        status: the HTTP status.
+        code: the reason for programs, such as `task_unknown`.
+        detail: the reason for people.
+        errors: the `field` and a `message` for each invalid field.
+    """
 
     def __init__(self, status: int, problem: Mapping[str, Any]) -> None:
         self.status = status
@@ -158,7 +165,12 @@ class Restarted(QuorateError):
 
 
 class NoResult(QuorateError):
-    """The task has ended without a result."""
+    """The task has ended without a result.
+
+    Attributes:
+        task: the task with all its fields.
+        error: its error message, or None.
+    """
 
     def __init__(self, task: Mapping[str, Any]) -> None:
         self.task = cast("Task", task)
@@ -173,6 +185,11 @@ class TaskFailed(NoResult):
     """The task failed, and is tried again only if someone retries it manually.
 
     The worker's traceback is printed with this exception.
+
+    Attributes:
+        exception_type: the class of the last attempt's exception, or None if it had none.
+        traceback: the text of its traceback, or None.
+        attributes: the public attributes of that exception.
     """
 
     def __init__(self, task: Mapping[str, Any]) -> None:

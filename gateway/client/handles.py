@@ -55,6 +55,10 @@ class Handle(Generic[R]):
 
     The result is converted to the return type that the handler is annotated with. It stays a JSON
     value or bytes if it does not fit that type, or if the task was submitted by its type's name.
+
+    Attributes:
+        id: the task's id.
+        is_duplicate: whether the task existed before, so that no new one was created.
     """
 
     __slots__ = ("_client", "_known_index", "_returns", "id", "is_duplicate")
@@ -90,14 +94,25 @@ class Handle(Generic[R]):
     async def result(self, *, timeout: Duration | None = None) -> R:  # noqa: ASYNC109 - Part of the API.
         """Wait until the task has ended and return its result.
 
-        *timeout* is seconds or a `timedelta`. If no node can be reached, the client keeps retrying
-        until the timeout.
+        If no node can be reached, the client keeps retrying until the timeout.
+
+        Args:
+            timeout: how long to wait, in seconds or as a `timedelta`. None waits without a limit.
 
         Raises:
             TaskFailed, TaskCancelled, TaskExpired: the task ended without a result.
             EncryptionError: the result is encrypted, and cannot be decrypted.
             TimeoutError: the task has not ended yet, or no node could be reached.
             TaskUnknown: there is no task with this id, or it is no longer kept.
+
+        Examples:
+            ```python
+            handle = await greet.asubmit("World")
+            try:
+                print(await handle.result(timeout=60))
+            except TaskFailed as failure:
+                print(failure.error)
+            ```
         """
         task = await self.ended(timeout=timeout)
         if error := NO_RESULTS.get(task["status"]):
@@ -118,6 +133,9 @@ class Handle(Generic[R]):
 
     async def ended(self, *, timeout: Duration | None = None) -> types.Task:  # noqa: ASYNC109 - As in `result`.
         """Wait until the task has ended, successfully or not, and return it.
+
+        Args:
+            timeout: how long to wait, in seconds or as a `timedelta`. None waits without a limit.
 
         Raises:
             TimeoutError: the task has not ended yet, or no node could be reached.
@@ -188,16 +206,28 @@ class Handle(Generic[R]):
     ) -> AsyncGenerator[Any, None]:
         """Yield the values that the handler emits, from the first, in order, until the task ends.
 
-        If the task runs again, the new run's values replace the old ones. *on_restart* is then
-        called first, so that you can discard what you have. *on_gap* is called with the number of
-        values that are skipped because they are no longer kept. *on_rewind* is called with the
-        number of newest values to discard, if a step runs again; it can also stand in for
-        *on_restart*. All may be async.
+        If the task runs again, the new run's values replace the old ones. The functions that tell
+        you so may be plain or async.
+
+        Args:
+            on_restart: called before the values of a new run, so that you can discard what you
+                have.
+            on_gap: called with the number of values that are skipped because they are no longer
+                kept.
+            on_rewind: called with the number of newest values to discard, if a step runs again. It
+                can also stand in for *on_restart*.
 
         Raises:
             TaskFailed, TaskCancelled, TaskExpired: after the last value, as in `result`.
             Restarted, OutputGone: in place of a call of *on_restart* or *on_gap*.
             TaskUnknown: there is no task with this id, or it is no longer kept.
+
+        Examples:
+            ```python
+            words = []
+            async for word in handle.output(on_restart=words.clear):
+                words.append(word)
+            ```
         """
         async with aclosing(self._output_pages(rewinds=on_rewind is not None)) as pages:
             async for page in pages:
@@ -250,26 +280,52 @@ class Handle(Generic[R]):
         *,
         id: str | None = None,  # noqa: A002 - The field's own name.
     ) -> types.Signalled:
-        """Send a signal to the task, as `Client.signal` does."""
+        """Send a signal to the task, as `Client.signal` does.
+
+        Args:
+            name: a `Signal`, or the signal's name.
+            data: what the workflow's `context.signal` returns.
+            id: makes it safe to send the signal again.
+
+        Raises:
+            TaskEnded, StepsFull: the signal was not stored.
+        """
         return await self._client.signal(self.id, name, data, id=id)
 
     async def cancel(self, *, force: bool = False) -> types.MovedTask:
-        """Cancel the task, as `Client.cancel` does. Returns the task."""
+        """Cancel the task, as `Client.cancel` does. Returns the task.
+
+        Args:
+            force: end the task and its descendants at once. No compensation runs.
+        """
         return await self._client.cancel(self.id, force=force)
 
     async def retry(
         self, *, from_step: str | None = None, signals: SignalChoice | None = None
     ) -> types.RetriedTask:
-        """Queue the task again, as `Client.retry` does. Returns the task."""
+        """Queue the task again, as `Client.retry` does. Returns the task.
+
+        Args:
+            from_step: run this step, such as "reserve#1", and all later ones again.
+            signals: whether to "keep" or "discard" the signals that arrived after that step.
+        """
         self._known_index = None
         return await self._client.retry(self.id, from_step=from_step, signals=signals)
 
     async def wake(self) -> types.MovedTask:
-        """Let a blocked workflow replay, as `Client.wake` does. Returns the task."""
+        """Let a blocked workflow replay, as `Client.wake` does. Returns the task.
+
+        Raises:
+            TaskEnded: the task has ended.
+        """
         return await self._client.wake(self.id)
 
     async def later_signals(self, from_step: str) -> list[str]:
-        """Return the step names of the signals that a retry from this step would reuse."""
+        """Return the step names of the signals that a retry from this step would reuse.
+
+        Args:
+            from_step: the step, such as "reserve#1".
+        """
         return await self._client.later_signals(self.id, from_step)
 
 

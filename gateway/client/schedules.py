@@ -58,10 +58,23 @@ class Schedules(Calls):
         dry_run: bool = False,
         **options: Unpack[ScheduleOptions],
     ) -> types.ScheduleChange:
-        """Create or replace a schedule: `put_schedule("daily", report.submission(), every=86400)`.
+        """Create or replace a schedule. `set_schedule` and `put_schedule` are the same method.
 
-        Returns the schedule. Its `change` is "created", "updated" or "none". With *dry_run*,
-        nothing is changed, and only `change` is returned.
+        Returns the schedule. Its `change` is "created", "updated" or "none".
+
+        Args:
+            name: the schedule's name.
+            task: the task to submit each time.
+            dry_run: change nothing, and return only `change`.
+            **options: the `ScheduleOptions`. Either `cron` or `every` is required.
+
+        Raises:
+            InvalidRequest: an option of the schedule or of its task is invalid.
+
+        Examples:
+            ```python
+            await client.set_schedule("morning", greet.submission("World"), cron="0 7 * * *")
+            ```
         """
         body = schedule_body(name, task, options)
         return await self.call("put_schedule", body | {"dry_run": True} if dry_run else body)
@@ -73,23 +86,59 @@ class Schedules(Calls):
         return [schedule async for schedule in self._all("schedules", "schedules", {})]
 
     async def schedule(self, name: str) -> types.Schedule:
-        """Return one schedule, with the next five times at which its task is due."""
+        """Return one schedule, with the next five times at which its task is due.
+
+        Args:
+            name: the schedule's name.
+
+        Raises:
+            RequestRefused: there is no schedule with this name (`schedule_unknown`).
+        """
         return await self.call("schedule", {"name": name})
 
     async def pause_schedule(self, name: str, *, note: str | None = None) -> types.Schedule:
-        """Pause the schedule. It submits no tasks until it is resumed. Returns the schedule."""
+        """Pause the schedule. It submits no tasks until it is resumed. Returns the schedule.
+
+        Args:
+            name: the schedule's name.
+            note: a text that is shown with the schedule, such as the reason.
+
+        Raises:
+            RequestRefused: there is no schedule with this name (`schedule_unknown`).
+        """
         return await self.call("pause_schedule", {"name": name, "note": note})
 
     async def resume_schedule(self, name: str) -> types.Schedule:
-        """Continue a paused schedule. Returns the schedule."""
+        """Continue a paused schedule. Returns the schedule.
+
+        Args:
+            name: the schedule's name.
+
+        Raises:
+            RequestRefused: there is no schedule with this name (`schedule_unknown`).
+        """
         return await self.call("resume_schedule", {"name": name})
 
     async def run_schedule(self, name: str) -> types.SubmittedTask:
-        """Submit a task of the schedule now. Returns the task."""
+        """Submit a task of the schedule now. Returns the task.
+
+        Args:
+            name: the schedule's name.
+
+        Raises:
+            RequestRefused: there is no schedule with this name (`schedule_unknown`).
+        """
         return await self.call("run_schedule", {"name": name, "id": new_id()})
 
     async def delete_schedule(self, name: str) -> None:
-        """Delete a schedule. Tasks that the schedule has already submitted are kept."""
+        """Delete a schedule. Tasks that the schedule has already submitted are kept.
+
+        Args:
+            name: the schedule's name.
+
+        Raises:
+            RequestRefused: there is no schedule with this name (`schedule_unknown`).
+        """
         await self.call("delete_schedule", {"name": name})
 
 

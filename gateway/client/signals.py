@@ -28,7 +28,14 @@ class Signal(Generic[T]):
     _annotation: Annotation
 
     def __init__(self, name: str) -> None:
-        """Call `Signal[TYPE](name)`. Without the type, this raises `TypeError`."""
+        """Call `Signal[TYPE](name)`.
+
+        Args:
+            name: the signal's name in the cluster.
+
+        Raises:
+            TypeError: the type is missing or in quotes, or the name is not a string.
+        """
         # `approval: Signal[Approval] = Signal("approval")` passes a type checker. The handler would
         # get a dict, because Python does not tell the value about the variable's annotation.
         raise TypeError(f"a signal needs the type of its data: write Signal[TYPE]({name!r})")

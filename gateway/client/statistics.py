@@ -20,25 +20,44 @@ class Statistics(Calls):
     """Each method returns the whole response of its route under `/statistics`."""
 
     async def statistics(self, **selection: Unpack[Selection]) -> types.Statistics:
-        """Return how many tasks came, waited, ran and ended over time, and the busiest queues."""
+        """Return how many tasks came, waited, ran and ended over time, and the busiest queues.
+
+        Args:
+            **selection: `range` (an hour by default), `queue` and `limit`.
+        """
         return await self._statistics("statistics", **selection)
 
     async def type_statistics(
         self, name: str | None = None, **selection: Unpack[Selection]
     ) -> types.TypeStatistics:
-        """Return the failures and durations of the busiest types or of one, by code version."""
+        """Return the failures and durations of the busiest types or of one, by code version.
+
+        Args:
+            name: only this task type.
+            **selection: `range` (an hour by default), `queue` and `limit`.
+        """
         return await self._statistics("type_statistics", **{"type": name, **selection})
 
     async def tenant_statistics(
         self, name: str | None = None, **selection: Unpack[Selection]
     ) -> types.TenantStatistics:
-        """Return the failures and durations of the busiest tenants, or of one."""
+        """Return the failures and durations of the busiest tenants, or of one.
+
+        Args:
+            name: only this tenant.
+            **selection: `range` (an hour by default), `queue` and `limit`.
+        """
         return await self._statistics("tenant_statistics", **{"tenant": name, **selection})
 
     async def queue_statistics(
         self, name: str | None = None, **selection: Unpack[Selection]
     ) -> types.QueueStatistics:
-        """Return the failures and durations of the busiest queues, or of one."""
+        """Return the failures and durations of the busiest queues, or of one.
+
+        Args:
+            name: only this queue.
+            **selection: `range` (an hour by default), `queue` and `limit`.
+        """
         return await self._statistics("queue_statistics", **{"queue": name, **selection})
 
     async def _statistics(self, route: str, /, **query: object) -> Any:

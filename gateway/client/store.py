@@ -25,7 +25,16 @@ WRITE_PATIENCE_SECONDS = 45.0
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """A key of the store. A watch reports a missing key with version 0 and the value None."""
+    """A key of the store. A watch reports a missing key with version 0 and the value None.
+
+    Attributes:
+        key: the key's name.
+        value: its value, as plain data.
+        version: each put gets a higher one than all puts before.
+        expires_at: when its `ttl` ends, or None.
+        evictable: whether it may be deleted early when space is short.
+        final: whether it can be replaced only with `if_version`.
+    """
 
     key: str
     value: Any
@@ -37,12 +46,19 @@ class Entry:
 
 @dataclass(frozen=True, slots=True)
 class Written:
-    """The outcome of a put. It is true if the value was stored."""
+    """The outcome of a put. It is true if the value was stored.
+
+    Attributes:
+        stored: whether the value was stored.
+        version: the new version, or else the present one.
+        count: how many keys the bucket has.
+        value: the new value, or else the present one.
+    """
 
     stored: bool
-    version: int  # The new version, or else the present one.
-    count: int  # How many keys the bucket has.
-    value: Any  # The new value, or else the present one.
+    version: int
+    count: int
+    value: Any
 
     def __bool__(self) -> bool:
         return self.stored
@@ -52,7 +68,11 @@ class Buckets(Calls):
     """Operations on the store."""
 
     def bucket(self, name: str) -> Bucket:
-        """Return a bucket of the store. Sends no request: a bucket exists while it has keys."""
+        """Return a bucket of the store. Sends no request: a bucket exists while it has keys.
+
+        Args:
+            name: the bucket's name, which follows the rules for that of a queue.
+        """
         return Bucket(self, name)
 
     async def buckets(self) -> list[types.Bucket]:
@@ -81,12 +101,29 @@ class Bucket:
         final: bool = False,
         linger: bool = False,
     ) -> Written:
-        """Store *value*, for *ttl* seconds or for ever.
+        """Store a value. The answer is true if it was stored.
 
-        With *if_version*, it is stored only if the key has that version; 0 means a missing key.
-        An *evictable* value may be deleted early when space is short. A *final* one can be
-        replaced only with *if_version*. With *linger*, a busy node may hold the write for up to
-        10 ms, to commit it together with another.
+        Args:
+            key: a text of 1 to 256 characters.
+            value: anything that a task's data may be, up to 1 MiB.
+            ttl: the key is deleted after this time. By default, it is kept for ever.
+            if_version: store the value only if the key has this version; 0 means a missing key.
+            evictable: the value may be deleted early when space is short.
+            final: the value can be replaced only with *if_version*.
+            linger: a busy node may hold the write for up to 10 ms, to commit it together with
+                another.
+
+        Raises:
+            TypeError: the key is not a text, or the value cannot be serialized.
+            ClusterFull: there is no space for the value.
+
+        Examples:
+            ```python
+            locks = client.bucket("locks")
+            if lock := await locks.put("export", "host-7", if_version=0, ttl=60):
+                print("The lock is ours for a minute.")
+                await locks.delete("export", if_version=lock.version)
+            ```
         """
         options = {
             "ttl": in_seconds(ttl),
@@ -101,7 +138,12 @@ class Bucket:
         )
 
     async def delete(self, key: str, *, if_version: int | None = None) -> bool:
-        """Delete a key. Returns False if it is missing, or does not have *if_version*."""
+        """Delete a key. Returns False if it is missing, or does not have *if_version*.
+
+        Args:
+            key: the key's name.
+            if_version: delete the key only if it has this version.
+        """
         return bool(
             (await self._write("delete_key", key=_checked(key), if_version=if_version))["deleted"]
         )
@@ -112,18 +154,34 @@ class Bucket:
             pass
 
     async def get(self, key: str, *, wait: Duration = 0) -> Entry | None:
-        """Return a key, or None if it still does not exist after *wait* seconds."""
+        """Return a key, or None if it still does not exist after *wait* seconds.
+
+        Args:
+            key: the key's name.
+            wait: how long to wait for a missing key.
+        """
         return next(iter(await self.changes({_checked(key): 0}, wait=wait)), None)
 
     async def get_many(self, keys: Iterable[str]) -> dict[str, Entry]:
-        """Return those of *keys* that exist. Up to 1,000 keys and 4 MiB are read atomically."""
+        """Return those of *keys* that exist. Up to 1,000 keys and 4 MiB are read atomically.
+
+        Args:
+            keys: the keys' names.
+
+        Raises:
+            TypeError: *keys* is one text, and not a list of them.
+        """
         if isinstance(keys, str):
             raise TypeError(f"keys must be a list of keys, not the text {keys[:64]!r}")
         missing = dict.fromkeys(map(_checked, keys), 0)
         return {entry.key: entry for entry in await self.changes(missing)}
 
     async def entries(self, prefix: str = "") -> AsyncGenerator[Entry, None]:
-        """Yield the keys that begin with *prefix*, in order."""
+        """Yield the bucket's entries, sorted by key.
+
+        Args:
+            prefix: only the keys that begin with this text.
+        """
         filters = {"bucket": self.name, "prefix": prefix}
         async for entry in self._client._all("keys", "entries", filters):
             yield _entry_of(entry)
@@ -135,9 +193,13 @@ class Bucket:
         )
 
     async def watch(self, key: str, /, *keys: str) -> AsyncGenerator[Entry, None]:
-        """Yield each key as it is now, and again when it has changed.
+        """Yield each key as it is now, and again when it has changed, without an end.
 
         Of several quick changes, only the last may appear.
+
+        Args:
+            key: the key's name.
+            *keys: further keys to watch.
         """
         known: dict[str, int | None] = dict.fromkeys(map(_checked, (key, *keys)))
         while True:
@@ -146,7 +208,12 @@ class Bucket:
                 yield entry
 
     async def changes(self, known: Mapping[str, int | None], *, wait: Duration = 0) -> list[Entry]:
-        """Return the keys that do not have the *known* versions. Wait *wait* seconds for one."""
+        """Return the keys that do not have the *known* versions.
+
+        Args:
+            known: the version of each key: 0 for a missing key, or None to get it in any case.
+            wait: how long to wait if no key differs.
+        """
         pairs = [(_checked(key), version) for key, version in known.items()]
         now = asyncio.get_running_loop().time
         parts = [dict(pairs[at : at + PAGE_LIMIT]) for at in range(0, len(pairs), PAGE_LIMIT)]

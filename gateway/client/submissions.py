@@ -158,7 +158,18 @@ ALL_ARGUMENTS = "*"
 
 
 class Submission(Generic[R_co]):
-    """A task that has not been submitted yet. `R_co` is the type of its result."""
+    """A task that has not been submitted yet. In `Submission[R]`, `R` is the type of its result.
+
+    Args:
+        type_: the name of the task's type.
+        data: what its handler gets.
+        **options: its `SubmitOptions`. An unknown one causes a warning.
+
+    Attributes:
+        type: the name of the task's type.
+        data: the task's data.
+        options: a dict of its options.
+    """
 
     __slots__ = ("argument", "data", "options", "returns", "type")
 
@@ -202,6 +213,9 @@ class Submission(Generic[R_co]):
     @staticmethod
     def from_json(text: str | bytes) -> Submission[Any]:
         """Read what `to_json` wrote. Data, options and the later result have their plain forms.
+
+        Args:
+            text: the JSON text.
 
         Raises:
             ValueError: *text* is not such a submission.

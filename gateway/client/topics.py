@@ -60,6 +60,10 @@ class Topics(Calls):
     async def publish(self, topic: str, data: Sendable = None) -> None:
         """Send *data* to the present subscribers of *topic*, at most once.
 
+        Args:
+            topic: the topic's name.
+            data: the message.
+
         Raises:
             OutcomeUnknown: the response was lost. The client does not repeat a message.
         """
@@ -68,10 +72,19 @@ class Topics(Calls):
     async def subscribe(
         self, prefix: str = "", *, on_gap: Callable[[], object] | None = None
     ) -> Subscription:
-        """Return the messages that are published from now on to topics that begin with *prefix*.
+        """Return the messages that are published from now on, each with its `topic` and `data`.
 
-        *on_gap* is called where messages may be missing: the reader was too slow, it has moved to
-        another node, or a link between nodes has failed.
+        Args:
+            prefix: only the topics that begin with this text.
+            on_gap: called where messages may be missing: the reader was too slow, it has moved to
+                another node, or a link between nodes has failed.
+
+        Examples:
+            ```python
+            messages = await client.subscribe("prices.")
+            await client.publish("prices.gold", 42)
+            topic, data = await anext(messages)
+            ```
         """
         subscription = Subscription(self, prefix, on_gap)
         await subscription._fetch(wait=0)

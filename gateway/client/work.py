@@ -32,13 +32,26 @@ class Work(Calls):
     """Operations for programs that implement their own worker instead of using `quorate.Worker`."""
 
     async def register(self, **session: Unpack[WorkerSession]) -> types.Session:
-        """Register a worker, described by its name, queues, types, tags and slots."""
+        """Register a worker. The answer has its `worker_id`, and how often to send heartbeats.
+
+        Args:
+            **session: its queues, types, slots and the other fields of `WorkerSession`.
+        """
         return await self.call("register", {"id": new_id(), **session})
 
     async def lease(
         self, worker_id: str, *, slots: int = 1, wait: Duration = 0
     ) -> list[types.LeasedTask]:
-        """Lease up to *slots* tasks. Waits up to *wait* seconds; the list may be empty."""
+        """Lease tasks for a worker. The list may be empty.
+
+        Args:
+            worker_id: the worker's id.
+            slots: the most tasks to lease.
+            wait: how long to wait if there is no task.
+
+        Raises:
+            RequestRefused: the worker's session has ended (`worker_unknown`, `worker_lost`).
+        """
         body = {"id": worker_id, "max": slots, "request_id": new_id()}
         leased: list[types.LeasedTask] = (await self.call("lease", body, wait=wait))["tasks"]
         for each in leased:
@@ -51,8 +64,14 @@ class Work(Calls):
     ) -> types.Orders:
         """Renew the session and the given leases. Returns lost leases and the tasks to cancel.
 
-        *blocked_slots* is the number of slots whose handlers keep running after they were cancelled
-        or timed out. These slots get no new tasks.
+        Args:
+            worker_id: the worker's id.
+            lease_tokens: those of all leases that the worker holds.
+            blocked_slots: the number of slots whose handlers keep running after they were cancelled
+                or timed out. These slots get no new tasks.
+
+        Raises:
+            RequestRefused: the worker's session has ended (`worker_unknown`, `worker_lost`).
         """
         body: dict[str, object] = {"id": worker_id, "lease_tokens": list(lease_tokens)}
         if blocked_slots:
@@ -62,7 +81,16 @@ class Work(Calls):
     async def complete(
         self, task_id: str, lease_token: int, result: object = None
     ) -> types.Settled:
-        """Report the result of a task."""
+        """Report the result of a task.
+
+        Args:
+            task_id: the task's id.
+            lease_token: that of the task's lease.
+            result: what the handler has returned.
+
+        Raises:
+            RequestRefused: the task is no longer this worker's (`lease_lost`, `task_unknown`).
+        """
         body = {"id": task_id, "lease_token": lease_token, "result": result}
         return await self.call("complete", body)
 
@@ -79,12 +107,21 @@ class Work(Calls):
         pause: str | None = None,
         cancelled: bool = False,
     ) -> types.Settled:
-        """Report that a task failed. With *retry* false, it is not tried again.
+        """Report that a task failed.
 
-        *exception* is shown with the task; it may have a `type`, a `traceback` and `attributes`.
-        *retry_after* replaces the task's backoff. With *counts* false, the run uses no attempt and
-        is no failure. No task starts under the limit *pause* until that delay is over. *cancelled*
-        ends a task with steps whose cancellation was requested.
+        Args:
+            task_id: the task's id.
+            lease_token: that of the task's lease.
+            error: the message.
+            retry: if false, the task is not tried again.
+            exception: shown with the task. It may have a `type`, a `traceback` and `attributes`.
+            retry_after: a delay that replaces the task's backoff.
+            counts: if false, the run uses no attempt and is no failure.
+            pause: a limit under which no task starts until the delay is over.
+            cancelled: end a task with steps whose cancellation was requested.
+
+        Raises:
+            RequestRefused: the task is no longer this worker's (`lease_lost`, `task_unknown`).
         """
         body = {"id": task_id, "lease_token": lease_token, "error": error, "retry": retry}
         if exception is not None:
@@ -100,11 +137,28 @@ class Work(Calls):
         return await self.call("fail", body)
 
     async def release(self, task_id: str, lease_token: int) -> types.Settled:
-        """Return an unfinished task to its queue. This does not count as an attempt."""
+        """Return an unfinished task to its queue. This does not count as an attempt.
+
+        Args:
+            task_id: the task's id.
+            lease_token: that of the task's lease.
+
+        Raises:
+            RequestRefused: the task is no longer this worker's (`lease_lost`, `task_unknown`).
+        """
         return await self.call("release", {"id": task_id, "lease_token": lease_token})
 
     async def progress(self, task_id: str, lease_token: int, progress: object) -> types.Settled:
-        """Report the progress of a running task."""
+        """Report the progress of a running task.
+
+        Args:
+            task_id: the task's id.
+            lease_token: that of the task's lease.
+            progress: a value that replaces the previous one.
+
+        Raises:
+            RequestRefused: the task is no longer this worker's (`lease_lost`, `task_unknown`).
+        """
         body = {"id": task_id, "lease_token": lease_token, "progress": progress}
         return await self.call("progress", body)
 
@@ -119,7 +173,15 @@ class Work(Calls):
     ) -> types.StepPage:
         """Add up to 1,000 steps to a running task. Returns the page of steps after *cursor*.
 
-        *continues* says that the steps were decided together with those of an earlier call.
+        Args:
+            task_id: the task's id.
+            lease_token: that of the task's lease.
+            steps: the steps, with the fields that they have over HTTP.
+            cursor: the `next` of the page before, or None for the first page.
+            continues: whether the steps were decided together with those of an earlier call.
+
+        Raises:
+            RequestRefused: the task is no longer this worker's (`lease_lost`, `task_unknown`).
         """
         body = {"id": task_id, "lease_token": lease_token, "steps": list(steps)}
         return await self.call("add_steps", body | {"cursor": cursor, "continues": continues})
@@ -134,7 +196,14 @@ class Work(Calls):
     ) -> types.Settled:
         """End the run. The task is blocked until all steps of one list in *until* have ended.
 
-        With *cursor*, this worker's next lease of the task has only the steps after it.
+        Args:
+            task_id: the task's id.
+            lease_token: that of the task's lease.
+            until: lists of the names of steps.
+            cursor: this worker's next lease of the task has only the steps after it.
+
+        Raises:
+            RequestRefused: the task is no longer this worker's (`lease_lost`, `task_unknown`).
         """
         body = {"id": task_id, "lease_token": lease_token, "until": until, "cursor": cursor}
         return await self.call("suspend", body)
@@ -149,13 +218,24 @@ class Work(Calls):
     ) -> types.Settled:
         """End the run, discard the steps, and start the task again with *checkpoint*.
 
-        *read* says how many signals of each name the handler has read. The others stay.
+        Args:
+            task_id: the task's id.
+            lease_token: that of the task's lease.
+            checkpoint: what the next run starts from.
+            read: how many signals of each name the handler has read. The others stay.
+
+        Raises:
+            RequestRefused: the task is no longer this worker's (`lease_lost`, `task_unknown`).
         """
         body = {"id": task_id, "lease_token": lease_token, "checkpoint": checkpoint}
         return await self.call("restart", body | {"read": dict(read or {})})
 
     async def leave(self, worker_id: str) -> None:
-        """Deregister the worker. Does nothing if its session has already ended."""
+        """Deregister the worker. Does nothing if its session has already ended.
+
+        Args:
+            worker_id: the worker's id.
+        """
         try:
             await self.call("leave", {"id": worker_id})
         except WorkerUnknown:

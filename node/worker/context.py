@@ -189,25 +189,36 @@ class Context:
     """The task that a handler is running. To test a handler, create a `Context` without arguments.
 
     All methods can be called from any thread, and only `emit` and steps may wait for the cluster.
+    Each attribute has a default, and a test can pass it as an argument.
 
     Attributes:
-        task_id, type, queue, meta, tenant, key: those of the task.
+        task_id: the task's id.
+        type: the name of its type.
+        queue: the name of its queue.
+        meta: its option `meta`.
+        tenant: its tenant, or None.
+        key: its key, or None.
         parent: the id of the workflow whose child this task is, or None.
-        scheduled_for: when the task was due, if a schedule submitted it.
-        attempt, max_attempts: attempts count from 1. In a step's function, those of the step.
+        scheduled_for: when the task was due, in UTC, if a schedule submitted it.
+        attempt: counts from 1, and anew after each new step. In a step's function, that of the
+            step.
+        max_attempts: how many attempts the task has. In a step's function, those of the step.
         deliveries: how often the task was leased. Unlike `attempt`, it counts every run.
         lease_token: increases with each lease, so your storage can use it as a fencing token.
-        last_checkpoint: the last checkpoint that an earlier attempt saved, or None.
+        last_checkpoint: the last checkpoint that an earlier run saved, or None.
         cancelled: its `wait(seconds)` sleeps, but returns True as soon as the handler should stop.
-        dependencies: a step for each task in `depends_on`, in that order.
-        traceparent, tracestate, waited_seconds: the trace context, and how long the task waited
-            to start. They are None without a trace.
-
-    A test can also pass these:
-        resources: the value of each resource, as in `Context(resources={http: fake})`.
-        signals: for each name or `Signal`, the data of its signals, oldest first.
-        dependencies: the result of each dependency, or the exception of a failed one.
-        on_progress, on_checkpoint, on_emit: functions that get what the handler reports.
+            Its `reason` is None, "cancelled", "timeout", "lease lost" or "shutdown", and in a
+            workflow also "suspended" or "failed".
+        dependencies: a step for each task in `depends_on`, in that order. A test passes the result
+            of each, or the exception of a failed one.
+        traceparent: the W3C trace context, or None without a trace.
+        tracestate: the vendors' part of that context, or None.
+        waited_seconds: how long the task waited before this run, or None without a trace.
+        resources: for a test, the value of each resource, as in `Context(resources={http: fake})`.
+        signals: for a test, the data of the signals of each name or `Signal`, oldest first.
+        on_progress: for a test, a function that gets each value of `progress`.
+        on_checkpoint: the same for `checkpoint`.
+        on_emit: the same for `emit`.
     """
 
     # A worker sets each field itself, without the constructor: see `_context_of` in `executor.py`.
@@ -286,6 +297,9 @@ class Context:
     def get(self, resource: Resource[T]) -> T:
         """Return the value of a `@resource`. In a handler's process, the first call opens it.
 
+        Args:
+            resource: the function that is decorated with `@resource`.
+
         Raises:
             LookupError: the worker does not know the resource.
             ResourceFailed: it could not be opened in this process.
@@ -302,7 +316,14 @@ class Context:
         return value
 
     def progress(self, value: Any) -> None:
-        """Report the task's progress to users. *value* replaces the previous one."""
+        """Report the task's progress to users. It is sent in the background.
+
+        Args:
+            value: any JSON value. It replaces the previous one.
+
+        Raises:
+            TypeError, ValueError, OverflowError: the value cannot be serialized, or exceeds 1 MiB.
+        """
         if self._workflow is not None:
             self._workflow.progress(value)
         elif not self.is_replaying:
@@ -315,6 +336,9 @@ class Context:
         cannot keep up, a plain handler waits here. An async handler never does: beyond 16 MiB, its
         oldest unsent values are dropped.
 
+        Args:
+            value: any JSON value, such as the next words of a text.
+
         Raises:
             TypeError, ValueError, OverflowError: the value cannot be serialized, or exceeds 1 MiB.
         """
@@ -325,6 +349,12 @@ class Context:
 
         The value is sent in the background. If the worker dies before the value is stored, the next
         attempt gets the previous checkpoint.
+
+        Args:
+            value: any JSON value. The next attempt gets it as `last_checkpoint`.
+
+        Raises:
+            TypeError, ValueError, OverflowError: the value cannot be serialized, or exceeds 1 MiB.
         """
         self.on_checkpoint(value)
 
@@ -349,11 +379,37 @@ class Context:
 
         When the handler runs again, the step returns that result at once. Its wait raises
         `StepFailed` after the last attempt has failed.
+
+        Args:
+            name: a replay finds the saved result by this name. It may be used more than once.
+            work: a plain or async function, a handler, or a `Submission`.
+            *args: the arguments of the function or handler.
+            **kwargs: its arguments by name.
+
+        Raises:
+            TypeError: *work* is none of these, or a child does not take the arguments.
+
+        Examples:
+            ```python
+            @task
+            async def welcome(context: Context, name: str) -> None:
+                greeting = await context.step("greet", greet, name)  # A child task.
+                await context.sleep("pause", timedelta(hours=1))
+                await context.step("show", print, greeting)  # A function.
+            ```
         """
         return (self._workflow or self._open_workflow()).step(name, work, args, kwargs)
 
     def sleep(self, name: str, duration: SleepTime, /) -> Step[None]:
-        """Wait for some seconds, or until a time, without holding a worker."""
+        """Wait for some seconds, or until a time, without holding a worker.
+
+        Args:
+            name: the step's name.
+            duration: seconds, a `timedelta`, or a `datetime` with a time zone.
+
+        Raises:
+            TypeError, ValueError: the duration is invalid, or longer than ten years.
+        """
         return self._open_workflow().sleep(name, duration)
 
     @overload
@@ -371,8 +427,24 @@ class Context:
     ) -> Step[Any]:
         """Read the data of the oldest unread signal of this name, or wait for one.
 
-        Pass a `Signal`, or a name and the type of its data. The wait raises `TimeoutError`, or
-        `ValueError` if the data do not fit that type.
+        Args:
+            name: a `Signal`, or the signal's name.
+            annotation: the type of its data, if *name* is a string.
+            timeout: seconds, a `timedelta` or a `datetime`. None waits without a limit.
+
+        Raises:
+            TimeoutError: from the wait, if no signal has arrived in time.
+            ValueError: from the wait, if the data do not fit the type.
+
+        Examples:
+            ```python
+            @task
+            async def review(context: Context) -> bool:
+                try:
+                    return await context.signal("approved", bool, timeout=timedelta(hours=8))
+                except TimeoutError:
+                    return False
+            ```
         """
         if isinstance(name, Signal):
             if annotation is not Any:
@@ -407,6 +479,10 @@ class Context:
 
         `all(a, b)` gives a tuple, in which each result keeps its type. `all(steps)` gives a list.
         If some fail, the wait raises the error of the first in that order, when all have ended.
+
+        Args:
+            *members: several steps, or one iterable of steps.
+            steps: that iterable, by name.
         """
         if steps is not None and members:
             raise TypeError("context.all takes several steps or one iterable of steps, not both")
@@ -417,7 +493,11 @@ class Context:
         return self._open_workflow().all(members, tuple)
 
     def first(self, *steps: Step[T]) -> Step[Step[T]]:
-        """Run *steps* at the same time, return the one that ends first, and cancel the others."""
+        """Run *steps* at the same time, return the one that ends first, and cancel the others.
+
+        Args:
+            *steps: at least one step. The winner may be one that has failed.
+        """
         return self._open_workflow().first(steps)
 
     def patched(self, name: str, /) -> Step[bool]:
@@ -425,6 +505,9 @@ class Context:
 
         The answer is False if earlier code has passed this place, and True otherwise. It is saved,
         so all calls with this name give the same answer until the workflow restarts.
+
+        Args:
+            name: a name that you choose for this change of the code.
         """
         return self._open_workflow().patched(name)
 
@@ -432,11 +515,18 @@ class Context:
         """Say that the steps of a `with` block undo earlier ones, or with False that they do not.
 
         Without this, steps count as a compensation if they are made while an exception is handled.
+
+        Args:
+            compensates: whether the block's steps are a compensation.
         """
         return compensation.declared(compensates)
 
     def restart(self, checkpoint: Any = None) -> NoReturn:
-        """Discard the steps, and start the task again with *checkpoint* as `last_checkpoint`."""
+        """Discard the steps, and start the task again with *checkpoint* as `last_checkpoint`.
+
+        Args:
+            checkpoint: what the workflow needs to go on, as a JSON value.
+        """
         self._open_workflow().restart(checkpoint)
 
     @property

@@ -92,6 +92,12 @@ def scrubber(function: Callable[[str], str], /) -> Scrubber:
     """Pass each error, traceback and log line of a run through *function*, which returns the text.
 
     A worker finds it as it finds middleware. It may get a text more than once, on any thread.
+
+    Args:
+        function: a plain function from text to text.
+
+    Raises:
+        TypeError: it is not a plain function, or does not take just the text.
     """
     return Scrubber(function)
 
@@ -101,6 +107,20 @@ def middleware(function: Callable[[Context], Iterator[None]], /) -> RunMiddlewar
 
     It runs on the handler's own thread, asyncio task or process. The handler's exception is raised
     at the `yield`. The middleware may raise another one in its place, but cannot suppress it.
+
+    Args:
+        function: a plain generator function, also for async handlers.
+
+    Raises:
+        TypeError: it is async, has no `yield`, or does not take just the context.
+
+    Examples:
+        ```python
+        @middleware
+        def announce(context: Context):
+            context.log.info("attempt %d begins", context.attempt)
+            yield
+        ```
     """
     return RunMiddleware(function)
 

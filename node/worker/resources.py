@@ -77,6 +77,20 @@ def resource(function: Callable[[], Any], /) -> Resource[Any]:
 
     A worker runs the code before the `yield` before it takes tasks, and the code after it when its
     last task has ended. Handlers get the value with `context.get`.
+
+    Args:
+        function: the generator function.
+
+    Raises:
+        TypeError: it is not a generator function, or it needs arguments.
+
+    Examples:
+        ```python
+        @resource
+        async def http():
+            async with aiohttp.ClientSession() as session:
+                yield session
+        ```
     """
     return Resource(function)
 

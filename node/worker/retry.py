@@ -30,6 +30,14 @@ class Retry(Exception):
         after: the delay in seconds, or None for the task's `backoff`.
         counts: whether the run uses an attempt.
         pause: the name of the limit to pause, or None.
+
+    Examples:
+        ```python
+        @task
+        def call_partner(context: Context) -> None:
+            if context.attempt == 1:
+                raise Retry("the partner is busy", after=30)
+        ```
     """
 
     # A subclass may not call `__init__`.

@@ -37,12 +37,24 @@ def schedule(
 ) -> Callable[[H], H]:
     """Run a handler at the times of a cron expression, or in intervals of `every` seconds.
 
-    Write `@schedule` above `@task`. *name* is the schedule's name; by default it is the task's
-    type. *arguments* are those of the handler, by name.
+    Write `@schedule` above `@task`.
+
+    Args:
+        cron: a cron expression, or a list of up to 16.
+        name: the schedule's name. By default, it is the task's type.
+        arguments: those of the handler, by name.
+        **options: the `ScheduleOptions`, such as `every` and `timezone`.
 
     Raises:
         ValueError: the expression or the time zone is invalid.
         TypeError: an option is missing or unknown, or the handler does not accept the arguments.
+
+    Examples:
+        ```python
+        @schedule("0 3 * * *", timezone="Europe/Berlin")
+        @task
+        def nightly_report() -> None: ...
+        ```
     """
     if cron is not None:
         options["cron"] = cron

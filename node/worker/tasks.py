@@ -173,6 +173,9 @@ class Handler(Generic[P, R]):
         """Return a copy of the handler with other options: `resize.using(priority="high")`.
 
         An unknown option causes a warning here, and `InvalidRequest` when a task is submitted.
+
+        Args:
+            **options: the `SubmitOptions` that replace those of `@task`.
         """
         warn_of_unknown(self.name, options)
         other = copy(self)
@@ -184,19 +187,42 @@ class Handler(Generic[P, R]):
         """Submit a task with these arguments to the default cluster, and wait until it is stored.
 
         It raises as `Client.submit` does. In async code, use `asubmit`.
+
+        Args:
+            *args: the handler's arguments, without the context.
+            **kwargs: its arguments by name. Set the task's options with `using`.
+
+        Examples:
+            ```python
+            handle = greet.using(priority="high").submit("World")
+            print(handle.result(timeout=60))
+            ```
         """
         from quorate.gateway.client import default_client  # noqa: PLC0415 - It loads aiohttp.
 
         return default_client.blocking_client.submit(self, *args, **kwargs)
 
     async def asubmit(self, /, *args: P.args, **kwargs: P.kwargs) -> Handle[R]:
-        """Submit a task as `submit` does, without blocking the event loop."""
+        """Submit a task as `submit` does, without blocking the event loop.
+
+        Args:
+            *args: the handler's arguments, without the context.
+            **kwargs: its arguments by name. Set the task's options with `using`.
+        """
         from quorate.gateway.client import default_client  # noqa: PLC0415 - It loads aiohttp.
 
         return await default_client.client.submit(self, *args, **kwargs)
 
     def submission(self, /, *args: P.args, **kwargs: P.kwargs) -> Submission[R]:
-        """Return the submission of a task that calls the handler with these arguments."""
+        """Return the submission of a task that calls the handler with these arguments.
+
+        Args:
+            *args: the handler's arguments, without the context.
+            **kwargs: its arguments by name. Set the task's options with `using`.
+
+        Raises:
+            TypeError: the arguments do not match the parameters or their annotations.
+        """
         submission: Submission[R] = Submission(self.name, self.encode(*args, **kwargs))
         submission.options = self.options.copy()  # `using` has warned of unknown ones.
         is_single = len(self.parameters) == 1 and (args or kwargs or self._sends_default)
@@ -568,18 +594,32 @@ def task(
     renamed_steps: Mapping[str, str] | None = None,
     **options: Unpack[TaskOptions],
 ) -> Any:
-    """Make a function the handler for tasks of type *name*, by default `module.function`.
+    """Make a function the handler for tasks of one type.
 
-    The function's first parameter gets the `Context`, unless it is annotated with another type. Set
-    *context* to decide this yourself. An `async def` handler runs on the worker's event loop. Any
-    other handler runs on its own thread or, with *process*, in a separate process. The *options*,
-    such as `queue`, `timeout` (seconds) and `max_attempts`, are defaults for submissions.
+    An `async def` handler runs on the worker's event loop, and any other on its own thread.
 
-    A replay matches the steps of one name by number, and stops if their inputs prove a mix-up.
-    With *match_steps*, it goes by the `inputs` alone, or by the `number` alone.
+    Args:
+        name: the name of the task type; by default `module.function`.
+        context: whether the function's first parameter gets the `Context`. By default it does,
+            unless it is annotated with another type.
+        process: run a plain function in a separate process.
+        match_steps: by default, a replay matches the steps of one name by number, and stops if
+            their inputs prove a mix-up. This makes it go by the "inputs" alone, or by the "number"
+            alone.
+        former_names: other task types that the handler also runs.
+        renamed_steps: maps the former names of its steps to today's, so that a replay finds what
+            earlier code has saved.
+        **options: defaults for submissions (`TaskOptions`), such as `queue` and `max_attempts`.
 
-    The handler also runs tasks of its *former_names*. *renamed_steps* maps the former names of its
-    steps to today's, so that a replay finds what earlier code has saved.
+    Raises:
+        TypeError, ValueError: an argument is unknown or invalid, or does not suit the function.
+
+    Examples:
+        ```python
+        @task(queue="mail", max_attempts=10, timeout=30)
+        def send_welcome(address: str) -> str:
+            return f"sent to {address}"
+        ```
     """
     given, name = (name, None) if callable(name) else (None, name)
     if not isinstance(name, str | None):

@@ -54,8 +54,11 @@ def webhook(
 ) -> AsyncHandler[[Any], None]:
     """Return a handler for tasks of type *name*, which posts each task's data to *url*.
 
-    A request has a signature for each of the *secrets*, which are `whsec_` and 24 to 64 bytes in
-    base64. The *options* are those of `@task`. By default, there are 12 attempts in 2 to 3 days.
+    Args:
+        name: the name of the task type.
+        url: the receiver's `http://` or `https://` address.
+        secrets: each is `whsec_` and 24 to 64 bytes in base64. A request has a signature for each.
+        **options: those of `@task`. By default, there are 12 attempts in 2 to 3 days.
 
     Raises:
         TypeError, ValueError: an argument is invalid.

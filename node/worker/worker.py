@@ -65,27 +65,44 @@ def default_name() -> str:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WorkerSettings:
-    """The settings of a worker."""
+    """The settings of a worker. Only omitted credentials come from environment variables.
 
-    urls: str | Iterable[str]  # The nodes' URLs, as a list or a comma-separated string.
+    Args:
+        urls: the nodes' addresses, as a list or a string with commas.
+        name: the worker's name in lists. By default, its host name and process id.
+        slots: how many tasks may run at the same time.
+        lease_ahead: whether to prefetch short tasks while all slots are busy.
+        queues: the queues to serve. By default, `default` and those of the handlers.
+        tags: what the worker offers to tasks with the option `requires`.
+        code_version: the version of your program, such as a commit.
+        drain_seconds: how long running tasks may continue after `stop`.
+        uses_processes: if false, `process=True` handlers run on threads, for debugging.
+        process_runs_max: replace the process of such a handler after this many tasks.
+        process_memory_bytes_max: replace it if it uses more memory than this after a task.
+        restart_when_blocked: stop when this many slots are blocked by handlers that cannot be
+            stopped. By default, never.
+        keep_logs: whether to store what runs log with their tasks.
+        replay: for tests, whether to replay a handler after each of its steps.
+        token: as for `Client`. By default `QUORATE_TOKEN`.
+        ca_file: as for `Client`. By default `QUORATE_CA_FILE`.
+        client_cert: as for `Client`. By default `QUORATE_CLIENT_CERT`.
+        client_key: as for `Client`. By default `QUORATE_CLIENT_KEY`.
+    """
+
+    urls: str | Iterable[str]
     name: str = field(default_factory=default_name)
-    slots: int = 4  # How many tasks may run at the same time.
-    lease_ahead: bool = True  # Whether to prefetch short tasks while all slots are busy.
-    queues: Sequence[str] | None = None  # None: the default queue and the handlers' queues.
-    tags: Sequence[str] = ()  # A task can require tags with `requires`.
-    code_version: str | None = None  # The version of your program, such as a commit.
-    drain_seconds: float = 20.0  # How long running tasks may continue after `stop`.
-    uses_processes: bool = True  # If false, `process=True` handlers run on threads, for debugging.
-    # The subprocess of a `process=True` handler is replaced after `process_runs_max` tasks, or if
-    # it uses more than `process_memory_bytes_max` bytes after a task. None means no limit.
+    slots: int = 4
+    lease_ahead: bool = True
+    queues: Sequence[str] | None = None
+    tags: Sequence[str] = ()
+    code_version: str | None = None
+    drain_seconds: float = 20.0
+    uses_processes: bool = True
     process_runs_max: int | None = None
     process_memory_bytes_max: int | None = None
-    # Stop when this many slots are blocked by handlers that cannot be stopped. None: never.
     restart_when_blocked: int | None = None
-    keep_logs: bool = False  # Whether to store what runs log with their tasks.
-    replay: bool = False  # For tests: whether to replay a handler after each of its steps.
-    # Credentials for nodes that need a token or use TLS. A field that is None is read from the
-    # environment (see `Credentials.given`).
+    keep_logs: bool = False
+    replay: bool = False
     token: str | None = field(default=None, repr=False)
     ca_file: str | Path | None = None
     client_cert: str | Path | None = None
@@ -95,10 +112,15 @@ class WorkerSettings:
 class Worker:
     """Runs the tasks for which it has handlers, at most one per slot at a time.
 
-    The command `quorate worker` runs one. To run one inside your own program:
+    The command `quorate worker` runs one. This class runs one inside your own program.
 
+    Examples:
+        ```python
         worker = Worker([greet], WorkerSettings(urls="http://127.0.0.1:5000"))
-        asyncio.run(worker.run_until_signal())
+
+        if __name__ == "__main__":
+            asyncio.run(worker.run_until_signal())
+        ```
     """
 
     def __init__(
@@ -112,9 +134,14 @@ class Worker:
     ) -> None:
         """Create the worker. `run` starts it.
 
-        It opens the *resources* in their order. A mapping gives the value that replaces each one,
-        or the resource to open for it. The first *middleware* is the outermost. Before it takes
-        tasks, it creates those of *limits* that do not exist; by default, the handlers' limits.
+        Args:
+            handlers: the functions that are decorated with `@task`.
+            settings: the nodes' addresses, the number of slots and more.
+            resources: the resources to open, in order. A mapping gives the value that replaces each
+                one, or the resource to open for it.
+            middleware: what runs around each handler. The first is the outermost.
+            limits: the worker creates those that do not exist, before it takes tasks. By default,
+                the handlers' limits.
 
         Raises:
             ConfigurationError: a URL or a limit is invalid, or two handlers have the same type.
@@ -140,7 +167,10 @@ class Worker:
         await self._runner.run()
 
     async def run_until_signal(self) -> int:
-        """Run until SIGTERM or SIGINT, and return the exit status."""
+        """Run until SIGTERM or SIGINT, and return the exit status.
+
+        It is `run` in all other ways. Signals stop it only on the main thread.
+        """
         asked = asyncio.create_task(stop_signal().wait())
         asked.add_done_callback(lambda _asked: self.stop())
         try:
@@ -156,7 +186,10 @@ class Worker:
         await self._runner.joined()
 
     def stop(self) -> None:
-        """Accept no new tasks, let running ones finish within the drain time, and deregister."""
+        """Accept no new tasks, let running ones finish within the drain time, and deregister.
+
+        From another thread, pass this method to the loop's `call_soon_threadsafe`.
+        """
         self._runner.stop()
 
 

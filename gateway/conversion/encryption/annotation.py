@@ -12,3 +12,4 @@ from quorate.gateway.conversion.encryption.places import Mark
 T = TypeVar("T")
 
 Encrypted: TypeAlias = Annotated[T, Mark.ENCRYPTED]
+"""Annotates an argument, a result or a field that nodes must not read: `Encrypted[str]`."""

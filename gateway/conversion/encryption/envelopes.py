@@ -26,6 +26,9 @@ def decrypt(value: Any) -> Any:
 
     Use it where no annotation applies, as in `decrypt(await context.dependencies[0])`.
 
+    Args:
+        value: plain data, such as the `data` or the `result` of a task.
+
     Raises:
         EncryptionError: a key is missing or wrong, or a value was changed.
     """

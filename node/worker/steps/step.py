@@ -52,6 +52,9 @@ class Step(Coroutine[Any, Any, R_co]):
     def using(self, **options: Unpack[StepOptions]) -> Self:
         """Give a function or a child its own attempts, before you wait for it. Returns the step.
 
+        Args:
+            **options: `max_attempts`, `backoff` and `timeout`, as for a task.
+
         Raises:
             TypeError, ValueError: an option is invalid, or the step has no attempts.
         """
