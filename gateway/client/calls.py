@@ -1,4 +1,4 @@
-"""The client's methods, one for each operation of the HTTP API.
+"""The base of the client's methods, and those that read and change tasks.
 
 They return plain dicts, which `quorate.types` describes. `client.py` submits tasks.
 """
@@ -7,14 +7,10 @@ from __future__ import annotations
 
 import logging
 from collections.abc import AsyncGenerator, Mapping
-from contextlib import aclosing
-from os import PathLike
-from pathlib import Path
-from typing import TYPE_CHECKING, Any, BinaryIO, Literal, TypedDict, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Literal, TypedDict, TypeVar, Unpack, overload
 
 from quorate.gateway import types
 from quorate.gateway.client.callers import Callers, DefaultCallers
-from quorate.gateway.client.events import EventSource
 from quorate.gateway.client.failover import ANSWER_SECONDS, Caller
 from quorate.gateway.client.large_values import download
 from quorate.gateway.client.signals import Signal, as_sent
@@ -22,7 +18,6 @@ from quorate.gateway.wire.ids import new_id
 from quorate.gateway.wire.timestamps import Duration, PointInTime, of_caller, seconds_to_wait
 
 if TYPE_CHECKING:
-    from quorate.cluster.snapshots.targets import Target
     from quorate.gateway.client.sendable import Sendable
 
 T = TypeVar("T")
@@ -169,19 +164,8 @@ def as_members(filters: Mapping[str, Any]) -> dict[str, object]:
     return {name: of_caller(value) if name in _DATES else value for name, value in filters.items()}
 
 
-class EventFilters(TypedDict, total=False):
-    """Filters for the event stream, all optional."""
-
-    queue: str
-    task: str
-    worker: str
-    kind: str
-
-
 class Pages(Calls):
-    """Operations on tasks, workers and nodes, except submitting."""
-
-    # Tasks.
+    """Operations on tasks, except submitting."""
 
     async def task(self, task_id: str, *, wait: Duration = 0) -> types.Task:
         """Return a task with all its fields.
@@ -517,257 +501,3 @@ class Pages(Calls):
     async def _act_on_tasks(self, name: str, filters: Mapping[str, Any]) -> str:
         # The id makes the request safe to repeat on another node.
         return str((await self.call(name, {**as_members(filters), "id": new_id()}))["operation"])
-
-    # Workers and nodes.
-
-    async def workers(self) -> list[types.Worker]:
-        """Return every worker, including those lost recently."""
-        return [worker async for worker in self._all("workers", "workers", {})]
-
-    async def worker(self, worker_id: str) -> types.Worker:
-        """Return one worker.
-
-        Args:
-            worker_id: the worker's id.
-
-        Raises:
-            RequestRefused: there is no worker with this id (`worker_unknown`).
-        """
-        return await self.call("worker", {"id": worker_id})
-
-    async def drain(self, worker_id: str) -> types.Draining:
-        """Ask a worker to finish its running tasks, accept no new ones and exit.
-
-        Args:
-            worker_id: the worker's id.
-
-        Raises:
-            RequestRefused: the worker's session has ended (`worker_unknown`, `worker_lost`).
-        """
-        return await self.call("drain", {"id": worker_id})
-
-    async def health(self) -> types.Health:
-        """Return one node's health. `status` is "unhealthy" when the node has no quorum."""
-        return (await self._caller.call("health", accepts_503=True)).value
-
-    async def events(
-        self,
-        *,
-        after: str | None = None,
-        from_oldest: bool = False,
-        **filters: Unpack[EventFilters],
-    ) -> AsyncGenerator[types.Event, None]:
-        """Yield events as they happen.
-
-        If a node fails, the stream continues on the next one without gaps or duplicates.
-
-        Args:
-            after: begin after the event with this `position`.
-            from_oldest: begin with the oldest event that is kept.
-            **filters: only the events of this `queue`, `task`, `worker` or `kind`.
-
-        Raises:
-            EventsGone: events that this reader has not received are no longer kept.
-        """
-        source = EventSource(
-            self._caller.urls,
-            after=after,
-            from_oldest=from_oldest,
-            patience_seconds=self._caller.patience_seconds,
-            credentials=self._caller.credentials,
-            **filters,
-        )
-        async with aclosing(aiter(source)) as events:
-            async for event in events:
-                yield event
-
-    async def backup(self, path: str | Path | BinaryIO | Target) -> int:
-        """Save a consistent copy of all the cluster's data as *path*, and return its size in bytes.
-
-        The copy contains everything that was acknowledged before the call. The file is renamed to
-        *path* only after it is complete and has been checked. An existing file at *path* is
-        replaced at that point, unless the copy lacks damaged data. A named pipe, a device or an
-        open file gets the bytes as they arrive.
-
-        Args:
-            path: a file's name, or a file that is open for writing bytes.
-
-        Raises:
-            StorageError: the file cannot be written, or a pipe got only a part of the backup.
-            NoQuorum: no node sent a complete backup.
-        """
-        # It imports the nodes' storage, which needs POSIX. The rest of the client runs anywhere.
-        from quorate.gateway.client.backup import save_backup  # noqa: PLC0415
-
-        patience = self._caller.patience_seconds
-        return await save_backup(
-            self._caller.urls,
-            Path(path) if isinstance(path, str | PathLike) else path,
-            patience_seconds=patience,
-            credentials=self._caller.credentials,
-        )
-
-    async def cluster(self) -> types.Cluster:
-        """Return the cluster's members and log positions, as one node sees them."""
-        return await self.call("cluster")
-
-
-class DeadFilters(TypedDict, total=False):
-    """Filters for dead letters, all optional."""
-
-    type: str
-    queue: str
-
-
-class Queues(Calls):
-    """Operations on queues and dead letters."""
-
-    async def queues(self) -> list[types.Queue]:
-        """Return every queue that has tasks or settings, or is paused, sorted by name."""
-        return [queue async for queue in self._all("queues", "queues", {})]
-
-    async def queue(self, name: str) -> types.Queue:
-        """Return one queue. An unused queue name returns an empty queue, not an error.
-
-        Args:
-            name: the queue's name.
-        """
-        return await self.call("queue", {"name": name})
-
-    async def pause_queue(self, name: str) -> None:
-        """Stop leasing the queue's tasks. Running tasks continue.
-
-        Args:
-            name: the queue's name.
-        """
-        await self.call("pause_queue", {"name": name})
-
-    async def resume_queue(self, name: str) -> None:
-        """Lease the queue's tasks again.
-
-        Args:
-            name: the queue's name.
-        """
-        await self.call("resume_queue", {"name": name})
-
-    async def purge_queue(self, name: str) -> str:
-        """Start removing all waiting tasks from the queue. Returns the operation's id.
-
-        Args:
-            name: the queue's name.
-
-        Raises:
-            OutcomeUnknown: the response was lost. The client does not repeat a purge.
-            RequestRefused: too many operations are in progress (`operations_full`).
-        """
-        return str((await self.call("purge_queue", {"name": name}))["operation"])
-
-    # Dead letters.
-
-    async def dead_letters_page(
-        self, *, limit: int = 50, cursor: str | None = None, **filters: Unpack[DeadFilters]
-    ) -> types.DeadLetterPage:
-        """Return a page of dead letters, oldest first. `total` counts those on all pages.
-
-        Args:
-            limit: the most entries on the page, up to 1,000.
-            cursor: the `next` of the page before, or None for the first page.
-            **filters: only those of this `queue` or `type`.
-        """
-        return await self.call("dead_letters", page_body(limit, cursor, filters))
-
-    async def dead_letters(
-        self, **filters: Unpack[DeadFilters]
-    ) -> AsyncGenerator[types.Task, None]:
-        """Yield every dead letter, oldest first.
-
-        Args:
-            **filters: only those of this `queue` or `type`.
-        """
-        async for task in self._all("dead_letters", "tasks", filters):
-            yield task
-
-    async def retry_dead_letter(self, task_id: str) -> types.MovedTask:
-        """Queue one dead letter again. Returns the task.
-
-        Args:
-            task_id: the task's id.
-
-        Raises:
-            RequestRefused: the task cannot be retried in its present state (`not_retryable`).
-            TaskUnknown: there is no task with this id, or it is no longer kept.
-        """
-        return await self.call("retry_dead_letter", {"id": task_id})
-
-    async def delete_dead_letter(self, task_id: str) -> None:
-        """Delete one dead letter permanently.
-
-        Args:
-            task_id: the task's id.
-
-        Raises:
-            RequestRefused: the task is no dead letter (`not_removable`).
-            TaskUnknown: there is no task with this id, or it is no longer kept.
-        """
-        await self.call("delete_dead_letter", {"id": task_id})
-
-    async def retry_dead_letters(self, **filters: Unpack[DeadFilters]) -> str:
-        """Start an operation that retries all matching dead letters. Returns the operation's id.
-
-        Args:
-            **filters: only those of this `queue` or `type`.
-
-        Raises:
-            RequestRefused: too many operations are in progress (`operations_full`).
-        """
-        return str((await self.call("retry_dead_letters", filters))["operation"])
-
-    async def operation(self, operation_id: str) -> types.Operation:
-        """Return an operation's progress: `done`, `total` and `finished`.
-
-        Args:
-            operation_id: the id that was returned when the operation started.
-
-        Raises:
-            RequestRefused: the id is unknown, or no longer kept (`operation_unknown`).
-        """
-        return await self.call("operation", {"id": operation_id})
-
-    async def operations(self) -> list[types.Operation]:
-        """Return the unfinished operations, the oldest first."""
-        return list((await self.call("operations"))["operations"])
-
-    async def cancel_operation(self, operation_id: str) -> types.Operation:
-        """Stop an operation, and return it. The tasks that it has changed stay changed.
-
-        Args:
-            operation_id: the id that was returned when the operation started.
-
-        Raises:
-            RequestRefused: the id is unknown, or no longer kept (`operation_unknown`).
-        """
-        return await self.call("cancel_operation", {"id": operation_id})
-
-    async def erase_tenant(self, tenant: str) -> str:
-        """Start to end and delete all that a tenant has. Returns the id for `erasure`.
-
-        Args:
-            tenant: the name that its tasks have in the option `tenant`.
-
-        Raises:
-            RequestRefused: too many operations are in progress (`operations_full`).
-        """
-        return str(
-            (await self.call("erase_tenant", {"tenant": tenant, "id": new_id()}))["operation"]
-        )
-
-    async def erasure(self, operation_id: str) -> types.Erasure:
-        """Return an erasure's progress. Its `stage` is "finished" once every node has erased.
-
-        Args:
-            operation_id: the id that was returned when the operation started.
-
-        Raises:
-            RequestRefused: the id is unknown, or no longer kept (`operation_unknown`).
-        """
-        return await self.call("erasure", {"id": operation_id})

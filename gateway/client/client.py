@@ -10,13 +10,15 @@ from typing import TYPE_CHECKING, Any, ParamSpec, Self, TypeVar, Unpack, overloa
 
 from quorate.gateway.client.audit import Audit
 from quorate.gateway.client.callers import Callers, DefaultCallers
-from quorate.gateway.client.calls import Pages, Queues
+from quorate.gateway.client.calls import Pages
 from quorate.gateway.client.connection import Answer
 from quorate.gateway.client.defaults import ClientOptions, ClientSettings
 from quorate.gateway.client.flow_control import FlowControl
 from quorate.gateway.client.handles import Handle
 from quorate.gateway.client.maintenance import Maintenance
 from quorate.gateway.client.middleware import Outgoing, entered
+from quorate.gateway.client.nodes import Nodes
+from quorate.gateway.client.queues import Queues
 from quorate.gateway.client.schedules import Schedules
 from quorate.gateway.client.statistics import Statistics
 from quorate.gateway.client.store import Buckets
@@ -41,7 +43,17 @@ R = TypeVar("R")
 
 
 class Client(
-    Pages, Queues, FlowControl, Schedules, Buckets, Statistics, Topics, Work, Maintenance, Audit
+    Pages,
+    Nodes,
+    Queues,
+    FlowControl,
+    Schedules,
+    Buckets,
+    Statistics,
+    Topics,
+    Work,
+    Maintenance,
+    Audit,
 ):
     """A client for one cluster. Event loops, threads and forked processes can share it.
 
