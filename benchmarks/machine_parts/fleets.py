@@ -206,7 +206,7 @@ CASES = {
         workers=lambda size: [_all_queues(size)[0] | each for each in _own_tags(200)],
     ),
 }
-# In these, a freed unit still concerns every tag or queue: see docs/guide/flow-control.md.
+# In these, a freed unit still concerns every tag or queue: see docs/reference/flow-control.md.
 GROWING_CASES = {
     "growing_queues_of_tenants": _of_tenants(
         CASES["own_queues_shared_rate"]._replace(settings=_SHARING_TAGS.settings)

@@ -1,7 +1,7 @@
 """The texts that the role `monitor` may see and search for. All others are content.
 
 A text belongs here only if a node writes it, or if it names a part of the application, such as a
-queue. Digests of content do not, because they confirm guesses. `docs/operating/access.md` promises
+queue. Digests of content do not, because they confirm guesses. `docs/reference/tokens.md` promises
 this list to users.
 """
 

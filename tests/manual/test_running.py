@@ -10,7 +10,7 @@ import re
 import shlex
 import subprocess
 import sys
-from datetime import timedelta
+from datetime import datetime, timedelta
 from pathlib import Path
 from types import ModuleType, SimpleNamespace
 
@@ -21,8 +21,11 @@ from sqlalchemy import orm
 
 import quorate
 from quorate import BlockingClient, Context, Handler, task
+from quorate.cluster.state_machine.memory.quota import unended_bytes_max
+from quorate.cluster.state_machine.records.disk_use import room_of
 from quorate.gateway.client.outbox.relays import stop_relays
-from tests.manual.pages import code, session
+from quorate.node.testing import MemoryCluster
+from tests.manual.pages import code, prose, session
 from tests.ports import next_base
 
 
@@ -88,6 +91,108 @@ def test_the_limit_of_the_readme_is_for_each_customer(run, quorate_cluster):
     assert statuses == ["completed", "pending", "completed"]
 
 
+@pytest.fixture
+def flow_control(quorate_cluster):  # noqa: ARG001 - The page submits to the default cluster.
+    """The page on flow control, after it has submitted its tasks. No worker runs yet."""
+    page = {"__name__": __name__, **echoing("import_orders", "report")}
+    exec("\n".join(code("docs/guide/flow-control.md")), page)  # noqa: S102 - Our own manual.
+    return SimpleNamespace(**page)
+
+
+@pytest.mark.parametrize(("units", "seconds"), [(1, 6), (3, 18)])
+def test_a_rate_spreads_its_tasks_evenly(flow_control, quorate_cluster, units, seconds):
+    quorate_cluster.serve(flow_control.summarise)
+    summarise = flow_control.summarise.using(limits={flow_control.openai: units})
+    handles = [summarise.submit("text") for _ in range(2)]
+
+    quorate_cluster.advance(60)
+
+    first, second = (datetime.fromisoformat(each.task()["started_at"]) for each in handles)
+    assert seconds - 0.1 < (second - first).total_seconds() < 2 * seconds
+
+
+def test_a_key_waits_for_retries_and_holds_up_no_other_key(flow_control, quorate_cluster):
+    @task("import_orders")
+    def fail(_file: str) -> None:
+        raise quorate.Retry(after=3600)
+
+    quorate_cluster.serve(fail)
+    quorate_cluster.advance(1)
+
+    assert flow_control.monday.status() == flow_control.other.status() == "retrying"
+    assert flow_control.tuesday.task()["waiting_for"] == "key"
+
+
+def test_the_tenants_take_turns(flow_control, quorate_cluster):
+    started = []
+
+    @task("resize", queue=flow_control.images)
+    def resize(url: str) -> None:
+        started.append(url)
+
+    quorate_cluster.serve(resize, slots=1)
+    quorate_cluster.run_until_idle()
+
+    assert started == ["a1.png", "z1.png", "a2.png", "a3.png"]
+
+
+def test_the_second_report_is_the_first(flow_control):
+    assert (flow_control.second.id, flow_control.second.is_duplicate) == (
+        flow_control.first.id,
+        True,
+    )
+
+
+def test_a_large_photo_is_shown_by_its_size_and_read_on_request(run, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    photo = bytes(2_000_000)
+    Path("photo.jpg").write_bytes(photo)
+
+    page = run("large-values", shrink=lambda photo: photo[:9])
+
+    assert (page.small, page.shown["data"]) == (photo[:9], None)
+    assert page.shown["data_bytes"] == pytest.approx(len(photo), abs=100)
+    assert page.data == photo
+
+
+@pytest.mark.usefixtures("quorate_cluster")
+def test_the_example_of_sizing_agrees_with_what_a_node_counts():
+    sizes = re.findall(r"\| ([\d,]+) MB \|\n", prose("docs/operating/sizing.md"))
+    memory, memory_quota, _, disk, disk_quota, _ = (
+        int(each.replace(",", "")) * 10**6 for each in sizes
+    )
+
+    with BlockingClient() as client:
+        client.submit_many([quorate.Submission("echo", bytes(10_000))] * 288)
+        used = client.cluster()
+
+    backlog = [used[name] * 1_000 for name in ("unfinished_bytes", "unfinished_stored_bytes")]
+    allowed = [unended_bytes_max(memory_quota), unended_bytes_max(room_of(disk_quota))]
+    assert backlog == pytest.approx([memory, disk], rel=0.05)
+    assert allowed == pytest.approx([memory, disk], rel=0.01)
+
+
+@pytest.mark.slow
+def test_the_token_of_the_shop_only_submits_to_its_queues(command_line):
+    commands = code("docs/operating/access.md", "sh")[0].splitlines()
+    made = [command_line.run(*shlex.split(each.partition(">>")[0])[1:]) for each in commands]
+    file = command_line.directory / "tokens.toml"
+    file.write_text("".join(each.stdout for each in made))
+    shop = {"Authorization": f"Bearer {max(made[0].stderr.split(), key=len)}"}
+
+    with MemoryCluster(tokens_file=file) as cluster, httpx.Client(base_url=cluster.url) as http:
+        answers = [
+            http.post(
+                "/tasks", json={"type": "bill", "data": 1, "queue": "billing.eu"}, headers=shop
+            ),
+            http.post("/tasks", json={"type": "bill", "data": 1, "queue": "mail"}, headers=shop),
+            http.get("/tasks", headers=shop),
+            http.get("/tasks"),
+        ]
+
+    assert [each.status_code for each in answers] == [201, 403, 403, 401]
+
+
 def test_the_recipes(run, quorate_cluster, tmp_path):
     page = run("recipes", without=["sentry_sdk"])
     answers = [httpx.Response(200, text="ok"), *(httpx.Response(429) for _ in range(5))]
@@ -130,19 +235,13 @@ def test_retries_end_in_a_dead_letter_that_does_not_expire(run, quorate_cluster)
     ("page", "given", "printed"),
     [
         ("python", {"TOKEN": None, "RELEASE": "1", "Submission": quorate.Submission}, "pending\n"),
-        ("flow-control", echoing("import_orders", "resize", "report"), "False\n"),
         ("output", {}, "one word at a time completed None\n"),
         ("topics", {}, "Message(topic='settings.changed', data={'name': 'prices'})\n"),
-        ("large-values", {"Path": Path, "shrink": lambda photo: photo[:9]}, ""),
         ("around-handlers", {"without": ["request_id"]}, ""),
         ("schedules", {}, ""),
-        ("settings-in-code", {}, ""),
     ],
 )
-def test_a_page_runs(run, page, given, printed, capsys, tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    Path("photo.jpg").write_bytes(bytes(2_000_000))
-
+def test_a_page_runs(run, page, given, printed, capsys):
     run(page, **given)
 
     assert capsys.readouterr().out == printed
@@ -219,6 +318,14 @@ def follow_sessions(page, command_line, *, url="", more=()):
             check=False,
         )
         assert expected.search(ended.stdout + ended.stderr), ended
+
+
+@pytest.mark.slow
+def test_the_settings_of_the_shop_are_applied(quorate_cluster, command_line):
+    page = "docs/guide/settings-in-code.md"
+    (command_line.directory / "shop.py").write_text(code(page)[0])
+
+    follow_sessions(page, command_line, url=quorate_cluster.url)
 
 
 @pytest.mark.integration
