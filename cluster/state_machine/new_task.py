@@ -165,10 +165,19 @@ def spec_as_submitted(spec: TaskSpec) -> tuple[Any, ...]:
     return *values, spec.namespace, spec.tenant, limits, spec.holds_key, *newer
 
 
+class Batching(NamedTuple):
+    """How the tasks of a type are put into batches: see `scheduling/batches.py`."""
+
+    size: int
+    wait_ms: int = 0  # How long a task waits for its batch to fill.
+    is_per_tenant: bool = False
+
+
 class TypeOptions(NamedTuple):
     """A worker's default options for tasks of a type. None: no default.
 
-    Each option has the name of the field of `TaskSpec` or `Policy` that it replaces.
+    Each option has the name of the field of `TaskSpec` or `Policy` that it replaces. Only
+    `batch` replaces none: it says how many slots the tasks need, also while there is no worker.
     """
 
     type: str
@@ -183,6 +192,7 @@ class TypeOptions(NamedTuple):
     meta: tuple[tuple[str, str], ...] | None = None
     limits: tuple[tuple[str, int], ...] | None = None
     notify: Notify | None = None
+    batch: Batching | None = None
 
     @classmethod
     def of_plain(cls, values: tuple[Any, ...]) -> TypeOptions:
@@ -190,6 +200,8 @@ class TypeOptions(NamedTuple):
         options = cls(*values)
         if options.notify is not None:
             options = options._replace(notify=Notify(*options.notify))
+        if options.batch is not None:
+            options = options._replace(batch=Batching(*options.batch))
         if options.backoff is None:
             return options
         return options._replace(backoff=Backoff(*options.backoff))
@@ -202,7 +214,7 @@ class TypeOptions(NamedTuple):
 
 # The bit of each option in `TaskSpec.left_out`.
 LEFT_OUT_BITS: Final = {
-    name: 1 << position for position, name in enumerate(TypeOptions._fields[1:])
+    name: 1 << position for position, name in enumerate(TypeOptions._fields[1:]) if name != "batch"
 }
 TYPE_OPTIONS_FIELDS_V3: Final[int] = 11  # The number of fields that state machine version 3 has.
 _NO_TYPE_OPTIONS: Final = TypeOptions("")

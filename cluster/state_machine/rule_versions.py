@@ -76,6 +76,8 @@ STORE_FROM: Final = 4
 # The state records where recent terms start (`State.term_starts`).
 TERMS_FROM: Final = 4
 
+# A worker can run several tasks of a type in one slot (`scheduling/batches.py`).
+BATCH_HANDLERS_FROM: Final = 5
 # A deletion can select the tasks whose bodies no member has, and counts those of the lost blocks
 # that it drops (`lost_blocks.py`).
 DAMAGED_FROM: Final = 5

@@ -21,6 +21,7 @@ from quorate.cluster.replica import Replica
 from quorate.cluster.results import Consistency
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.new_task import (
+    LEFT_OUT_BITS,
     NO_EXTRAS,
     Backoff,
     Extras,
@@ -28,7 +29,6 @@ from quorate.cluster.state_machine.new_task import (
     NewTask,
     Policy,
     TaskSpec,
-    TypeOptions,
     Unique,
     UniqueAmong,
 )
@@ -55,7 +55,7 @@ REPEATS_FROM_MAX = 20
 MARK = "<marked>"  # With large bodies, half of the tasks have this text in their data.
 RETENTIONS_MS = (Policy().retention_ms, 1, 500, 2_000)  # Only runs with large bodies use all.
 # A bit mask that marks every option as omitted from the submission.
-ALL_LEFT_OUT = (1 << len(TypeOptions._fields[1:])) - 1
+ALL_LEFT_OUT = sum(LEFT_OUT_BITS.values())
 
 
 class Client(Caller):

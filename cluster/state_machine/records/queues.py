@@ -39,6 +39,7 @@ class Queue:
         "overruns",
         "owners",
         "pending",
+        "riders",
         "served",
         "settings",
         "size",
@@ -74,6 +75,7 @@ class Queue:
         self.is_paused = False  # If true, workers get no tasks from this queue.
         self.by_status: dict[TaskStatus, int] = _NO_TASKS.copy()
         self.size = 0  # Number of tasks.
+        self.riders = 0  # How many running tasks need no slot: all of each batch but one.
         self.workflows_waiting = 0  # How many tasks with steps are neither running nor ended.
         # Pending tasks by priority, in order of arrival. Most tasks are added at the end and
         # removed at the beginning.

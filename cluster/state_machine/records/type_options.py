@@ -153,7 +153,8 @@ def _with_options(spec: TaskSpec, options: TypeOptions) -> TaskSpec:
     """
     values: list[Any] = list(spec)
     policy: list[Any] = list(spec.policy)
-    for (bit, is_in_policy, position), value in zip(_PLACES, options[1:], strict=True):
+    for bit, is_in_policy, position in _PLACES:
+        value = options[bit.bit_length()]
         if value is not None and spec.left_out & bit:
             (policy if is_in_policy else values)[position] = value
     values[POLICY] = _new(Policy, policy)

@@ -109,6 +109,7 @@ TYPE_OPTIONS = st.builds(
     meta=st.sampled_from([None, (("of", "the type"),)]),
     limits=st.sampled_from([None, None, (("api", 1),)]),
     notify=st.none(),
+    batch=st.none(),
 )
 OPTIONS_SET = st.builds(
     SetTypeOptions, st.lists(TYPES).map(tuple), st.lists(TYPE_OPTIONS, max_size=3).map(tuple)
