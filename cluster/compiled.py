@@ -25,6 +25,7 @@ PACKAGE = "quorate_compiled"
 SOURCES = "SOURCES"  # The file in `PACKAGE` that stores the result of `fingerprint`.
 # If this environment variable is set, compiled modules are neither built nor used.
 INTERPRETED = "QUORATE_INTERPRETED"
+NOTICE = "this node runs interpreted, which needs more CPU"  # A node logs it before the `advice`.
 
 
 def fingerprint(root: Path, sources: Iterable[str]) -> str:

@@ -129,7 +129,7 @@ async def _run(settings: NodeSettings) -> int:
 
 def _log_form() -> None:
     if advice := compiled.advice():
-        _log.info("this node runs interpreted, which needs more CPU. To compile it, %s", advice)
+        _log.info("%s. To compile it, %s", compiled.NOTICE, advice)
     else:
         _log.debug("this node runs %s", "compiled" if compiled.is_compiled() else "interpreted")
 

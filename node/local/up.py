@@ -18,6 +18,7 @@ from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+from quorate.cluster import compiled
 from quorate.cluster.errors import ConfigurationError, QuorateError
 from quorate.cluster.raft.identity import is_unclaimed
 from quorate.gateway.client import local_address
@@ -61,11 +62,16 @@ class Reporter:
         # The names of the nodes. Their DEBUG and INFO lines are hidden during shutdown.
         self.nodes: set[str] = set()
         self.dead: list[str] = []  # Processes that ended unexpectedly and were not started again.
+        self._has_said_interpreted = False
 
     def on_line(self, name: str, line: str) -> None:
         """Print a line of output. During shutdown, skip the nodes' DEBUG and INFO lines."""
         if self.is_stopping and name in self.nodes and is_routine(line):
             return
+        if compiled.NOTICE in line:  # All nodes share one installation, so once is enough.
+            if self._has_said_interpreted:
+                return
+            self._has_said_interpreted = True
         self._narrator.line(name, line)
 
     def on_exit(self, name: str, status: int) -> None:

@@ -7,8 +7,11 @@ from typing import Any
 
 import pytest
 
+from quorate.cluster.compiled import NOTICE
 from quorate.gateway import Client
 from quorate.node.local.demo import shown
+from quorate.node.local.narration import JsonNarrator
+from quorate.node.local.up import Reporter
 from quorate.node.testing.cluster import MemoryCluster
 from quorate.node.worker.context import Context
 from quorate.node.worker.tasks import task
@@ -28,6 +31,18 @@ def test_the_story_counts_the_tasks_that_outlived_the_leader(command_line: Comma
     assert done.returncode == 0, done.stdout
     (restarted,) = (event for event in events if event["event"] == "restarted")
     assert (restarted["told"], restarted["kept"]) == (4, 4)
+    assert done.stdout.count("runs interpreted") <= 1  # Compiled nodes do not say it at all.
+
+
+def test_only_the_first_node_says_that_it_runs_interpreted(capsys):
+    reporter = Reporter(JsonNarrator())
+
+    for node in ("node1", "node2", "node1"):
+        reporter.on_line(node, f"{node}: {NOTICE}")
+        reporter.on_line(node, "serving")
+
+    lines = [json.loads(each)["line"] for each in capsys.readouterr().out.splitlines()]
+    assert lines == [f"node1: {NOTICE}", "serving", "serving", "serving"]
 
 
 async def test_a_task_that_is_gone_or_has_another_result_is_not_counted(
