@@ -1,4 +1,4 @@
-"""Compares the processor time of tasks with nested data with that in version 0.2.0.
+"""Compares the processor time of tasks with nested data with that in the last release.
 
 Two clusters run side by side, and get tasks in turns. README.md in this directory explains each key
 of the output. The exit status is 0 if all targets are met, otherwise 1.
@@ -30,8 +30,9 @@ from tests.upgrade import released
 
 TYPES = {"submit": "benchmark.waiting", "task": "benchmark.echo"}
 CALLERS = 64
-# The bytes of a task's data, the tasks of each caller in one turn, and the target.
-SIZES = {"100b": (100, 4, 1.15), "10kb": (10_000, 2, 0.6), "100kb": (100_000, 1, 0.6)}
+RATIO_MAX = 1.1
+# The bytes of a task's data, and the tasks of each caller in one turn.
+SIZES = {"100b": (100, 4), "10kb": (10_000, 2), "100kb": (100_000, 1)}
 KEYS = [f"{part}_{way}_{size}" for size in SIZES for way in ("json", "msgpack") for part in TYPES]
 
 
@@ -59,7 +60,7 @@ def leaders(venv: Path | None) -> Iterator[dict[str, Node]]:
     with ExitStack() as stack:
         old, new = (stack.enter_context(in_new_directory()) for _ in range(2))
         if venv is None:
-            root = released.unpack("0.2.0", old.directory / "released")
+            root = released.unpack(list(released.RELEASES)[-1], old.directory / "released")
             program, environment = [sys.executable, "-m", *released.program(root)], {INTERPRETED: 1}
         else:
             program, environment = [venv.absolute() / "bin/quorate"], {}
@@ -95,7 +96,7 @@ class Load:
     async def turn(self, key: str) -> float:
         """Submit some tasks, and return the node's processor time for each, in ms."""
         part, way, size = key.split("_")
-        data_bytes, calls, _ = SIZES[size]
+        data_bytes, calls = SIZES[size]
         data = data_of(data_bytes)
         body = json.dumps({"type": TYPES[part], "data": data}).encode()
 
@@ -131,23 +132,23 @@ async def measure(nodes: dict[str, Node], keys: list[str], rounds: int) -> Resul
                 {name: await load.turn(key) for name, load in loads.items()}
                 for _ in range(1 + rounds)
             ]
-            results[key] = _result(key, turns[1:])
+            results[key] = _result(turns[1:])
             say(f"{key}: {results[key].report()}")
     return results
 
 
-def _result(key: str, turns: list[dict[str, float]]) -> Result:
-    _, way, size = key.split("_")
+def _result(turns: list[dict[str, float]]) -> Result:
     ratios = sorted(turn["current"] / turn["released"] for turn in turns)
     details = {f"{name}_ms": round(median(turn[name] for turn in turns), 3) for name in turns[0]}
-    bar = SIZES[size][2] if way == "json" or size == "100b" else None
-    return Result(value=median(ratios), bar=bar, details={**details, "ratios": rounded(ratios)})
+    return Result(
+        value=median(ratios), bar=RATIO_MAX, details={**details, "ratios": rounded(ratios)}
+    )
 
 
 def main() -> int:
     """Measure, and print the results."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--released", type=Path, metavar="VENV", help="an installation of 0.2.0")
+    parser.add_argument("--released", type=Path, metavar="VENV", help="an installed release")
     parser.add_argument("--only", nargs="+", metavar="KEY", choices=KEYS, default=KEYS)
     parser.add_argument("--rounds", type=int, default=15, help="default: %(default)s")
     options = parser.parse_args()

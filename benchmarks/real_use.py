@@ -41,7 +41,7 @@ async def http(options: argparse.Namespace) -> Results:
 
     async with system(options.released) as released, system(CURRENT) as current:
         found = await _in_turns(released, current, turn, options.rounds)
-    return {key: _cpu(pairs, 0.5 if key == "http_64_cpu" else None) for key, pairs in found.items()}
+    return {key: _cpu(pairs, 1.1 if key == "http_64_cpu" else None) for key, pairs in found.items()}
 
 
 async def small(options: argparse.Namespace) -> Results:
@@ -55,7 +55,7 @@ async def small(options: argparse.Namespace) -> Results:
 
     async with system(options.released) as released, system(CURRENT) as current:
         found = await _in_turns(released, current, turn, options.rounds)
-    return {key: _rate(pairs, 0.8) for key, pairs in found.items()}
+    return {key: _rate(pairs, 0.9) for key, pairs in found.items()}
 
 
 async def workflows(options: argparse.Namespace) -> Results:

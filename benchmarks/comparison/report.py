@@ -56,8 +56,8 @@ TARGETS = (
     Target("drain_default", "rabbitmq", "≥", 3),
     Target("drain_default", "nats", "≥", 0.8),
     Target("start", "rabbitmq", "≤", 1),
-    Target("start", "released", "≤", 0.7, "cpu_ms_servers"),
-    *(Target(name, "released", "≥", 0.8) for name in ("single", "callers", "batches", "drain")),
+    Target("start", "released", "≤", 1.1, "cpu_ms_servers"),
+    *(Target(name, "released", "≥", 0.9) for name in ("single", "callers", "batches", "drain")),
     Target("memory", None, "≤", 500),
 )
 

@@ -1,4 +1,4 @@
-"""The client and the handlers of `real_use.py`. They also run with version 0.2.0."""
+"""The client and the handlers of `real_use.py`. They also run with the last release."""
 
 from __future__ import annotations
 
