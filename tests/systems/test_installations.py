@@ -57,7 +57,7 @@ def install(laptop, *packages):
 def follow_the_readme(laptop):
     """Run the example and its commands. Returns what `quorate up` has printed."""
     (laptop.home / "my_tasks.py").write_text(code("README.md")[0])
-    _activate, worker, program, curl = code("README.md", "sh")[1].splitlines()
+    _activate, worker, program, curl = code("README.md", "sh")[2].splitlines()
     _, url, told = laptop.up("--nodes=3")
     laptop.start(*worker.partition("&")[0].split())
 
