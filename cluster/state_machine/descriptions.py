@@ -28,7 +28,8 @@ def task_fields(task: NewTask) -> dict[str, Any]:
             del spec[name]
     extras = (values.pop("extras") or NO_EXTRAS)._asdict()
     extras["depends_on"] = f"{len(extras['depends_on'])} tasks" if extras["depends_on"] else None
-    extras["runs_anyway"] = extras["runs_anyway"] or None
+    for name in ("runs_anyway", "forwards_output"):
+        extras[name] = extras[name] or None
     idempotency = values.pop("idempotency")
     if idempotency is not None:
         values["idempotency_key"] = idempotency.key

@@ -42,6 +42,7 @@ from quorate.cluster.state_machine.rule_versions import ERASING_FROM, ONE_ORDER_
 from quorate.cluster.state_machine.scheduling import scheduler
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.statistics import sampling
+from quorate.cluster.state_machine.tasks import step_output
 
 A = TypeVar("A")
 
@@ -195,6 +196,8 @@ class StateMachine:
         timers.run_timers(state)
         if state.groups.reporting:
             scheduler.lease_ahead(state)
+        if state.workflows.replaced:
+            step_output.remove_replaced_copies(state)
         state.ring.extend(state.events, erases=state.machine_version >= ERASING_FROM)
         return Applied(tuple(replies), tuple(state.events))
 

@@ -259,6 +259,7 @@ class Extras(NamedTuple):
     runs_anyway: bool = False  # Whether the task runs even if a dependency does not complete.
     # Only the state machine sets this, for a derived task without a tenant: see `origins.py`.
     origin_tenant: str | None = None
+    forwards_output: bool = False  # Whether a child's output is copied into its parent's.
 
     @classmethod
     def of_plain(cls, values: tuple[Any, ...]) -> Extras:
@@ -306,6 +307,11 @@ def with_origin_tenant(extras: Extras, tenant: str | None) -> Extras:
     values[_ORIGIN_TENANT] = tenant
     changed: Extras = _new(Extras, values)
     return changed
+
+
+def forwarding_output(new: NewTask) -> NewTask:
+    """The child *new* with `forwards_output` set."""
+    return new._replace(extras=(new.extras or NO_EXTRAS)._replace(forwards_output=True))
 
 
 def as_child(extras: Extras, parent: str, step: str, traceparent: str | None) -> Extras:

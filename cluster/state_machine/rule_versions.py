@@ -90,6 +90,9 @@ DISCARDED_SIGNALS_FROM: Final = 5
 # (`tasks/origins.py`), and the events of a removed task lose their texts (`event_history.py`).
 # Deletions count the tasks that they skip, and a finished operation keeps no filter.
 ERASING_FROM: Final = 5
+# A child can copy its output into its parent's (`forwarding.py`). A reader that must go back over
+# values that are no longer kept gets a gap (`step_output.py`).
+FORWARDING_FROM: Final = 5
 # An operator can hold the cluster in maintenance mode, refuse a task type (`maintenance/`), and
 # cancel an operation (`bulk_operations.cancel`).
 MAINTENANCE_FROM: Final = 5

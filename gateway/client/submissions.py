@@ -99,6 +99,7 @@ class SubmitOptions(TaskOptions, total=False):
     origin: str  # The id of the task whose handler submits this task.
     depends_on: Sequence[str | HasId]  # The task is blocked until these tasks have completed.
     on_dependency: Literal["cancel", "run"]  # What happens if one of them does not complete.
+    forward_output: bool  # Only for a child: what it emits is also added to its parent's output.
 
 
 # A node also accepts the request's other fields, as in `client.submit("add", data=[1, 2])`.

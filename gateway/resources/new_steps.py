@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
-from quorate.cluster.state_machine.new_task import NewTask
+from quorate.cluster.state_machine.new_task import NewTask, forwarding_output
 from quorate.cluster.state_machine.rule_versions import STEPS_FROM
 from quorate.cluster.state_machine.step_values import (
     AFTER_EXCEPTION,
@@ -46,6 +46,7 @@ from quorate.gateway.validation.fields import Field, Members, Shape
 from quorate.gateway.validation.task_options import (
     ATTEMPTS_MAX,
     CHILD_TASK,
+    FORWARD_OUTPUT,
     NOT_OF_CHILD,
     check_backoff,
     check_seconds,
@@ -65,12 +66,23 @@ def _name(value: object) -> str:
     return name
 
 
-def _child(value: object) -> object:
+class _Child(NamedTuple):
+    submission: object
+    forwards_output: bool = False
+
+
+def _child(value: object) -> _Child:
     """Refuse the options that a child cannot have. `submissions.py` checks the others."""
     if isinstance(value, dict) and not NOT_OF_CHILD.isdisjoint(value):
         names = sorted(NOT_OF_CHILD.intersection(value))
         raise Invalid(*((f".{name}", "cannot be given for a child task") for name in names))
-    return value
+    if not isinstance(value, dict) or FORWARD_OUTPUT.name not in value:
+        return _Child(value)
+    submission = value.copy()
+    try:
+        return _Child(submission, FORWARD_OUTPUT.check(submission.pop(FORWARD_OUTPUT.name)))
+    except Invalid as error:
+        raise Invalid((f".{FORWARD_OUTPUT.name}", error.errors[0][1])) from None
 
 
 def _true(value: object) -> bool:
@@ -190,13 +202,15 @@ def has_newer_fields(command: AddSteps) -> bool:
     """Whether *command* needs the version `REPLAY_FROM` of the rules."""
     if command.replay != FIRST_REPLAY or command.warnings or command.untimed_ms:
         return True
+    if any(new.extras is not None and new.extras.forwards_output for new in command.tasks):
+        return True
     return any(len(step.plain) > NEW_STEP_FIELDS_V4 for step in command.steps)
 
 
 def _adding_of(body: Body) -> Adding:
     members = problems.parse(_NEW_STEPS, body.value)
     steps: list[NewStep] = []
-    children: list[tuple[int, object]] = []
+    children: list[tuple[int, _Child]] = []
     for place, step in enumerate(members[STEPS]):
         new = partial(NewStep, step[NAME], inputs=step[INPUTS], compensates=step[COMPENSATES])
         if step.has(TASK):
@@ -241,11 +255,16 @@ def _attempt(members: Members, body: Body) -> NewAttempt:
     return NewAttempt(members[NUMBER], attempts_max, backoff, members[_AFTER], members[_COUNTS])
 
 
-def _children(given: list[tuple[int, object]], body: Body) -> tuple[NewTask, ...]:
+def _children(given: list[tuple[int, _Child]], body: Body) -> tuple[NewTask, ...]:
     headers, service = body.call.headers, body.call.service
     rules = max(service.rules, STEPS_FROM)  # Earlier versions refuse the whole request.
-    return submissions.listed_tasks(
-        given, headers, service.defaults, body.written_in, rules=rules, path="steps[{}].task"
+    items = [(place, child.submission) for place, child in given]
+    tasks = submissions.listed_tasks(
+        items, headers, service.defaults, body.written_in, rules=rules, path="steps[{}].task"
+    )
+    return tuple(
+        forwarding_output(new) if child.forwards_output else new
+        for new, (_, child) in zip(tasks, given, strict=True)
     )
 
 

@@ -46,7 +46,7 @@ from quorate.gateway.wire.encoding import encode
 from quorate.gateway.wire.retry_safety import RetrySafety
 
 FEATURE = Feature("steps and signals", STEPS_FROM)
-_NEWER_FIELDS = "the fields of version 2 of replays"
+_NEWER_FIELDS = "forward_output and the fields of version 2 of replays"
 resource = Resource("/tasks", key=TASK_ID, since=FEATURE)
 
 # Reading and adding steps.

@@ -31,8 +31,8 @@ class TaskChange(TypedDict):
 
 
 class OutputItem(TypedDict):
-    run: Annotated[Count, "Which run has emitted the value: the task's `deliveries` at that time."]
-    step: Annotated[str | None, "The step whose function has emitted the value."]
+    run: Annotated[Count, "The `deliveries` of the task or the child when it emitted the value."]
+    step: Annotated[str | None, "The step whose function or child has emitted the value."]
     value: Any
 
 

@@ -64,12 +64,14 @@ class Shape:
         never_together: tuple[Field[Any], ...] = (),
         only_with: Mapping[str, str] = MappingProxyType({}),
         rule: Schema | None = None,
+        misplaced: Mapping[str, str] = MappingProxyType({}),
     ) -> None:
         """Declare the fields. Error messages call the object *what*.
 
         At most one of the fields *never_together* may be given. *only_with* maps a field to the
         field that must be given with it. *rule* is extra JSON Schema for other constraints between
-        fields. It only documents them, so the caller must check them.
+        fields. It only documents them, so the caller must check them. *misplaced* has the error
+        messages for fields that belong to a similar object.
         """
         self.name = name
         self.fields = fields
@@ -77,6 +79,7 @@ class Shape:
         self._never_together = never_together
         self._only_with = only_with
         self._rule = rule or {}
+        self._misplaced = misplaced
         self._by_name = {field.name: field for field in fields}
         self._required = tuple(field.name for field in fields if field.is_required)
 
@@ -115,7 +118,7 @@ class Shape:
                 return members
             field = self._by_name.get(name)
             if field is None:
-                members.refuse(name[:_NAME_SHOWN_MAX], "unknown field")
+                members.refuse(name[:_NAME_SHOWN_MAX], self._misplaced.get(name, "unknown field"))
                 continue
             try:
                 members.values[name] = field.check.read(member)

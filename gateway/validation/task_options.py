@@ -330,6 +330,13 @@ DATA = Field(
     "Input for the handler; 64 MiB at most in `POST /tasks`, otherwise 1 MiB.",
     is_required=True,
 )
+# Only a child has this option, so it is not in the table.
+FORWARD_OUTPUT = Field(
+    "forward_output",
+    field_types.boolean,
+    "Whether the values that the child emits are also added to its parent's output.",
+    default=False,
+)
 SUBMISSION = Shape(
     "Submission",
     TYPE,
@@ -339,12 +346,13 @@ SUBMISSION = Shape(
     rule=replacing(DATA.name),
     never_together=(OPTIONS["delay"], OPTIONS["run_at"]),
     only_with={option.name: option.needs for option in _TABLE if option.needs},
+    misplaced={FORWARD_OUTPUT.name: "can only be given for a child task, in a step of its parent"},
 )
 NOT_OF_CHILD = frozenset({"id", "idempotency_key", "unique", "unique_key", "key_on_failure"})
 _OF_CHILD = [option for option in _TABLE if option.name not in NOT_OF_CHILD]
 CHILD_TASK = Shape(
     "ChildTask",
-    *(TYPE, DATA, UPLOAD, *_OF_CHILD),
+    *(TYPE, DATA, UPLOAD, *_OF_CHILD, FORWARD_OUTPUT),
     rule=replacing(DATA.name),
     never_together=(OPTIONS["delay"], OPTIONS["run_at"]),
     only_with={option.name: option.needs for option in _OF_CHILD if option.needs},

@@ -235,7 +235,7 @@ def test_retries_end_in_a_dead_letter_that_does_not_expire(run, quorate_cluster)
     ("page", "given", "printed"),
     [
         ("python", {"TOKEN": None, "RELEASE": "1", "Submission": quorate.Submission}, "pending\n"),
-        ("output", {}, "one word at a time completed None\n"),
+        ("output", {}, "one word at a time Answer: It depends.\ncompleted None\n"),
         ("topics", {}, "Message(topic='settings.changed', data={'name': 'prices'})\n"),
         ("around-handlers", {"without": ["request_id"]}, ""),
         ("schedules", {}, ""),

@@ -105,13 +105,13 @@ def _change_offsets(stack: ExitStack, choose: Callable[[int, int], int]) -> None
     """Let *choose* pick the batch's own offset, or the number of values that its run has stored."""
 
     def make(original: Any) -> Any:
-        def append(state: Any, stream: Stream, command: Any, *limits: int) -> Any:
+        def news(stream: Stream, command: Any, run: Any) -> Any:
             offset = choose(command.offset, stream.end - stream.start)
-            return original(state, stream, dataclasses.replace(command, offset=offset), *limits)
+            return original(stream, dataclasses.replace(command, offset=offset), run)
 
-        return append
+        return news
 
-    replace(stack, appending, "_append", make)
+    replace(stack, appending, "_news", make)
 
 
 def _before_first_batch(

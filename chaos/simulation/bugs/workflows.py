@@ -19,6 +19,7 @@ from quorate.cluster.state_machine.model import BLOCKED, PROCESSING
 from quorate.cluster.state_machine.new_task import LEFT_OUT_BITS
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue
 from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.output import appending
 from quorate.cluster.state_machine.records.ready import precedence
 from quorate.cluster.state_machine.records.sources import Source, Sources
 from quorate.cluster.state_machine.records.steps import StepOutcome, Steps, children_of
@@ -28,6 +29,7 @@ from quorate.cluster.state_machine.tasks import (
     cancellation,
     dependencies,
     duplicates,
+    forwarding,
     holds,
     leases,
     retries,
@@ -395,6 +397,13 @@ _skipped(step_output, "pass_on", "replays-lose-output", "a task with steps keeps
 _skipped(step_output, "_remove", "steps-emit-twice", "a step that runs again replaces its values")
 _skipped(step_output, "restarted", "restarts-lose-output", "a restart keeps all values")
 _skipped(step_output, "retried", "retries-keep-output", "a retry replaces the later values")
+_skipped(appending, "_forward", "output-not-forwarded", "a parent gets its child's output")
+_skipped(step_output, "_replace_copies", "children-emit-twice", "a child's new run replaces copies")
+
+
+@_around(forwarding, "receivers", "forwarded-only-once", "a parent forwards its children's output")
+def _forwarded_only_once(original: Any, *given: Any) -> Any:
+    return original(*given)[:1]
 
 
 @planted("replays-emit-twice", "a replay skips the handler's own values", profile=PROFILE)

@@ -45,6 +45,7 @@ class Program(NamedTuple):
     restarts: int
     is_deadly: bool  # Whether it kills its worker whenever it has added steps.
     emits: bool  # Whether it has output, from its functions and between its waits.
+    forwards: bool = False  # Whether its children's output is a part of its own.
 
 
 def program_of(payload: bytes) -> Program:
@@ -61,6 +62,7 @@ def program_of(payload: bytes) -> Program:
         restarts=roll.choice((0, 0, 0, 1, 2)),
         is_deadly=roll.random() < 0.08,
         emits=roll.random() < 0.5,
+        forwards=roll.random() < 0.7,
     )
 
 

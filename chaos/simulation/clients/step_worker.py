@@ -25,7 +25,9 @@ from quorate.chaos.simulation.history import RequestKind
 from quorate.chaos.simulation.hosts.host import EPOCH_MS
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.model import Lease
+from quorate.cluster.state_machine.new_task import forwarding_output
 from quorate.cluster.state_machine.output.commands import Appended, Emit
+from quorate.cluster.state_machine.rule_versions import FORWARDING_FROM
 from quorate.cluster.state_machine.step_values import (
     CANCEL,
     OPEN,
@@ -259,6 +261,8 @@ class Run:
             for new in news
             if new.task is not None
         ]
+        if self._program.forwards and self._worker.knows(FORWARDING_FROM):
+            children = list(map(forwarding_output, children))
 
         def command(tag: str) -> AddSteps:
             # As in the gateway, the children get new ids whenever the request is repeated.

@@ -7,7 +7,7 @@ values are dropped instead.
 from __future__ import annotations
 
 from itertools import groupby
-from typing import Any
+from typing import Any, NamedTuple
 
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Refused, too_early
@@ -28,7 +28,15 @@ from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import OUTPUT_FROM
 from quorate.cluster.state_machine.scope import of_task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import leases, step_output
+from quorate.cluster.state_machine.tasks import forwarding, leases, step_output
+
+
+class _News(NamedTuple):
+    """The part of a batch that is not stored yet."""
+
+    missing: int  # How many values before it never came.
+    values: tuple[bytes, ...]
+    sources: list[tuple[Source, int]]  # Each with its number of values, if the stream has sources.
 
 
 def _described(command: Emit | KeepLogs) -> dict[str, Any]:
@@ -58,17 +66,15 @@ def emit(state: State, command: Emit) -> Appended | Refused:
         return found
     task, run = found
 
-    if run.output is None or run.output.lease_token != command.lease_token:
-        state.bytes_used += sizes.STREAM_BYTES - sizes.stream_bytes(run.output)
-        state.disk.bytes_used -= disk_use.stream_bytes(run.output)
-        run.output = Stream(command.lease_token)
-    if command.steps or run.steps is not None:
-        step_output.sources_of(state, run, run.output)
-    appended = _append(
-        state, run.output, command, OUTPUT_BYTES_MAX, quota.left_for_output(state), run
-    )
+    output = _output_of(state, run)
+    if command.steps or run.steps is not None or forwarding.is_wanted(task):
+        step_output.sources_of(state, run, output)
+    news = _news(output, command, run)
+    appended = _append(state, output, news, OUTPUT_BYTES_MAX, quota.left_for_output(state))
     if appended.added:
         state.happened("output", task, worker_id=run.worker_id, attempt=run.attempts + 1)
+        if output.sources is not None:
+            _forward(state, task, output.sources, news)
     return appended
 
 
@@ -95,7 +101,8 @@ def keep_logs(state: State, command: KeepLogs) -> Appended | Refused:
         # Each lease can add its offset, and snapshots hold only numbers of 64 bits.
         run.logs.dropped = min(run.logs.dropped, OFFSET_MAX)
         run.logs.lease_token, run.logs.start = command.lease_token, run.logs.end
-    return _append(state, run.logs, command, LOGS_BYTES_MAX, quota.left_for_details(state), run)
+    news = _news(run.logs, command, run)
+    return _append(state, run.logs, news, LOGS_BYTES_MAX, quota.left_for_details(state))
 
 
 def _open_run(state: State, command: Emit | KeepLogs) -> tuple[Task, Run] | Refused:
@@ -111,30 +118,57 @@ def _open_run(state: State, command: Emit | KeepLogs) -> tuple[Task, Run] | Refu
     return task, run
 
 
-def _append(
-    state: State, stream: Stream, command: Emit | KeepLogs, size_max: int, left: int, run: Run
-) -> Appended:
-    """Append what is new. The stream may grow by *left* bytes, and up to *size_max*."""
+def _output_of(state: State, run: Run) -> Stream:
+    """The output of the newest lease, which replaces that of an earlier one."""
+    output = step_output.current(run)
+    if output is None:
+        state.bytes_used += sizes.STREAM_BYTES - sizes.stream_bytes(run.output)
+        state.disk.bytes_used -= disk_use.stream_bytes(run.output)
+        output = run.output = Stream(run.lease_token or 0)
+    return output
+
+
+def _news(stream: Stream, command: Emit | KeepLogs, run: Run) -> _News:
+    ahead = stream.start + command.offset - stream.end
+    known = max(0, -ahead)
+    values = command.values[known:]
+    sources = []
+    if stream.sources is not None and isinstance(command, Emit):
+        position = 0 if run.steps is None else run.steps.ended
+        for name, same in groupby(command.steps[known:] or (None,) * len(values)):
+            source = Source(name, run.deliveries, position if name is None else 0)
+            sources.append((source, len(list(same))))
+    return _News(max(0, ahead), values, sources)
+
+
+def _append(state: State, stream: Stream, news: _News, size_max: int, left: int) -> Appended:
+    """The stream may grow by *left* bytes, and up to *size_max*."""
     size, dropped, memory, stored = stream.size, stream.dropped, stream.memory, stream.stored
     # Each lease can add its offset, and snapshots hold only numbers of 64 bits.
-    first = min(stream.start + command.offset, max(stream.end, 2 * OFFSET_MAX))
+    first = min(stream.end + news.missing, max(stream.end, 2 * OFFSET_MAX))
     if first > stream.end:
         stream.skip_to(first)
-    new = command.values[stream.end - first :]
-    if stream.sources is not None and isinstance(command, Emit):
-        names = command.steps[stream.end - first :] or (None,) * len(new)
-        _note_sources(stream.sources, run, stream.end, names)
-    stream.extend(new)
+    if stream.sources is not None:
+        for source, count in news.sources:
+            stream.sources.extend(source, first, count)
+            first += count
+    stream.extend(news.values)
     stream.trim(min(size_max, size + max(0, left)))
     stream.store_buffer(state.store)
     state.bytes_used += stream.memory - memory
     state.disk.bytes_used += stream.stored - stored
-    return Appended(len(new), stream.dropped - dropped)
+    return Appended(len(news.values), stream.dropped - dropped)
 
 
-def _note_sources(sources: Sources, run: Run, first: int, names: tuple[str | None, ...]) -> None:
-    position = 0 if run.steps is None else run.steps.ended
-    for name, same in groupby(names):
-        count = len(list(same))
-        sources.extend(Source(name, run.deliveries, position if name is None else 0), first, count)
-        first += count
+def _forward(state: State, task: Task, sources: Sources, news: _News) -> None:
+    """Append *news* to the output of the workflows that get that of *task*."""
+    for receiver in forwarding.receivers(state, task):
+        left = quota.left_for_output(state)
+        renamed = [(receiver.source_for(sources, each), count) for each, count in news.sources]
+        news = _News(news.missing, news.values, renamed)
+        forwarding.before_change(state, receiver.task)
+        output = _output_of(state, receiver.run)
+        sources, end = step_output.sources_of(state, receiver.run, output), output.end
+        _append(state, output, news, OUTPUT_BYTES_MAX, left)
+        output.start += output.end - end  # The offsets of a run count only its own values.
+        forwarding.after_change(state, receiver.task)

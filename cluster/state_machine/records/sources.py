@@ -16,11 +16,18 @@ _NUMBER_BYTES: Final = 8
 
 
 class Source(NamedTuple):
-    """A step's function in one run, or else the handler itself between two steps."""
+    """A step's function in one run, the handler itself between two steps, or a child's source."""
 
     step: str | None
     run: int  # The task's `deliveries`.
-    position: int  # For the handler itself: how many steps had ended.
+    # For the handler itself: how many steps had ended. For a child: the number of its source.
+    position: int
+    child: int | None = None  # The `Task.number` of a child that has forwarded the value.
+
+    @property
+    def plain(self) -> tuple[Any, ...]:
+        """The fields, for a snapshot. Older releases do not know `child`."""
+        return self[:3] if self.child is None else self
 
 
 _FORGOTTEN: Final = Source(None, 0, 0)
@@ -60,6 +67,10 @@ class Sources:
         if source.step is None:
             self.emitted += count
 
+    def number_of(self, source: Source) -> int:
+        """The number of *source*; -1 if it is unknown or forgotten."""
+        return self._numbers.get(source, -1)
+
     def read(self, at: int, count: int) -> tuple[Source, ...]:
         """The sources of *count* kept values, from the index *at* on."""
         known = self.by_number
@@ -86,7 +97,7 @@ class Sources:
     @property
     def plain(self) -> tuple[Any, ...]:
         """The fields, for a snapshot."""
-        rows = tuple([(at, self.firsts[at], *source) for at, source in self.by_number.items()])
+        rows = tuple([(at, self.firsts[at], *each.plain) for at, each in self.by_number.items()])
         numbers = self.emitted, self.settled, self.outdated_from, self.count
         return self.epoch, self.cuts, numbers, rows, tuple(self.of_values)
 

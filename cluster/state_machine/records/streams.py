@@ -46,7 +46,7 @@ class Stream:
 
     def __init__(self, lease_token: int) -> None:
         self.lease_token = lease_token  # The lease that has sent values last.
-        self.start = 0  # The number of the first value of that lease.
+        self.start = 0  # `end` minus how many values that lease has sent.
         self.dropped = 0
         self.sources: Sources | None = None  # Only for the output of a task with steps.
         self._content = bytearray()

@@ -7,6 +7,7 @@ from operator import attrgetter
 from typing import Final, NamedTuple
 
 from quorate.cluster.state_machine.records.hold_records import Holds
+from quorate.cluster.state_machine.records.sources import Source
 from quorate.cluster.state_machine.records.steps import Step, StepOutcome
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.sorted_records import Ordered
@@ -57,6 +58,7 @@ class Workflows:
         "holds",
         "newest",
         "released",
+        "replaced",
         "shared",
         "sleeps",
     )
@@ -74,6 +76,9 @@ class Workflows:
         self.cancellations: deque[Cancellation] = deque()
         # The namespace, id and parent of each failed child that need not be kept any longer.
         self.released: deque[tuple[str, str, str]] = deque()
+        # By a workflow's namespace and id: the sources of output that its children have replaced.
+        # This is empty between log entries.
+        self.replaced: dict[tuple[str, str], list[Source]] = {}
 
     def next_order(self) -> int:
         """A number that no other step has."""

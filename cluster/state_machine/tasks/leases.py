@@ -53,8 +53,8 @@ def grant(state: State, task: Task, worker: Worker) -> None:
     state.newest_token = token = state.newest_token + 1
     run = task.run or transitions.run_of(state, task)
     durations.add_wait(state, task, run)
-    if run.output is not None and task.spec.has_steps:
-        step_output.pass_on(state, run, token)
+    if run.output is not None:
+        step_output.pass_on(state, task, run, token)
     run.worker_id = worker.id
     run.code_version = worker.code_version
     run.lease_token = token

@@ -10,8 +10,10 @@ from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.sources import CUTS_MAX, Source, Sources
 from quorate.cluster.state_machine.records.steps import Step, Steps
 from quorate.cluster.state_machine.records.streams import Stream
-from quorate.cluster.state_machine.records.tasks import Run
+from quorate.cluster.state_machine.records.tasks import Run, Task
+from quorate.cluster.state_machine.rule_versions import FORWARDING_FROM
 from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.tasks import forwarding
 
 
 def current(run: Run) -> Stream | None:
@@ -36,10 +38,14 @@ def emitted(run: Run) -> int:
     return 0 if output is None or output.sources is None else output.sources.emitted
 
 
-def pass_on(state: State, run: Run, token: int) -> None:
-    """Give the output of the last run to the new lease *token*."""
+def pass_on(state: State, task: Task, run: Run, token: int) -> None:
+    """Give the output of the last run to the new lease *token*, if the task has steps."""
     output = current(run)
-    if output is None or run.steps is None:
+    if output is None:
+        return
+    if run.steps is None or not task.spec.has_steps:
+        if output.sources is not None:
+            _replace_copies(state, task, output.sources, list(output.sources.by_number.values()))
         return
     sources = sources_of(state, run, output)
     outdated = {
@@ -48,13 +54,41 @@ def pass_on(state: State, run: Run, token: int) -> None:
         if number >= sources.settled and _is_outdated(source, run.steps, sources.outdated_from)
     }
     if outdated:
-        state.bytes_used -= sizes.stream_bytes(output)
-        state.disk.bytes_used -= output.stored
-        _remove(output, sources, outdated, token)
-        state.disk.bytes_used += output.stored
-        state.bytes_used += sizes.stream_bytes(output)
+        _replace_copies(state, task, sources, list(outdated.values()))
+        _remove(state, output, sources, outdated, token)
     sources.outdated_from = None
     output.lease_token, output.start = token, output.end
+
+
+def remove_replaced_copies(state: State) -> None:
+    """Remove from workflows what their children have replaced in this log entry.
+
+    A removal reads up to the whole output, and a lost worker can restart many children at once.
+    """
+    for key, replaced in state.workflows.replaced.items():
+        task = state.task(*key)
+        output = None if task is None or task.run is None else task.run.output
+        if task is None or output is None or output.sources is None:
+            continue
+        outdated = {output.sources.number_of(source): source for source in replaced}
+        outdated.pop(-1, None)
+        if outdated:
+            state.newest_token += 1  # The cursors of readers need a new epoch.
+            forwarding.before_change(state, task)
+            _remove(state, output, output.sources, outdated, state.newest_token)
+            forwarding.after_change(state, task)
+    state.workflows.replaced.clear()
+
+
+def _replace_copies(state: State, task: Task, sources: Sources, outdated: list[Source]) -> None:
+    for receiver in forwarding.receivers(state, task):
+        output = receiver.run.output
+        if output is None or output.sources is None:
+            return
+        outdated = [receiver.source_for(sources, source) for source in outdated]
+        key = task.spec.namespace, receiver.task.id
+        state.workflows.replaced.setdefault(key, []).extend(outdated)
+        sources = output.sources
 
 
 def restarted(state: State, run: Run) -> None:
@@ -79,12 +113,19 @@ def _is_outdated(source: Source, own: Steps, outdated_from: int | None) -> bool:
     return outdated_from is not None and source.position >= outdated_from
 
 
-def _remove(output: Stream, sources: Sources, outdated: dict[int, Source], token: int) -> None:
+def _remove(
+    state: State, output: Stream, sources: Sources, outdated: dict[int, Source], token: int
+) -> None:
+    memory, stored, end = sizes.stream_bytes(output), output.stored, output.end
     cut = min([sources.firsts[number] for number in outdated])
     begin = max(cut, output.dropped)
     numbers = sources.of_values[begin - output.dropped :]
     values = output.read(begin, len(numbers))
-    output.truncate(cut)
+    # Readers go back to the cut. They must learn if valid values after it are no longer kept.
+    firsts = {number: first for number, first in sources.firsts.items() if number not in outdated}
+    kept = dict.fromkeys(numbers)
+    has_gap = any(first < begin and (first > cut or each in kept) for each, first in firsts.items())
+    output.truncate(begin if has_gap and state.machine_version >= FORWARDING_FROM else cut)
     for number, value in zip(numbers, values, strict=True):
         if number in outdated:
             sources.emitted -= outdated[number].step is None
@@ -98,3 +139,6 @@ def _remove(output: Stream, sources: Sources, outdated: dict[int, Source], token
     sources.firsts = {number: min(first, output.end) for number, first in sources.firsts.items()}
     sources.cuts = (*sources.cuts[1 - CUTS_MAX :], (sources.epoch, cut))
     sources.epoch = token
+    output.start += output.end - end
+    state.bytes_used += sizes.stream_bytes(output) - memory
+    state.disk.bytes_used += output.stored - stored

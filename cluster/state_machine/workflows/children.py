@@ -19,6 +19,7 @@ from quorate.cluster.state_machine.step_values import StepStatus
 from quorate.cluster.state_machine.tasks import (
     dependencies,
     duplicates,
+    forwarding,
     holds,
     origins,
     steps,
@@ -66,6 +67,7 @@ def add(state: State, ancestors: list[Task], wanted: list[tuple[Step, NewTask]])
     accepted = []
     for (step, _), new in zip(wanted, news, strict=True):
         error = _deadlock(state, ancestors, new) or _erasure(state, parent, new)
+        error = error or _too_many_copies(state, parent, new)
         if error is None:
             step.task_id = new.id
             steps.add_open(state, parent, step)
@@ -91,6 +93,14 @@ def _erasure(state: State, parent: Task, new: NewTask) -> str | None:
     is_erased = bool(state.maintenance.erasing) and origins.is_being_erased(state, new)
     if is_erased and tenant_of(new) != tenant_of(parent):
         return "tenant_erasing: the child's tenant is being erased"
+    return None
+
+
+def _too_many_copies(state: State, parent: Task, new: NewTask) -> str | None:
+    limit = forwarding.COPIES_MAX
+    is_forwarded = (new.extras or NO_EXTRAS).forwards_output
+    if is_forwarded and len(forwarding.receivers(state, parent)) >= limit:
+        return f"forward_output: the output would reach {limit + 1} ancestors, the limit is {limit}"
     return None
 
 

@@ -106,6 +106,8 @@ class BareWorkflow(Workflow):
             resources=parent.resources,
             signals=parent.signals,
         )
+        if task.get("forward_output"):
+            context.on_emit = parent.on_emit
         child.call = (handler.call, (context, handler.bind(task["data"], task["argument"])), {})
         return child
 

@@ -39,7 +39,7 @@ def new_task(**options):
 
 
 def test_the_typed_options_of_the_client_are_those_of_the_table():
-    assert SubmitOptions.__annotations__.keys() == {option.name for option in OF_USERS}
+    assert SubmitOptions.__annotations__.keys() == {"forward_output", *(o.name for o in OF_USERS)}
     assert TaskOptions.__annotations__.keys() == {option.name for option in OF_TYPE}
     assert Backoff.__annotations__.keys() == OPTIONS["backoff"].check.schema["properties"].keys()
 

@@ -96,6 +96,7 @@ class Change(NamedTuple):
     is_settled: bool  # Whether the timers have run, and the work budget was enough for them.
     unread: frozenset[tuple[str, str]]  # The steps whose dependencies the leader must look up.
     version: int  # Of the rules.
+    is_last: bool  # Whether it ends its entry.
     reply: Any = None
 
     @property
@@ -109,6 +110,11 @@ class Change(NamedTuple):
         """Whether a worker has added or changed steps, other than by cancelling open ones."""
         command = self.accepted
         return isinstance(command, AddSteps) and not all(new.cancel for new in command.steps)
+
+    @property
+    def receivers(self) -> list[str | None]:
+        """The parents of the changed tasks that forward their output."""
+        return [task.extras.parent for task in self.after.values() if task.extras.forwards_output]
 
     def is_retried(self, task_id: str) -> bool:
         """Whether the task had ended, and was put back. It may have ended again at once."""
@@ -160,6 +166,11 @@ class _Replay:
         ids = [getattr(command, "task_id", None), *(event.task_id for event in events)]
         # A parent that has ended gets no event when a child ends its step.
         ids += [tasks[each].extras.parent for each in ids if each in tasks]
+        if command is None:  # The end of an entry removes the output that children have replaced.
+            ids += [each for change in self._changes for each in change.receivers]
+        for each in ids:  # This loop also visits what it appends.
+            if each in tasks and tasks[each].extras.forwards_output:
+                ids.append(tasks[each].extras.parent)
         named = dict.fromkeys(filter(None, ids))
         before = {each: tasks.pop(each) for each in named if each in tasks}
         after = {each: copy for each in named if (copy := self._copy(each, before.get(each)))}
@@ -180,6 +191,7 @@ class _Replay:
                 is_settled,
                 unread,
                 machine.version,
+                is_last=command is None,
             )
         )
 

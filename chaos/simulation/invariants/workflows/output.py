@@ -1,6 +1,6 @@
 """Checks the output of tasks across replays, retries and restarts, against a plain list of values.
 
-It assumes that output stays below its limit, and that workers send all values.
+It assumes that output stays below its limit, that workers send all values, and that these differ.
 """
 
 from __future__ import annotations
@@ -23,10 +23,13 @@ class _Value:
     follows: set[int]  # The positions of the steps that had ended.
     is_outdated: bool = False  # Whether a retry has discarded one of those steps.
     is_settled: bool = False  # Whether the task has restarted since.
+    is_copy: bool = False  # Whether a child has forwarded it.
+    is_replaced: bool = False  # Whether that child has lost it in the current log entry.
 
     def stays(self, task: TaskCopy) -> bool:
         """Whether a new run of *task* keeps the value."""
         is_valid = not self.is_outdated if self.step is None else task.has_ended(self.step)
+        is_valid |= self.is_copy and self.step in task.steps
         return task.spec.has_steps and (self.is_settled or is_valid)
 
 
@@ -42,29 +45,44 @@ class OutputPromises:
     def check(self, change: Change) -> Iterator[Finding]:
         """Check one change."""
         self._has_quota |= isinstance(change.command, SetDiskQuota)
-        if self._has_quota and isinstance(change.accepted, Emit) and change.reply.dropped:
-            self._trimmed.add(change.accepted.task_id)
-        for task in change.after.values():
-            if task.spec.type == WORKFLOW and task.id not in self._trimmed:
-                self._follow(change, task)
+        workflows = [task for task in change.after.values() if task.spec.type == WORKFLOW]
+        if isinstance(change.accepted, Emit):
+            self._receive(change, change.accepted)
+        for task in workflows:
+            self._follow(change, task)
+        for task in workflows:
+            if change.is_last:
+                values = self._values[task.id]
+                values[:] = [value for value in values if not value.is_replaced]
+            if self._has_quota and task.output.missed:
+                self._trimmed.add(task.id)
+            if task.id not in self._trimmed:
                 yield from self._compare(task)
 
+    def _receive(self, change: Change, command: Emit) -> None:
+        task = change.after[command.task_id]
+        names = command.steps or (None,) * len(command.values)
+        known = self._received[command.lease_token] - command.offset
+        new = list(zip(command.values, names, strict=True))[known:]
+        self._received[command.lease_token] += len(new)
+        self._values[task.id] += [_Value(content, step, _positions(task)) for content, step in new]
+        for parent, step in _receivers(change, task):
+            self._values[parent] += [_Value(each, step, set(), is_copy=True) for each, _ in new]
+
     def _follow(self, change: Change, task: TaskCopy) -> None:
-        command, values = change.accepted, self._values[task.id]
+        values = self._values[task.id]
         kinds = {event.kind for event in change.events if event.task_id == task.id}
-        if isinstance(command, Emit) and command.task_id == task.id:
-            names = command.steps or (None,) * len(command.values)
-            known = self._received[command.lease_token] - command.offset
-            new = list(zip(command.values, names, strict=True))[known:]
-            values += [_Value(content, step, _positions(task)) for content, step in new]
-            self._received[command.lease_token] += len(new)
         if "submitted" in kinds or (change.is_retried(task.id) and not task.spec.has_steps):
             values.clear()
         for value in values:
             value.is_settled |= "restarted" in kinds
             value.is_outdated |= not value.follows <= _positions(task)
         if "leased" in kinds:
-            values[:] = [value for value in values if value.stays(task)]
+            lost = {value.content for value in values if not value.stays(task)}
+            values[:] = [value for value in values if value.content not in lost]
+            for parent, _ in _receivers(change, task):
+                for value in self._values[parent]:
+                    value.is_replaced |= value.content in lost
 
     def _compare(self, task: TaskCopy) -> Iterator[Finding]:
         values, page = self._values[task.id], task.output
@@ -84,6 +102,16 @@ class OutputPromises:
             if (*earlier.values[:kept], *following.values) != expected:
                 what = f"{task.id} answers {following} after {earlier}"
                 yield "a reader ends up with the values that count", what
+
+
+def _receivers(change: Change, task: TaskCopy) -> Iterator[tuple[str, str]]:
+    """The ancestors that get the output of *task*, each with its step."""
+    parent = change.after.get(task.extras.parent or "")
+    if task.extras.forwards_output and parent is not None and parent.status != "completed":
+        for step in parent.steps.values():
+            if step.task_id == task.id and step.status == "open":
+                yield parent.id, step.name
+                yield from _receivers(change, parent)
 
 
 def _positions(task: TaskCopy) -> set[int]:

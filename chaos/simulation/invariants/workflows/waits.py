@@ -138,7 +138,7 @@ class WaitPromises:
             task = change.after.get(event.task_id or "")
             if event.kind == "cancel_requested" and event.lease_token is not None:
                 self._surprised.add(event.lease_token)
-            if task is None or event.status != BLOCKED or event.kind == "step":
+            if task is None or event.status != BLOCKED or event.kind in ("step", "output"):
                 continue
             if event.kind == "woken":
                 self._until.pop(task.id, None)  # `waking.py` checks the reason.

@@ -5,7 +5,7 @@ from itertools import islice
 
 import pytest
 
-from quorate import Context, task
+from quorate import Context, QuorateError, task
 from quorate.gateway.client.following import _Received
 from tests.node.worker.steps import streaming
 from tests.node.worker.steps.trail import settle, started
@@ -76,3 +76,48 @@ def test_watch_yields_when_only_the_steps_change():
     handle.signal("done")
 
     assert next(changes)["step_counts"]["completed"] == 1
+
+
+@task("model", backoff={"initial": 600})
+def model(context: Context, prompt: str) -> None:
+    context.emit(prompt)
+    if context.attempt == 1 and prompt == "hard":
+        raise ConnectionError
+    context.emit("answer")
+
+
+@task("chat")
+async def chat(context: Context, prompt: str, forwards=True) -> None:
+    context.emit("before")
+    await context.step("hidden", model, "secret")
+    await context.step("ask", model.using(forward_output=forwards), prompt)
+    context.emit("after")
+
+
+def test_a_reader_of_a_workflow_follows_a_child_through_its_retry(quorate_cluster):
+    quorate_cluster.serve(chat, model, slots=1)
+    rewinds = []
+    reader = chat.submit("hard").output(on_rewind=rewinds.append)
+    assert list(islice(reader, 2)) == ["before", "hard"]
+
+    settle(quorate_cluster)
+    quorate_cluster.advance(700)
+
+    assert (list(reader), rewinds) == (["hard", "answer", "after"], [1])
+
+
+def test_a_child_forwards_its_output_without_a_cluster_too():
+    values = []
+
+    asyncio.run(chat(Context(on_emit=values.append), "easy"))
+
+    assert values == ["before", "easy", "answer", "after"]
+
+
+def test_only_a_child_can_forward_its_output_and_only_with_a_boolean(quorate_cluster):
+    quorate_cluster.serve(chat, model)
+
+    with pytest.raises(QuorateError, match=r"forward_output.* only be given for a child task"):
+        chat.using(forward_output=True).submit("easy")
+    with pytest.raises(QuorateError, match=r"forward_output.* true or false"):
+        chat.submit("easy", "yes").result()

@@ -1,0 +1,71 @@
+"""Finds the workflows that get a copy of a child's output, through the option `forward_output`.
+
+In a parent's output, the copies count as values of the child's step. So they stay or go with that
+step, and outlast the child.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from quorate.cluster.state_machine.model import FINAL, TaskStatus
+from quorate.cluster.state_machine.new_task import NO_EXTRAS
+from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.sources import Source, Sources
+from quorate.cluster.state_machine.records.tasks import Run, Task
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.step_values import OPEN
+
+COPIES_MAX: Final = 8  # Of one value. Each ancestor stores its own.
+
+
+class Receiver(NamedTuple):
+    """A parent that gets the output of a child."""
+
+    task: Task
+    run: Run
+    step: str
+    child: int  # The child's `Task.number`.
+
+    def source_for(self, of_child: Sources, source: Source) -> Source:
+        """What a *source* of the child is called in the parent."""
+        return Source(self.step, source.run, of_child.number_of(source), self.child)
+
+
+def is_wanted(task: Task) -> bool:
+    """Whether *task* has the option."""
+    return task.extras is not None and task.extras.forwards_output
+
+
+def receivers(state: State, task: Task) -> list[Receiver]:
+    """The parent that gets the output of *task*, the one that gets the parent's, and so on."""
+    found = []
+    while is_wanted(task):
+        extras = task.extras or NO_EXTRAS
+        parent = state.task(task.spec.namespace, extras.parent or "")
+        # A parent that has failed may be retried, and then keeps a child that has still completed.
+        if parent is None or parent.status is TaskStatus.COMPLETED:
+            break
+        run = parent.run
+        step = run.steps.by_name.get(extras.step or "") if run and run.steps else None
+        if run is None or step is None or step.task_id != task.id or step.status is not OPEN:
+            break
+        found.append(Receiver(parent, run, step.name, task.number))
+        task = parent
+    return found
+
+
+def before_change(state: State, receiver: Task) -> None:
+    """Take an ended *receiver* out of the sums of ended tasks, because its size will change."""
+    if receiver.status in FINAL:
+        state.bytes_ended -= sizes.task_bytes(receiver)
+        state.disk.count_ended(receiver, -1)
+
+
+def after_change(state: State, receiver: Task) -> None:
+    """Undo `before_change`, or wake the readers of an unfinished *receiver*."""
+    if receiver.status in FINAL:
+        state.bytes_ended += sizes.task_bytes(receiver)
+        state.disk.count_ended(receiver, 1)
+    else:
+        state.happened("output", receiver)
