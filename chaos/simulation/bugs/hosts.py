@@ -153,6 +153,13 @@ def _handled_moments_missed(stack: ExitStack) -> None:
 def _past_dates_are_delays(stack: ExitStack) -> None:
     replace(stack, submissions, "PAST_DATES_FROM", lambda version: version + 100)
 
+    # Only schedules give dates in the simulation, and theirs are shown as dates under any rules.
+    def shown(state: Any, task: Any) -> Any:
+        is_delay = calendar.was_early(task) and not task.is_dated
+        return task.run_at_ms + state.calendar_offset_ms if is_delay else task.run_at_ms
+
+    replace(stack, calendar, "run_date_ms", lambda _original: shown)
+
 
 _PROFILE = "older-copies"
 
