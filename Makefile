@@ -18,7 +18,7 @@ unexport PYTHONDONTWRITEBYTECODE
 export COMPILE_LIBRARIES := $(PYTHONDONTWRITEBYTECODE)
 
 .DEFAULT_GOAL := help
-.PHONY: help demo test integrations pythons search cover check docs bench picture compiled wheel clean
+.PHONY: help demo test integrations pythons search cover check docs reference bench picture compiled wheel clean
 
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
@@ -60,8 +60,12 @@ check: $(VENV)/.for-development ## Check lint rules, formatting and types
 	@$(bin)/mypy
 	@if [ -x $(bin)/biome ]; then $(bin)/biome check --error-on-warnings; fi
 
+# mkdocstrings looks for ruff in the PATH, to format signatures.
 docs: $(VENV)/.for-development ## Build the manual as a site with search, in build/manual/site
-	@$(bin)/python -m scripts.manual $(if $(MERMAID),--mermaid '$(MERMAID)')
+	@PATH="$(abspath $(bin)):$$PATH" $(bin)/python -m scripts.manual $(if $(MERMAID),--mermaid '$(MERMAID)')
+
+reference: $(VENV)/.for-development ## Copy signatures and summaries from the code into the Python reference
+	@$(bin)/python -m scripts.manual.python_api
 
 bench: $(VENV)/.for-development ## Measure how fast tasks are submitted and run, and compare with the targets
 	@scripts/timed 'make bench' $(bin)/python benchmarks/tasks.py --json \

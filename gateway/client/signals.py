@@ -16,10 +16,15 @@ T = TypeVar("T")
 
 
 class Signal(Generic[T]):
-    """A signal with the type of its data: `approval = Signal[Approval]("approval")`.
+    """A signal with the type of its data, which is required: `Signal[Approval]`.
 
     A handler waits with `context.signal(approval)`, and a client sends it with
     `handle.signal(approval, Approval(…))`. A signal without data is a `Signal[None]`.
+
+    Examples:
+        ```python
+        approved = Signal[bool]("approved")
+        ```
     """
 
     __slots__ = ("_annotation", "name")

@@ -11,10 +11,10 @@ from pathlib import Path
 import click
 import yaml
 
-from scripts.manual import commands, navigation, pages
+from scripts.manual import ROOT, answers, commands, navigation, pages
 
 HERE = Path(__file__).parent
-BUILD = pages.ROOT / "build/manual"
+BUILD = ROOT / "build/manual"
 
 
 @click.command()
@@ -25,10 +25,15 @@ BUILD = pages.ROOT / "build/manual"
 )
 def main(mermaid: Path | None) -> None:
     """Build the site."""
-    generated = commands.pages()
-    files = pages.collect() | generated | {"site.css": (HERE / "site.css").read_bytes()}
+    generated = {
+        "reference/command-line.md": commands.pages(),
+        "reference/python-api.md": answers.pages(),
+    }
+    files = pages.collect() | {"site.css": (HERE / "site.css").read_bytes()}
+    for further in generated.values():
+        files |= further
     settings = yaml.safe_load((HERE / "site.yml").read_text())
-    settings["nav"] = navigation.tree({commands.OVERVIEW: list(generated)})
+    settings["nav"] = navigation.tree({page: list(each) for page, each in generated.items()})
     if mermaid:
         files["mermaid.min.js"] = mermaid.read_bytes()
         settings["extra_javascript"] = ["mermaid.min.js"]
@@ -40,7 +45,7 @@ def main(mermaid: Path | None) -> None:
         file.write_bytes(content.encode() if isinstance(content, str) else content)
     (BUILD / "mkdocs.yml").write_text(yaml.safe_dump(settings))
     run_zensical()
-    site = BUILD.relative_to(pages.ROOT) / "site"
+    site = BUILD.relative_to(ROOT) / "site"
     click.echo(f"To read the manual: python3 -m http.server --bind 127.0.0.1 --directory {site}")
 
 

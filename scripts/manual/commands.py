@@ -13,8 +13,6 @@ import click
 
 from quorate.node.commands import GROUPS, quorate
 
-OVERVIEW = "reference/command-line.md"
-
 
 def pages() -> dict[str, str]:
     """Return the text of each page, by its name in the site."""

@@ -8,7 +8,8 @@ import re
 from pathlib import Path
 from typing import TypeAlias
 
-from scripts.manual.pages import DOCS, name_in_site, targets
+from scripts.manual import DOCS
+from scripts.manual.pages import name_in_site, targets
 
 Entries: TypeAlias = list["str | dict[str, Entries]"]
 INDEX = DOCS / "README.md"

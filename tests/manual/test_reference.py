@@ -1,53 +1,121 @@
-"""The Python reference has the real signatures, and leaves out no member."""
+"""The Python reference is complete and current, and the examples in its docstrings run."""
 
+import ast
+import asyncio
 import inspect
-import re
+import textwrap
+from datetime import timedelta
+from typing import is_typeddict
 
+import aiohttp
 import pytest
 
 import quorate
 from quorate import types
-from tests.manual.pages import prose, spans
+from quorate.exports import HOMES
+from scripts.manual import python_api
+from tests.manual.pages import FENCED, code, prose, spans
 
-MODULES = {"Declarations": quorate, "Types of answers": types}  # Other headings name a class.
-SECTIONS = {
-    section.partition("\n")[0]: spans(" ".join(re.findall(r"^\|(.*?)\|", section, re.MULTILINE)))
-    for section in prose("docs/reference/python-api.md").split("\n## ")[1:]
+PAGE = "docs/reference/python-api.md"
+ENTRIES = {entry.name: entry for entry in python_api.entries()}
+EXAMPLES = {
+    name: textwrap.dedent("".join(text for _language, text in found))
+    for name, entry in ENTRIES.items()
+    if (found := FENCED.findall(entry.docstring))
 }
+# Programs get these from Quorate. `BlockingClient` has the arguments of `Client`.
+WITHOUT_ARGUMENTS = {
+    "BlockingBucket", "BlockingClient", "BlockingHandle", "Bucket", "Context", "Entry", "GiveUp",
+    "Handle", "Handler", "Resource", "Step", "Written",
+}  # fmt: skip
 
 
-def name_in(entry):
-    return entry.removeprefix("await ").partition("(")[0]
+def test_the_page_has_the_signatures_and_summaries_of_the_code():
+    text = python_api.PAGE.read_text()
+
+    assert text.splitlines() == python_api.refreshed(text).splitlines(), "run `make reference`"
 
 
-def written(name, function):
-    """The signature as the page writes it: without `self` and annotations."""
-    parameters = inspect.signature(function).parameters.values()
-    bare = [each.replace(annotation=each.empty) for each in parameters if each.name != "self"]
-    text = f"{name}{inspect.Signature(bare)}".replace("'", '"').replace("typing.", "")
-    return f"await {text}" if inspect.iscoroutinefunction(function) else text
-
-
-@pytest.mark.parametrize("heading", SECTIONS)
-def test_the_signatures_are_those_of_the_code(heading):
-    for entry in SECTIONS[heading]:
-        name = name_in(entry)
-        owner = quorate if heading == name else MODULES.get(heading) or getattr(quorate, heading)
-        member = getattr(owner, name)
-
-        assert entry == name or entry == written(name, member)
+def test_every_exported_name_is_listed():
+    # An alias has no docstring at run time, so the page's own text describes it.
+    assert HOMES.keys() - ENTRIES.keys() == {"Encrypted"}
+    assert "Encrypted[T]" in spans(prose(PAGE))
 
 
 @pytest.mark.parametrize(
     "name",
     [
-        "Context", "Worker", "Handle", "Client", "Bucket",
+        "Context", "Worker", "Handle", "Client", "Bucket", "Entry", "Written",
         "BlockingHandle", "BlockingClient", "BlockingBucket",
     ],
 )  # fmt: skip
 def test_every_member_is_listed(name):
-    heading = name.removeprefix("Blocking")
+    owner = name.removeprefix("Blocking")
+    listed = {each.partition(".")[2] for each in ENTRIES if each.startswith(f"{owner}.")}
 
     public = {member for member in dir(getattr(quorate, name)) if not member.startswith("_")}
 
-    assert public == set(map(name_in, SECTIONS[heading])) - {heading}
+    assert public - {"put_schedule"} == {*listed, *ENTRIES[owner].fields}  # It is `set_schedule`.
+
+
+def test_every_argument_is_described():
+    called = {
+        name: entry
+        for name, entry in ENTRIES.items()
+        if name not in WITHOUT_ARGUMENTS
+        and not is_typeddict(entry.value)
+        and quorate.QuorateError not in getattr(entry.value, "__mro__", ())
+    }
+
+    assert {name: entry.described("Args") for name, entry in called.items()} == {
+        name: [each for each in inspect.signature(entry.value).parameters if each != "self"]
+        for name, entry in called.items()
+    }
+
+
+def test_the_table_of_answers_names_real_types():
+    rows = prose(PAGE).partition("## Types of answers")[2].split("\n|")[1:]
+
+    named = {name for row in rows for name in spans(row.partition("|")[0])}
+
+    assert {"Task"} <= named <= set(dir(types))
+
+
+def test_the_main_calls_have_examples():
+    main = {"task", "Handler.submit", "Client.submit", "Handle.result", "Context.step", "Worker"}
+
+    assert main <= EXAMPLES.keys()
+
+
+async def run(example, names):
+    flags = ast.PyCF_ALLOW_TOP_LEVEL_AWAIT
+    program = compile(example, "<example>", "exec", flags=flags)
+    if awaiting := eval(program, names):  # noqa: S307 - Our own manual.
+        await awaiting
+
+
+@pytest.fixture
+async def names(quorate_cluster):
+    """What the page says that its examples may use."""
+    found = {name: getattr(quorate, name) for name in HOMES}
+    found |= {"__name__": __name__, "aiohttp": aiohttp, "asyncio": asyncio, "timedelta": timedelta}
+    await run(code(PAGE)[0], found)
+    quorate_cluster.serve(found["greet"])
+    async with quorate.Client() as client:
+        yield found | {"client": client, "handle": await client.submit(found["greet"], "Ann")}
+    quorate.configure()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", EXAMPLES)
+async def test_an_example_runs_and_the_handlers_that_it_defines_complete(
+    name, names, quorate_cluster
+):
+    await run(EXAMPLES[name], names)
+
+    handlers = [each for each in names.values() if isinstance(each, quorate.Handler)]
+    quorate_cluster.serve(*handlers)
+    handles = [await each.asubmit(*["Ann"] * len(each.parameters)) for each in handlers]
+    quorate_cluster.advance(timedelta(hours=9))  # Longer than any example waits.
+
+    assert {await handle.status() for handle in handles} == {"completed"}
