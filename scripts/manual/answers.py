@@ -15,14 +15,16 @@ def pages() -> dict[str, str]:
     ]
     for name in sorted(types.__all__):
         kind = getattr(types, name)
-        lines += [f"\n## types.{name}\n", *(_table(kind) if is_typeddict(kind) else [_shown(kind)])]
+        lines += [
+            f"\n## types.{name}\n",
+            *(_fields(kind) if is_typeddict(kind) else [_shown(kind)]),
+        ]
     return {"reference/python-answers.md": "\n".join(lines)}
 
 
-def _table(kind: Any) -> Iterator[str]:
-    yield "| field | type | |\n|---|---|---|"
+def _fields(kind: Any) -> Iterator[str]:
     for field, hint in get_type_hints(kind).items():
-        yield f"| `{field}` | {_shown(hint)} | {' '.join(_notes(kind.__annotations__[field]))} |"
+        yield f"- **{field}** ({_shown(hint)}) {' '.join(_notes(kind.__annotations__[field]))}"
 
 
 def _shown(hint: Any) -> str:

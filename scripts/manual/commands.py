@@ -34,7 +34,7 @@ def _describe(parent: click.Context, name: str, level: str) -> Iterator[str]:
     yield f"```text\n{context.command_path} {' '.join(command.collect_usage_pieces(context))}\n```"
     yield from _paragraphs(command.help)
     for parameter in command.params:
-        if record := parameter.get_help_record(context):
+        if isinstance(parameter, click.Option) and (record := parameter.get_help_record(context)):
             yield f"`{record[0]}`\n:   {_escaped(record[1])}"
     yield from _paragraphs(command.epilog)
     if isinstance(command, click.Group):

@@ -8,11 +8,10 @@ To add an entry, write a line such as "- [`Client.submit`]()", and run `make ref
 """
 
 import inspect
+import json
 import pkgutil
 import re
 from typing import Any, NamedTuple, is_typeddict
-
-import yaml
 
 from quorate.exports import HOMES
 from scripts.manual import DOCS
@@ -99,17 +98,21 @@ def _line(entry: Entry) -> str:
 def _section(entry: Entry) -> str:
     value = entry.value
     if is_typeddict(value):  # Its comments describe its fields.
-        return f"\n### {entry.name}\n\n```python\n{inspect.getsource(value)}```\n"
-    options = {
-        "heading": entry.name,
-        "toc_label": entry.name.rpartition(".")[2],
-        "merge_init_into_class": entry.is_called,
-        "show_bases": inspect.isclass(value) and issubclass(value, Exception),
-    }
-    written = yaml.safe_dump(options, default_flow_style=True, width=1_000)
+        heading = _directive(f"{entry.module}.{entry.name}", show_docstring_description=False)
+        return f"{heading}\n```python\n{inspect.getsource(value)}```\n"
     # The name of an alias, such as `set_schedule`, leads to no docstring in the source.
     defined = re.sub(r"\w+$", value.__name__, entry.name)
-    return f"\n::: quorate.{defined}\n    options: {written}"
+    return _directive(
+        f"quorate.{defined}",
+        heading=entry.name,
+        toc_label=entry.name.rpartition(".")[2],
+        merge_init_into_class=entry.is_called,
+        show_bases=inspect.isclass(value) and issubclass(value, Exception),
+    )
+
+
+def _directive(path: str, **options: object) -> str:
+    return f"\n::: {path}\n    options: {json.dumps(options)}\n"
 
 
 if __name__ == "__main__":

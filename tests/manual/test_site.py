@@ -1,0 +1,47 @@
+"""The pages are prepared for the site without a loss. The gate builds it with `make docs`."""
+
+import json
+import re
+
+import markdown
+import pytest
+
+from scripts.manual import DOCS, commands, navigation, pages
+
+
+def test_the_navigation_has_every_page_once():
+    listed = re.findall(r'"(?!repository/)([^"]+\.md)"', json.dumps(navigation.tree({})))
+
+    assert sorted(DOCS / name for name in listed) == sorted(DOCS.rglob("*.md"))
+
+
+@pytest.mark.parametrize(
+    ("written", "in_site"),
+    [
+        ("[a](workers.md#retries)", "[a](workers.md#retries)"),
+        ("[a](../../README.md#speed)", "[a](../repository/README.md#speed)"),
+        ("[`a`](../../deploy/alerts.yml)", "[`a`](../repository/deploy/alerts.yml.md)"),
+        ("[a](../../.github)", "[a](../repository/github/files.md)"),
+        ("[a](https://example.com/b)", "[a](https://example.com/b)"),
+        ("`Signal[bool](name)`", "`Signal[bool](name)`"),
+    ],
+)
+def test_a_link_leads_to_the_place_of_its_target_in_the_site(written, in_site):
+    assert pages.relinked(written, DOCS / "guide/python.md") == in_site
+
+
+def test_a_numbered_list_goes_on_after_an_item_with_several_parts():
+    written = "1. Stop it.\n\n   Then check:\n   - the log\n   - the disk\n2. Start it.\n"
+
+    html = markdown.markdown(pages.with_wide_lists(written))
+
+    assert " ".join(re.findall(r"<(/?[ou]l|li)>", html)) == "ol li ul li li /ul li /ol"
+
+
+def test_a_subcommand_is_shown_with_its_options_and_their_variables():
+    text = "\n".join(commands.pages().values())
+
+    section = text.partition("\n### quorate queues set\n")[2].partition("\n#")[0]
+
+    assert "`--rate COUNT/PERIOD`" in section
+    assert "QUORATE_URL" in markdown.markdown(section)
