@@ -55,9 +55,13 @@ def run_zensical() -> None:
         [sys.executable, "-m", "zensical", "build", "--strict"],
         cwd=BUILD,
         check=False,
+        stderr=subprocess.PIPE,
+        text=True,
     )
-    if run.returncode:
-        raise click.ClickException("the manual has the problems above")
+    # `--strict` fails for broken links, but not for the warnings about docstrings.
+    warnings = click.unstyle(run.stderr).replace("No issues found", "").strip()
+    if run.returncode or warnings:
+        raise click.ClickException(f"the manual has problems:\n{warnings}")
 
 
 main()
