@@ -199,6 +199,7 @@ class Pages(Calls):
 
         Raises:
             TaskUnknown: there is no task with this id, or it is no longer kept.
+            RequestRefused: there is no result, or none yet (`result_unknown`).
         """
         return await download(self._caller, task_id, "result", step)
 

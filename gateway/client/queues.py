@@ -92,7 +92,7 @@ class Queues(Calls):
             task_id: the task's id.
 
         Raises:
-            RequestRefused: the task cannot be retried in its present state (`not_retryable`).
+            RequestRefused: the task is no dead letter (`not_retryable`).
             TaskUnknown: there is no task with this id, or it is no longer kept.
         """
         return await self.call("retry_dead_letter", {"id": task_id})
