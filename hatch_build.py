@@ -26,7 +26,10 @@ from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 ROOT = Path(__file__).resolve().parent
 PARTS = ("cluster", "gateway", "node", "chaos")  # In the repository, `quorate` has links to them.
 COMPILED = "QUORATE_COMPILED"
-COMPILER = ("mypy[mypyc]==1.20.2", "setuptools>=75")  # The tests use this version of mypy.
+# pip installs the compiler apart from the newer mypy of `make check`, so compiled modules must pass
+# both. The pin is exact because mypyc makes the code that nodes run, and the rules below avoid the
+# bugs of this version. After a change, run the gate, `make pythons` and the benchmarks.
+COMPILER = ("mypy[mypyc]==1.20.2", "setuptools>=75")
 # Only the modules that process every task. The others gain little from compilation.
 STATE_MACHINE = (
     "event_history", "events", "hashing", "machine", "model", "new_task", "payloads",
