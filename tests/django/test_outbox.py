@@ -26,6 +26,7 @@ from tests.fixtures.outboxes import load_outbox
 from tests.mariadb import mariadb
 from tests.ports import next_port
 from tests.tokens import with_least_rights
+from tests.upgrade.released import since
 from tests.waiting import until
 
 pytestmark = pytest.mark.integration
@@ -237,10 +238,13 @@ def test_an_open_transaction_neither_delays_others_nor_is_submitted(
 
 
 @pytest.mark.slow
-def test_the_rows_that_a_release_left_are_run_after_a_migration(database, client, work, finish):
+@pytest.mark.parametrize("release", since("0.3.0"))
+def test_the_rows_that_a_release_left_are_run_after_a_migration(
+    release, database, client, work, finish
+):
     connections.close_all()
     Path(database).unlink()
-    ids = load_outbox("0.3.0", "django", database)
+    ids = load_outbox(release, "django", database)
     call_command("migrate", verbosity=0)
     tea, milk = map(tasks.pack.get_result, ids)
 

@@ -33,6 +33,7 @@ from tests.sqlalchemy.ordering import (
     with_async_driver,
 )
 from tests.tokens import write_tokens
+from tests.upgrade.released import since
 from tests.waiting import until
 
 TRACE = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
@@ -444,8 +445,9 @@ def test_a_waiting_row_has_an_age(outbox, engine):
 
 
 @pytest.mark.parametrize("database", ["sqlite"], indirect=True)
-def test_a_worker_submits_the_rows_that_a_release_left_in_its_table(engine, client):
-    ids = load_outbox("0.3.0", "sqlalchemy", engine.url.database)
+@pytest.mark.parametrize("release", since("0.3.0"))
+def test_a_worker_submits_the_rows_that_a_release_left_in_its_table(release, engine, client):
+    ids = load_outbox(release, "sqlalchemy", engine.url.database)
     outbox = Outbox(engine, sa.MetaData())
 
     with outbox.__quorate_resource__().manager():

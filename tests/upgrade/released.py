@@ -6,6 +6,8 @@ This file imports nothing from Quorate, because the released packages must be fo
 from __future__ import annotations
 
 import io
+import json
+import re
 import runpy
 import subprocess
 import sys
@@ -15,6 +17,7 @@ from typing import NamedTuple
 
 PARTS = ("cluster", "gateway", "node", "chaos", "tests/crash/runner.py")
 REPOSITORY = Path(__file__).parents[2]
+FIXTURES = REPOSITORY / "tests" / "fixtures"
 
 
 class Release(NamedTuple):
@@ -22,14 +25,29 @@ class Release(NamedTuple):
 
     commit: str
     rules: int  # The newest version of the state machine that it supports.
-    parts: tuple[str, ...]  # What it needs of the repository.
+    last_op_code: int  # That of the last command of those rules.
 
 
-RELEASES = {
-    "0.1.0": Release("9ba8fc0", 2, PARTS),
-    "0.2.0": Release("d555181d", 3, ("quorate", *PARTS)),
-    "0.3.0": Release("6505338d", 4, ("quorate", *PARTS)),
-}
+def _releases() -> dict[str, Release]:
+    """The releases that `make release` has recorded, oldest first."""
+    found = {
+        path.parent.name.removeprefix("released-"): Release(**json.loads(path.read_text()))
+        for path in FIXTURES.glob("released-*/release.json")
+    }
+    return dict(sorted(found.items(), key=lambda each: [*map(int, re.findall(r"\d+", each[0]))]))
+
+
+RELEASES = _releases()
+
+
+def since(version: str) -> list[str]:
+    """The release *version*, and all later ones."""
+    return [*RELEASES][[*RELEASES].index(version) :]
+
+
+def fixtures_of(version: str) -> Path:
+    """The folder with what a release has written."""
+    return FIXTURES / f"released-{version}"
 
 
 class NotInHistory(Exception):
@@ -42,8 +60,8 @@ def unpack(version: str, directory: Path, parts: tuple[str, ...] = ()) -> Path:
     Raises:
         NotInHistory: this is not a git clone, or the clone lacks the release commit.
     """
-    commit, _, packages = RELEASES[version]
-    parts = parts or packages
+    commit = RELEASES[version].commit
+    parts = parts or (PARTS if version == "0.1.0" else ("quorate", *PARTS))
     command = ["git", "-C", str(REPOSITORY), "archive", "--format=tar", commit, *parts]
     try:
         done = subprocess.run(command, capture_output=True, check=False)

@@ -5,13 +5,14 @@ import json
 
 import pytest
 
+from quorate import __version__
 from quorate.node.local.cluster import QUORATE
-from tests.upgrade.released import program
+from tests.upgrade.released import RELEASES, program
 
 
 @pytest.mark.integration
 async def test_released_nodes_are_checked_as_far_as_they_tell(
-    start_cluster, command_line, released_root
+    start_cluster, command_line, release, released_root
 ):
     cluster = await start_cluster(nodes=3, workers=0, node_program=program(released_root))
 
@@ -30,6 +31,8 @@ async def test_released_nodes_are_checked_as_far_as_they_tell(
     await cluster.wait_ready()
     mixed = await levels()
 
-    expected = {("hashes", "ok"), ("space", "unknown"), ("backups", "warning")}
+    expected = {("hashes", "ok"), ("backups", "warning")}
+    if RELEASES[release].rules < 5:
+        expected.add(("space", "unknown"))
     assert released >= {("versions", "ok"), *expected}
-    assert mixed >= {("versions", "warning"), *expected}
+    assert mixed >= {("versions", "ok" if release == __version__ else "warning"), *expected}

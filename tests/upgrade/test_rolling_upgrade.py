@@ -145,10 +145,18 @@ def test_an_upgraded_cluster_keeps_its_rules_until_it_is_asked(run: Run, release
     assert {view["rules"] for view in run.after.values()} == {NEWEST_VERSION}
 
 
+@pytest.fixture
+def _with_older_rules(release: str) -> None:
+    if RELEASES[release].rules == NEWEST_VERSION:
+        pytest.skip(f"the rules have not changed since {release}")
+
+
+@pytest.mark.usefixtures("_with_older_rules")
 def test_new_rules_are_refused_while_a_node_runs_the_released_program(run: Run) -> None:
     assert "older version of Quorate" in run.refused_early
 
 
+@pytest.mark.usefixtures("_with_older_rules")
 def test_the_released_program_is_refused_once_the_new_rules_are_in_force(run: Run) -> None:
     reasons = "install the version of Quorate that the other nodes run", "snapshot has version"
 

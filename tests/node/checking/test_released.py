@@ -6,11 +6,12 @@ from pathlib import Path
 import pytest
 
 from tests.fixtures.test_released import WAYS, reopening
-from tests.fixtures.test_released_workflows import FIXTURE
 from tests.node.checking.checks import all_but_notes, checked, loaded
 from tests.upgrade import workflows_of_0_3_0
+from tests.upgrade.released import fixtures_of
 
 SOURCE = Path(workflows_of_0_3_0.__file__).read_text()
+FIXTURE = fixtures_of("0.3.0") / "workflows"
 WRITTEN = json.loads((FIXTURE / "contents.json").read_text())
 
 
