@@ -18,7 +18,7 @@ unexport PYTHONDONTWRITEBYTECODE
 export COMPILE_LIBRARIES := $(PYTHONDONTWRITEBYTECODE)
 
 .DEFAULT_GOAL := help
-.PHONY: help demo test integrations pythons search cover check docs reference bench picture compiled wheel clean
+.PHONY: help demo test integrations pythons search cover check docs reference bench picture compiled wheel release clean
 
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
@@ -80,6 +80,9 @@ compiled: $(VENV)/.for-development ## Compile the busiest modules; needs a C com
 wheel: $(VENV)/.for-use ## Build a compiled wheel in dist/, which installs without a compiler
 	@QUORATE_COMPILED=$${QUORATE_COMPILED:-auto} $(bin)/python -m pip wheel --quiet --no-deps --wheel-dir dist .
 	@ls dist/*.whl
+
+release: $(VENV)/.for-development ## Build and try all artefacts, and record the fixtures; publishes nothing
+	@scripts/docker-engine scripts/release '$(VENV)' $(STEPS)
 
 clean: ## Remove .venv, build, dist and all caches
 	rm -rf $(VENV) build dist .mypy_cache .pytest_cache .ruff_cache .hypothesis .coverage
