@@ -11,6 +11,8 @@ from contextlib import contextmanager
 import pymysql
 import pytest
 
+LOGGING_STATEMENTS = {"init_command": "SET binlog_format = STATEMENT"}  # For `pymysql.connect`.
+
 
 @contextmanager
 def mariadb(port):
@@ -23,6 +25,7 @@ def mariadb(port):
             *(program, "--no-defaults", f"--datadir={data}", f"--user={getpass.getuser()}"),
             *("--bind-address=127.0.0.1", f"--port={port}", f"--socket={data}/socket"),
             "--skip-grant-tables",  # So it needs no system tables.
+            "--log-bin=binlog",  # So that a session's `binlog_format` has an effect.
             "--character-set-server=utf8mb4",
             "--innodb-lock-wait-timeout=3600",  # A test that waits for a lock must fail.
         ]

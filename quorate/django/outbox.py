@@ -13,6 +13,7 @@ from django.db import connections, router, transaction
 from quorate.django.commits import on_commit
 from quorate.django.models import OutboxRow
 from quorate.gateway.client.blocking import BlockingClient
+from quorate.gateway.client.outbox.mysql import ISOLATION_LEVEL_QUERY
 from quorate.gateway.client.outbox.relays import Relay, relay_of
 from quorate.gateway.client.outbox.rows import Row, groups_to_write, new_row
 from quorate.gateway.client.submissions import Submission
@@ -108,9 +109,11 @@ class _ModelStore:
         connection = connections[self._database]
         if connection.connection is None and not self.is_private:
             connection.set_autocommit(True)
-            if self._is_mysql:  # Its other levels lock gaps between rows, or read uncommitted ones.
+            if self._is_mysql:
                 with connection.cursor() as cursor:
-                    cursor.execute("SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED")
+                    cursor.execute(ISOLATION_LEVEL_QUERY)
+                    (level,) = cursor.fetchone()
+                    cursor.execute(f"SET SESSION TRANSACTION ISOLATION LEVEL {level}")
         return self._waiting
 
     def _write(self, ids: Sequence[str], change: Callable[[Any], object]) -> None:

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 import sqlalchemy as sa
 from sqlalchemy.dialects import mysql
 
+from quorate.gateway.client.outbox.mysql import ISOLATION_LEVEL_QUERY
 from quorate.gateway.client.outbox.rows import ID_CHARACTERS, Row, groups_to_write
 from quorate.sqlalchemy.connections import Connections
 
@@ -78,9 +79,10 @@ class TableStore:
         """Run *statement* in a transaction of its own: once, or once for each of the *values*."""
 
         def run(connection: sa.Connection) -> Executed:
-            if self._is_mysql:  # Its other levels lock gaps between rows, or read uncommitted ones.
-                connection.rollback()  # A listener may have begun a transaction.
-                connection.execution_options(isolation_level="READ COMMITTED")
+            if self._is_mysql:
+                level = connection.exec_driver_sql(ISOLATION_LEVEL_QUERY).scalar_one()
+                connection.rollback()  # The level cannot change within a transaction.
+                connection.execution_options(isolation_level=level)
             rows: list[Any] = []
             changed = 0
             for each in values or ({},):

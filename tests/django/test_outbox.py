@@ -23,7 +23,7 @@ from quorate.django.interface import InvalidTask, task_enqueued
 from quorate.django.models import OutboxRow
 from quorate.gateway.client.outbox.relays import flush_relays, stop_relays
 from tests.fixtures.outboxes import load_outbox
-from tests.mariadb import mariadb
+from tests.mariadb import LOGGING_STATEMENTS, mariadb
 from tests.ports import next_port
 from tests.tokens import with_least_rights
 from tests.upgrade.released import since
@@ -138,6 +138,7 @@ from django.db import connection, transaction
 from quorate.django.interface import task_enqueued
 from quorate.django.models import OutboxRow
 from shop import tasks
+from tests.mariadb import LOGGING_STATEMENTS
 from tests.waiting import until
 
 call_command("migrate", verbosity=0)
@@ -228,11 +229,16 @@ def test_a_program_submits_its_tasks_before_it_ends(other_database, shop, client
 
 
 @pytest.mark.parametrize("other_database", ["mysql"], indirect=True)
-@pytest.mark.parametrize("level", ["read committed", "read uncommitted"])
+@pytest.mark.parametrize(
+    ("level", "more"),
+    [("read committed", {}), ("read uncommitted", {}), ("repeatable read", LOGGING_STATEMENTS)],
+)
 def test_an_open_transaction_neither_delays_others_nor_is_submitted(
-    other_database, shop, client, level
+    other_database, shop, client, level, more
 ):
-    run(BESIDE_OPEN_TRANSACTION, other_database | {"OPTIONS": {"isolation_level": level}}, shop)
+    options = {"isolation_level": level, **more}
+
+    run(BESIDE_OPEN_TRANSACTION, other_database | {"OPTIONS": options}, shop)
 
     assert items(client) == list(range(51))
 

@@ -13,6 +13,7 @@ from sqlalchemy.orm import Session, declarative_base
 from quorate import task
 from quorate.gateway.client.outbox.relays import stop_relays
 from quorate.sqlalchemy import Outbox
+from tests.mariadb import LOGGING_STATEMENTS
 from tests.sqlalchemy.ordering import commit, confirm, created, leave_behind, orders, rows_in
 from tests.waiting import until
 
@@ -24,7 +25,21 @@ on_sqlite = pytest.mark.parametrize("database", ["sqlite"], indirect=True)
 @on_servers
 @pytest.mark.parametrize("level", ["READ UNCOMMITTED", "REPEATABLE READ", "SERIALIZABLE"])
 def test_an_open_transaction_neither_delays_others_nor_is_submitted(engine, client, level):
-    own = sa.create_engine(engine.url, isolation_level=level, poolclass=sa.NullPool)
+    commit_beside_an_open_transaction(engine, isolation_level=level)
+
+    assert orders(client) == list(range(51))
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("database", ["mysql"], indirect=True)
+def test_a_server_may_log_statements(engine, client):
+    commit_beside_an_open_transaction(engine, connect_args=LOGGING_STATEMENTS)
+
+    assert orders(client) == list(range(51))
+
+
+def commit_beside_an_open_transaction(engine, **options):
+    own = sa.create_engine(engine.url, poolclass=sa.NullPool, **options)
     outbox = created(own)
 
     with own.connect() as slow:
@@ -33,8 +48,6 @@ def test_an_open_transaction_neither_delays_others_nor_is_submitted(engine, clie
             for numbers in (range(50), [50]):
                 commit(outbox, own, *map(confirm.submission, numbers))
                 until(lambda: not rows_in(outbox, engine))
-
-    assert orders(client) == list(range(51))
 
 
 @pytest.mark.integration
