@@ -88,10 +88,19 @@ wait_option = click.option(
     show_default=True,
     help="Wait for the operation to finish, or print its id at once.",
 )
+strict_option = click.option(
+    "--strict", "is_strict", is_flag=True, help="Exit with 1 if a matching task is skipped."
+)
 
 
 async def operated(
-    client: Client, operation_id: str, done: str, *, waits: bool, wants_json: bool
+    client: Client,
+    operation_id: str,
+    done: str,
+    *,
+    waits: bool,
+    wants_json: bool,
+    is_strict: bool = False,
 ) -> int:
     """Wait for an operation and print how many tasks it changed.
 
@@ -122,8 +131,14 @@ async def operated(
         return 1
     if skipped := operation.get("skipped"):
         echo(f"{number_of_tasks(skipped)} skipped: {SKIPPED[operation['kind']]}", err=True)
-        return 1
+        return int(is_strict)
     return 0
+
+
+def check_strict(*, is_strict: bool, waits: bool) -> None:
+    """Refuse `--strict` if the command would not learn what is skipped."""
+    if is_strict and not waits:
+        raise click.UsageError("--strict cannot be combined with --no-wait")
 
 
 def number_of_tasks(count: int) -> str:

@@ -11,9 +11,11 @@ from quorate.cluster.constants import LENGTH_MAX, WEIGHT_MAX
 from quorate.gateway.client.client import Client
 from quorate.node.commands.calls import (
     ListGroup,
+    check_strict,
     confirm,
     hand_down,
     operated,
+    strict_option,
     wait_option,
     with_client,
     yes_option,
@@ -133,18 +135,31 @@ def resume(*, name: str, url: str, patience: float, wants_json: bool) -> int:
 @click.argument("name")
 @yes_option
 @wait_option
+@strict_option
 @client_options
-def purge(*, name: str, yes: bool, waits: bool, url: str, patience: float, wants_json: bool) -> int:
+def purge(
+    *,
+    name: str,
+    yes: bool,
+    is_strict: bool,
+    waits: bool,
+    url: str,
+    patience: float,
+    wants_json: bool,
+) -> int:
     """Delete all waiting tasks of the queue NAME permanently.
 
     Running tasks continue, and so do those whose handlers have added steps.
     """
+    check_strict(is_strict=is_strict, waits=waits)
     if not yes:
         confirm(f"Delete all waiting tasks of {name}?")
 
     async def work(client: Client) -> int:
         operation_id = await client.purge_queue(name)
-        return await operated(client, operation_id, "deleted", waits=waits, wants_json=wants_json)
+        return await operated(
+            client, operation_id, "deleted", waits=waits, wants_json=wants_json, is_strict=is_strict
+        )
 
     return with_client(url, patience, work)
 

@@ -15,9 +15,11 @@ from quorate.gateway.client.calls import SignalChoice
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import RequestRefused
 from quorate.node.commands.calls import (
+    check_strict,
     confirm,
     number_of_tasks,
     operated,
+    strict_option,
     wait_option,
     with_client,
     yes_option,
@@ -153,11 +155,12 @@ def wake(**given: Any) -> int:
 @_dry_run
 @yes_option
 @wait_option
+@strict_option
 @client_options
 def delete(*, damaged: bool, **given: Any) -> int:
     """Permanently delete tasks by their IDs or by filters, except running ones.
 
-    The exit status is 1 if a matching task is left.
+    It says how many matching tasks it has skipped.
     """
     if damaged:
         given["filters"]["damaged"] = True
@@ -175,8 +178,10 @@ def _run(
     url: str,
     patience: float,
     wants_json: bool,
+    is_strict: bool = False,
     **chosen: bool,
 ) -> int:
+    check_strict(is_strict=is_strict, waits=waits)
     if chosen["all"]:
         filters = {**filters, "all": True}
     if bool(task_ids) == bool(filters):
@@ -196,10 +201,17 @@ def _run(
                 return 0
             if count == 0:
                 echo(f"no task can be {action.done}", err=True)
-                return int(skips)
+                return int(skips and is_strict)
             confirm(f"{action.name.capitalize()} {number_of_tasks(count)}?")
         operation_id = await action.many(client, **filters)
-        return await operated(client, operation_id, action.done, waits=waits, wants_json=wants_json)
+        return await operated(
+            client,
+            operation_id,
+            action.done,
+            waits=waits,
+            wants_json=wants_json,
+            is_strict=is_strict,
+        )
 
     return with_client(url, patience, work)
 

@@ -190,6 +190,24 @@ def test_a_limit_is_set_listed_and_deleted(quorate: Quorate) -> None:
     assert (wrong.returncode, quorate.told("limits")) == (2, [])
 
 
+def test_a_skipped_task_is_a_failure_only_with_strict(command_line) -> None:
+    with MemoryCluster() as cluster, BlockingClient(cluster.url) as client:
+        quorate = Quorate(command_line, cluster.url)
+        client.submit("t")
+        (run,) = client.lease(client.register(steps=True)["worker_id"])
+
+        deletions = [quorate.run("delete", "--all", "--strict", *yes) for yes in ([], ["--yes"])]
+        client.suspend(run["id"], run["lease_token"], [["signal:go#1"]])
+        purges = [
+            quorate.run("queues", "purge", "default", "--yes", *options)
+            for options in ([], ["--strict"], ["--strict", "--no-wait"])
+        ]
+
+    assert [each.returncode for each in deletions] == [1, 1]
+    assert [each.returncode for each in purges] == [0, 1, 2]
+    assert "1 task skipped" in purges[0].stderr
+
+
 def test_a_deletion_reports_a_running_task_and_an_erasure_removes_it(command_line) -> None:
     with MemoryCluster() as cluster, BlockingClient(cluster.url) as client:
         quorate = Quorate(command_line, cluster.url)
@@ -205,9 +223,9 @@ def test_a_deletion_reports_a_running_task_and_an_erasure_removes_it(command_lin
         erased = quorate.run("tenants", "erase", "acme", given="y\n")
         mistyped = quorate.run("tenants", "erase", "acmee", "--yes")
 
-    assert (some.returncode, some.stdout) == (1, "1 task deleted\n")
+    assert (some.returncode, some.stdout) == (0, "1 task deleted\n")
     assert "1 task skipped" in some.stderr
-    assert (none.returncode, "running tasks match" in none.stderr) == (1, True)
+    assert (none.returncode, "running tasks match" in none.stderr) == (0, True)
     assert declined.returncode != 0
     assert (erased.returncode, erased.stdout.splitlines()[0].strip()) == (0, "1 task deleted")
     assert "no task had the tenant 'acmee'" in mistyped.stderr
