@@ -185,7 +185,7 @@ def test_a_build_that_cannot_compile_says_why(tmp_path, wish, message, wheels):
 
 
 @pytest.mark.integration
-def test_the_release_workflow_passes_its_linter():
+def test_the_workflows_pass_their_linter():
     if shutil.which("actionlint") is None:
         pytest.skip("actionlint is not installed")
 

@@ -1,5 +1,5 @@
-# Builds a release from a tag such as v0.3.0: compiled wheels, the plain wheel, the source archive
-# and the image. It attaches the packages to a draft release, which a maintainer then publishes.
+# Builds a release from a tag such as v0.3.0: compiled wheels, the plain wheel, the source archive,
+# the chart, the site and the image. It attaches the files to a draft, which a maintainer publishes.
 # The image is pushed if the repository has the variable IMAGE (REGISTRY/OWNER/NAME). The secrets
 # REGISTRY_USER and REGISTRY_TOKEN replace the workflow's own credentials.
 # Started by hand on a branch, the workflow only builds.
@@ -16,17 +16,31 @@ permissions:
   contents: read
 
 jobs:
-  plain:
+  checks:
+    uses: ./.github/workflows/checks.yml
+
+  release:
     runs-on: ubuntu-24.04
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@v5
-        with: {persist-credentials: false}
-      - run: pipx run build --sdist --wheel
-      - name: Check that the tag names the package's version
+        with: {persist-credentials: false, fetch-depth: 0}
+      - uses: actions/setup-python@v6
+        with: {python-version: "3.12"}
+      - run: make release PYTHON=python3.12 BASE_IMAGE=python:3.12-slim
+      - name: Check that the tag names the package's version, and has its fixtures
         if: github.ref_type == 'tag'
-        run: test -f "dist/quorate-${GITHUB_REF_NAME#v}-py3-none-any.whl"
+        run: |
+          test -f "build/release/quorate-${GITHUB_REF_NAME#v}-py3-none-any.whl"
+          test -z "$(git status --porcelain tests/fixtures)"
+      # Its compiled wheel and its image are not portable. The next two jobs build those that are.
       - uses: actions/upload-artifact@v4
-        with: {name: package-plain, path: dist/}
+        with:
+          name: package-plain
+          path: |
+            build/release/*-none-any.whl
+            build/release/*.tar.gz
+            build/release/*.tgz
 
   compiled:
     strategy:
@@ -51,7 +65,7 @@ jobs:
           path: dist/
 
   image:
-    needs: [plain, compiled]
+    needs: [checks, release, compiled]
     runs-on: ubuntu-24.04
     permissions: {contents: read, packages: write}
     env:

@@ -1,4 +1,4 @@
-"""Quorate on an imitation of macOS (`macos/sitecustomize.py`)."""
+"""Quorate on an imitation of macOS (`macos/sitecustomize.py`), or on a real Mac."""
 
 import os
 import subprocess
@@ -10,7 +10,8 @@ import pytest
 from quorate.gateway import BlockingClient
 from tests.manual.pages import ROOT
 
-MACOS = {"PYTHONPATH": str(Path(__file__).with_name("macos")), "QUORATE_INTERPRETED": "1"}
+IMITATION = {"PYTHONPATH": str(Path(__file__).with_name("macos")), "QUORATE_INTERPRETED": "1"}
+MACOS = {} if sys.platform == "darwin" else IMITATION
 
 
 @pytest.mark.slow

@@ -12,16 +12,18 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import one_node
-from tests.manual.pages import ROOT, code
+from tests.manual.pages import ROOT
+from tests.systems import windows_alone
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(1200)]
 
 PYTHON = Path(sys.prefix, "conda-windows", "python.exe")
+PYTEST = ("-m", "pytest", "-q", "--tb=short", "--asyncio-mode=auto")
 
 
 @pytest.fixture(scope="module")
-def windows_pytest(tmp_path_factory):
-    """Returns a function that runs pytest in a folder, on Windows."""
+def windows_python(tmp_path_factory):
+    """Returns a function that runs Python in a folder, on Windows."""
     if not (shutil.which("wine") and PYTHON.exists()):
         pytest.skip("Wine or the Python for Windows is not installed")
     home = tmp_path_factory.mktemp("wine")
@@ -38,7 +40,7 @@ def windows_pytest(tmp_path_factory):
 
     def run(folder, *arguments, **variables):
         return subprocess.run(
-            ["wine", PYTHON, "-m", "pytest", "-q", "--tb=short", "--asyncio-mode=auto", *arguments],
+            ["wine", PYTHON, *arguments],
             cwd=folder,
             env=environment | variables,
             input="",
@@ -54,22 +56,21 @@ def windows_pytest(tmp_path_factory):
     shutil.rmtree(home, ignore_errors=True)
 
 
-def test_programs_and_commands_work(windows_pytest, command_line, tmp_path, free_port):
-    shutil.copy(Path(__file__).with_name("on_windows.py"), tmp_path)
-    (tmp_path / "my_tasks.py").write_text(code("README.md")[0])
+def test_programs_and_commands_work(windows_python, command_line, tmp_path, free_port):
+    windows_alone.copy_tests(tmp_path)
 
     with one_node(command_line) as (url,), command_line.running("worker", "my_tasks", "--url", url):
-        done = windows_pytest(tmp_path, "on_windows.py", QUORATE_URL=url, FREE_PORT=str(free_port))
+        done = windows_python(
+            tmp_path, *PYTEST, "on_windows.py", QUORATE_URL=url, FREE_PORT=str(free_port)
+        )
 
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-def test_the_tests_of_the_fixture_pass(windows_pytest, tmp_path):
-    shutil.copytree(ROOT / "tests/node/testing", tmp_path / "tests/node/testing")
-    files = [f"tests/node/testing/test_{name}.py" for name in ("driving", "limits_and_retries")]
+def test_the_fixture_works_and_can_replace_the_cluster(windows_python, tmp_path):
     # Wine 8 lacks bcryptprimitives.dll, without which pydantic cannot be imported.
     without_pydantic = "not typed_arguments and not the_tasks_that_handlers_submit"
 
-    done = windows_pytest(tmp_path, *files, "-k", without_pydantic)
+    done = windows_python(tmp_path, f"Z:{windows_alone.__file__}", "-k", without_pydantic)
 
     assert done.returncode == 0, done.stdout + done.stderr
