@@ -6,7 +6,13 @@ from pathlib import Path
 from tests.runbooks.pages import runbooks
 
 # These only name a command, or are meant to delete everything.
-NO_RUNBOOKS = {"access.md#roles", "audit.md#what-is-recorded", "kubernetes.md#remove"}
+NO_RUNBOOKS = {
+    "access.md#roles",
+    "audit.md#what-is-recorded",
+    "kubernetes.md#remove",
+    "upgrading.md#from-02",
+    "upgrading.md#from-03",
+}
 
 
 def test_each_runbook_has_a_test():

@@ -5,7 +5,7 @@ import json
 
 import pytest
 
-from quorate import __version__
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.node.local.cluster import QUORATE
 from tests.upgrade.released import RELEASES, program
 
@@ -35,4 +35,6 @@ async def test_released_nodes_are_checked_as_far_as_they_tell(
     if RELEASES[release].rules < 5:
         expected.add(("space", "unknown"))
     assert released >= {("versions", "ok"), *expected}
-    assert mixed >= {("versions", "ok" if release == __version__ else "warning"), *expected}
+    # An unpacked release reports the installed version, so only the rules tell the nodes apart.
+    has_same_rules = RELEASES[release].rules == NEWEST_VERSION
+    assert mixed >= {("versions", "ok" if has_same_rules else "warning"), *expected}
