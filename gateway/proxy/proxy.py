@@ -12,10 +12,12 @@ from __future__ import annotations
 import asyncio
 import io
 from collections.abc import AsyncIterator, Collection, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
+from http import HTTPStatus
 
 import aiohttp
-from aiohttp import web
+from aiohttp import hdrs, web
 from multidict import CIMultiDict
 from yarl import URL
 
@@ -44,6 +46,7 @@ _NOT_PASSED_ON = frozenset(
     | {"upgrade", "host", "content-length", "expect", "origin"}
 )
 _NOT_MADE_UP = ("Accept", "Accept-Encoding", "Content-Type", "User-Agent")
+_FOR_ACCESS = ("Accept", "Authorization")
 _NOT_PASSED_BACK = _NOT_PASSED_ON | {"date", "server"}
 _NOT_EXECUTED = frozenset({503})  # Status of requests that were certainly not executed.
 _UNKNOWN = frozenset({502, 504})
@@ -129,6 +132,8 @@ class Proxy:
         assert self._session is not None
         if is_upgrade(request):
             return await tunnel(request, self._upstreams, self._session)
+        if hdrs.EXPECT in request.headers and (refusal := await self._refusal(request)) is not None:
+            return refusal
         with bodies.reading(request) as reader:
             headers = _kept(request.headers, _NOT_PASSED_ON)
             if streams.is_event_source(request):
@@ -140,6 +145,31 @@ class Proxy:
             rest = reader if takes_large and len(content) > HEAD_BYTES else None
             forwarded = _Request(request.method, target_of(request), headers, content, rest=rest)
             return await self._answered(request, forwarded)
+
+    async def _refusal(self, request: web.Request) -> web.Response | None:
+        """A node's 401 for the request's token, so that the client need not send its body.
+
+        None if no node says so in time. The request itself is checked in any case.
+        """
+        assert self._session is not None
+        route = route_of(request.method, request.rel_url.raw_path)
+        if route is None or not route.roles:
+            return None
+        headers = {name: request.headers[name] for name in _FOR_ACCESS if name in request.headers}
+        timeout = aiohttp.ClientTimeout(CONNECT_SECONDS)
+        for upstream in self._upstreams.in_turn():
+            with suppress(aiohttp.ClientError, TimeoutError):
+                async with self._session.get(
+                    f"{upstream.url}/access",
+                    headers=headers,
+                    skip_auto_headers=_NOT_MADE_UP,
+                    allow_redirects=False,
+                    ssl=self._upstreams.tls,
+                    timeout=timeout,
+                ) as given:
+                    answer = await _whole(given)
+                return answer if answer.status == HTTPStatus.UNAUTHORIZED else None
+        return None
 
     async def _answered(self, request: web.Request, forwarded: _Request) -> web.StreamResponse:
         """Try the nodes one by one for up to `PATIENCE_SECONDS`, and return a node's response.
@@ -220,11 +250,9 @@ class Proxy:
                     ssl=self._upstreams.tls,
                 ) as given,
             ):
-                headers = _kept(given.headers, _NOT_PASSED_BACK)
                 if given.content_length is not None and forwarded.method != "HEAD":
-                    return web.Response(
-                        status=given.status, headers=headers, body=await given.read()
-                    )
+                    return await _whole(given)
+                headers = _kept(given.headers, _NOT_PASSED_BACK)
                 upstream.is_stream(lent)
                 answer = web.StreamResponse(status=given.status, headers=headers)
                 if forwarded.method == "HEAD":
@@ -268,6 +296,11 @@ def create_proxy(
         allowed_hosts=allowed_hosts,
     )
     return app
+
+
+async def _whole(given: aiohttp.ClientResponse) -> web.Response:
+    headers = _kept(given.headers, _NOT_PASSED_BACK)
+    return web.Response(status=given.status, headers=headers, body=await given.read())
 
 
 def _takes_large(request: web.Request) -> bool:

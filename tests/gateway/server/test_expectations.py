@@ -8,6 +8,7 @@ import pytest
 from quorate.gateway.proxy.proxy import create_proxy
 from quorate.gateway.server.listener import serve
 from quorate.node.testing.cluster import MemoryCluster
+from tests.ports import next_port
 from tests.tokens import write_tokens
 
 BODY = b'{"type": "greet", "data": 1}'
@@ -76,13 +77,17 @@ async def test_each_request_of_a_connection_is_asked_for_its_body(node):
     assert answers == [(100, False), (201, False)] * 4
 
 
-async def test_a_proxy_asks_for_a_body_unless_it_is_too_large(node):
+@pytest.mark.parametrize(
+    ("mistake", "status"), [({"role": "revoked"}, 401), ({"size": 1 << 40}, 413)]
+)
+async def test_a_proxy_asks_for_a_body_unless_its_size_or_token_is_refused(node, mistake, status):
     url, tokens = node
-    runner = await serve(create_proxy({"node1": url}), "127.0.0.1", 0)
-    sent = (head(tokens), BODY, head(tokens, size=1 << 40))
+    nodes = {"down": f"http://127.0.0.1:{next_port()}", "node1": url}
+    runner = await serve(create_proxy(nodes), "127.0.0.1", 0)
+    sent = (head(tokens), BODY, head(tokens, **mistake))
 
     async with asking(f"http://127.0.0.1:{runner.addresses[0][1]}") as ask:
         answers = [await ask(each.replace(b"\xff", b"curl")) for each in sent]
     await runner.cleanup()
 
-    assert answers == [(100, False), (201, False), (413, True)]
+    assert answers == [(100, False), (201, False), (status, True)]
