@@ -121,7 +121,7 @@ class Authenticator:
         token = self._file.value.find(written)
         if token is not None and token.has_expired(wall_ms()):
             when = timestamps.written(token.expires_ms)
-            raise _invalid(f"the token {token.name} expired at {when}")
+            raise _invalid(f"the token {token.name} expired at {when}", f"expired at {when}")
         return None if token is None else caller_of(token)
 
 
@@ -135,8 +135,10 @@ def _unauthorized(headers: Mapping[str, str]) -> Problem:
     )
 
 
-def _invalid(detail: str) -> Problem:
-    headers = {"WWW-Authenticate": f'{_REALM}, error="invalid_token"'}
+def _invalid(detail: str, description: str | None = None) -> Problem:
+    """A client whose WebSocket is refused sees no body, but *description* (RFC 6750, §3)."""
+    described = "" if description is None else f', error_description="{description}"'
+    headers = {"WWW-Authenticate": f'{_REALM}, error="invalid_token"{described}'}
     return Problem("unauthorized", detail, headers=headers)
 
 

@@ -7,6 +7,8 @@ request was never sent.
 
 from __future__ import annotations
 
+import re
+
 import aiohttp
 from aiohttp.connector import Connection
 
@@ -15,6 +17,7 @@ from quorate.gateway.client.credentials import CA_FILE, TOKEN
 
 _UNAUTHORIZED = 401
 _UNAVAILABLE = 503
+_EXPIRED = re.compile(r'error_description="(expired at [\w:.+-]{1,40})"')
 # OpenSSL's codes for a missing issuer or a self-signed certificate (`X509_V_ERR_…` in x509_vfy.h).
 _UNKNOWN_ISSUER = frozenset({2, 18, 19, 20, 21})
 
@@ -76,6 +79,8 @@ def why_untrusted(error: aiohttp.ClientConnectorCertificateError) -> str:
 
 def _why_refused(error: aiohttp.ClientResponseError) -> str:
     if error.status == _UNAUTHORIZED:
+        if error.headers and (found := _EXPIRED.search(error.headers.get("WWW-Authenticate", ""))):
+            return f"it refused the token, which {found[1]}"
         if error.request_info.headers.get("Authorization", "").startswith("Bearer "):
             return (
                 "it refused the token, which is mistyped, expired, revoked, or for another cluster"

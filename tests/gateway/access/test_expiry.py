@@ -11,6 +11,8 @@ from quorate.gateway.client.client import Client
 from quorate.gateway.client.connection import Connection
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.errors import Unauthorized
+from quorate.gateway.proxy.proxy import create_proxy
+from quorate.gateway.server.listener import serve
 from tests.gateway.access.conftest import bearer
 
 with_node = pytest.mark.asyncio(loop_scope="module")
@@ -63,6 +65,22 @@ async def test_all_that_a_token_has_opened_ends_at_its_date(guarded, web, monkey
     async with Client(guarded.url, token=token, patience_seconds=0) as client:
         with pytest.raises(Unauthorized, match="expired"):
             await client.queues()
+
+
+@with_node
+async def test_the_command_line_says_when_its_token_expired(guarded, command_line):
+    token = guarded.issue("former", ["read"], expires="2020-01-01")
+    proxy = await serve(create_proxy({"node1": guarded.url}), "127.0.0.1", 0)
+
+    ended = [
+        await asyncio.to_thread(command_line.run, command, QUORATE_URL=url, QUORATE_TOKEN=token)
+        for url in (guarded.url, f"http://127.0.0.1:{proxy.addresses[0][1]}")
+        for command in ("queues", "events")
+    ]
+    await proxy.cleanup()
+
+    for each in ended:
+        assert "expired at 2020-01-01T00:00" in each.stderr
 
 
 @with_node
