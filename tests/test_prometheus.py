@@ -47,7 +47,7 @@ class Prometheus:
         async def is_expected() -> bool:
             try:
                 return await self.query(expression) == expected
-            except aiohttp.ClientConnectionError:
+            except (aiohttp.ClientConnectionError, aiohttp.ContentTypeError):
                 return False  # Prometheus is still starting.
 
         await wait_until(is_expected, what=f"{expression} to be {expected}", timeout_seconds=60)
@@ -105,6 +105,27 @@ async def test_a_failover_and_a_restart_make_no_false_rates(
             # The range begins after the first tasks, so that Prometheus does not extrapolate.
             grown = await scraped.query(f"{counter} - min_over_time(({counter} >= 100)[10m:250ms])")
             assert grown == dict.fromkeys(instances, 200)
+
+
+async def test_the_query_for_autoscalers_counts_once_and_only_with_a_quorum(
+    start_cluster, tmp_path
+):
+    page = (RULES.parents[1] / "docs/operating/autoscaling.md").read_text()
+    [query] = [line for line in page.splitlines() if line.startswith("max by")]
+    cluster = await start_cluster(nodes=3, workers=0)
+    instances = [url.removeprefix("http://") for url in cluster.urls]
+    async with prometheus(tmp_path, instances) as scraped, Client(cluster.urls) as client:
+        for key in "aab":
+            await client.submit("echo", key=key)
+        await scraped.until("quorate_queue_wanted_slots", dict.fromkeys(instances, 2))
+        await scraped.until(query, {"": 2})
+
+        for name in ("node2", "node3"):
+            await cluster.kill(name)
+
+        await scraped.until(f"quorate_queue_wanted_slots unless on () {query}", {instances[0]: 2})
+        async with aiohttp.request("GET", f"{cluster.urls[0]}/queues/default") as answer:
+            assert answer.status == 503
 
 
 async def run_tasks(client: Client, count: int) -> None:

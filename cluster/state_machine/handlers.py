@@ -32,6 +32,7 @@ import quorate.cluster.state_machine.schedules.due_occurrences
 import quorate.cluster.state_machine.schedules.queries
 import quorate.cluster.state_machine.scheduling.paused_queues
 import quorate.cluster.state_machine.scheduling.queries
+import quorate.cluster.state_machine.scheduling.wanted_slots
 import quorate.cluster.state_machine.scheduling.workers
 import quorate.cluster.state_machine.searches.failures
 import quorate.cluster.state_machine.searches.queries

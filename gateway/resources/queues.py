@@ -5,7 +5,7 @@ Queues need not be created: any valid name is a queue.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import cast
 
 from prometheus_client.core import GaugeMetricFamily, Metric
@@ -24,6 +24,7 @@ from quorate.cluster.state_machine.scheduling.queries import (
     ListQueues,
     QueueView,
 )
+from quorate.cluster.state_machine.scheduling.wanted_slots import CountWantedSlots
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.gateway import time_slices, types
 from quorate.gateway.access.roles import MONITOR, OPERATE
@@ -135,7 +136,7 @@ async def list_queues(call: Call, page: PageRequest[str]) -> Reply[types.QueuePa
     count = fitting_count(map(_bytes_max, answered.value.queues))
     if count < len(answered.value.queues):
         answered = await call.service.read(ListQueues(count, page.cursor), page.reading)
-    queues = await time_slices.each(lambda view: _shown(call.service, view), answered.value.queues)
+    queues = await _all_shown(call.service, answered.value.queues)
     return Reply(
         {"queues": queues, "count": len(queues), "next": PAGING.written(answered.value.next)},
         headers=read_headers(answered, page.reading),
@@ -146,7 +147,7 @@ async def list_queues(call: Call, page: PageRequest[str]) -> Reply[types.QueuePa
 async def get_queue(call: Call, name: str, reading: Reading) -> Reply[types.Queue]:
     """Get a queue. An unused queue name returns an empty queue, not an error."""
     answered = await call.service.read(GetQueue(name), reading)
-    queue = _shown(call.service, answered.value or _empty(name))
+    [queue] = await _all_shown(call.service, [answered.value or _empty(name)])
     return Reply(queue, headers=read_headers(answered, reading))
 
 
@@ -166,7 +167,8 @@ async def set_queue(call: Call, name: str, command: SetQueue) -> Reply[types.Que
     await owners.check_rules(call, command.owners)
     committed = await call.service.propose(command)
     view = (await call.service.read_after(GetQueue(name), committed.index)).value
-    return Reply(_shown(call.service, view or _empty(name)), headers=write_headers(committed))
+    [queue] = await _all_shown(call.service, [view or _empty(name)])
+    return Reply(queue, headers=write_headers(committed))
 
 
 @resource.route(
@@ -251,6 +253,12 @@ def _metrics(service: Service) -> list[Metric]:
             {name: 0 if ms is None else (now_ms - ms) / 1000 for name, ms in since_ms.items()},
         ),
         metrics.gauges(
+            "queue_wanted_slots",
+            "Running tasks, and those that could start now if there were enough workers.",
+            "queue",
+            _wanted_slots(service, queues),
+        ),
+        metrics.gauges(
             "queue_paused",
             "Whether the queue is paused.",
             "queue",
@@ -286,7 +294,18 @@ def _task_counts(queues: Iterable[QueueView], totals: Mapping[TaskStatus, int]) 
     return tasks
 
 
-def _shown(service: Service, view: QueueView) -> types.Queue:
+def _wanted_slots(service: Service, views: Iterable[QueueView]) -> dict[str, int]:
+    names, replica = tuple(view.name for view in views), service.replica
+    return replica.machine.answer(CountWantedSlots(names, replica.cluster_now_ms()))
+
+
+async def _all_shown(service: Service, views: Sequence[QueueView]) -> list[types.Queue]:
+    await time_slices.next_step()
+    wanted = _wanted_slots(service, views)
+    return await time_slices.each(lambda view: _shown(service, view, wanted[view.name]), views)
+
+
+def _shown(service: Service, view: QueueView, wanted_slots: int) -> types.Queue:
     since_ms, now_ms = view.pending_since_ms, service.replica.cluster_now_ms()
     settings, rate = view.settings, view.settings.rate
     return {
@@ -295,6 +314,7 @@ def _shown(service: Service, view: QueueView) -> types.Queue:
         "depth": cast("types.QueueDepth", {name.value: count for name, count in view.by_status}),
         "dead_letters": view.dead_letters,
         "workers": service.replica.machine.answer(CountWorkers(view.name)),
+        "wanted_slots": wanted_slots,
         "oldest_seconds": None if since_ms is None else number(max(0, now_ms - since_ms)),
         "submitted_per_second": service.recorder.rate(view.name, "submitted"),
         "completed_per_second": service.recorder.rate(view.name, "completed"),

@@ -50,6 +50,9 @@ class Queue(TypedDict):
     depth: QueueDepth
     dead_letters: Annotated[Count, "The failed tasks that are not children of other tasks."]
     workers: Annotated[Count, "The active workers that serve this queue."]
+    wanted_slots: Annotated[
+        Count, "The running tasks, and those that could start now if there were enough workers."
+    ]
     oldest_seconds: Seconds | None
     submitted_per_second: Seconds | None
     completed_per_second: Seconds | None

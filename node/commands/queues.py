@@ -26,8 +26,16 @@ from quorate.node.commands.output import print_object, print_table
 
 WAITING = ("pending", "scheduled", "blocked", "retrying")
 ENDED = ("completed", "failed", "cancelled", "expired")
-COLUMNS = ("name", "paused", *WAITING, "processing", *ENDED, "oldest_seconds")
-LEAST_FIRST = ("blocked", "expired", "cancelled", "oldest_seconds", "scheduled", "retrying")
+COLUMNS = ("name", "paused", *WAITING, "processing", *ENDED, "oldest_seconds", "wanted_slots")
+LEAST_FIRST = (
+    "blocked",
+    "expired",
+    "cancelled",
+    "wanted_slots",
+    "oldest_seconds",
+    "scheduled",
+    "retrying",
+)
 
 
 @click.group("queues", cls=ListGroup)
@@ -36,7 +44,8 @@ LEAST_FIRST = ("blocked", "expired", "cancelled", "oldest_seconds", "scheduled",
 def queues(context: click.Context, *, url: str, patience: float, wants_json: bool) -> int:
     """List the queues, with the number of their tasks in each status.
 
-    A queue is listed if it has tasks or settings, or is paused.
+    A queue is listed if it has tasks or settings, or is paused. Its wanted slots are its running
+    tasks, and those that could start now if there were enough workers.
     """
     if hand_down(context, url=url, patience=patience, wants_json=wants_json):
         return 0

@@ -176,6 +176,17 @@ class Limiter:
             return False
         return self.has_room(units) and (self.rate is None or self.opens_ms() <= now_ms)
 
+    def admitted(self, count: int, units: int, taken: int, now_ms: int) -> int:
+        """How many of *count* such tasks it `admits` in a row, after *taken* more units."""
+        if self.paused_until_ms is not None:
+            return 0
+        if self.concurrency is not None:
+            count = min(count, (self.concurrency - self.used - taken) // units)
+        if self.rate is not None:
+            ahead = max(0, self.free_from - now_ms * _STEPS_PER_MS) + taken * self._interval
+            count = min(count, (self._slack - ahead) // (units * self._interval) + 1)
+        return max(0, count)
+
     def has_room(self, units: int) -> bool:
         """Whether at least *units* units of the concurrency limit are free."""
         return self.concurrency is None or self.used + units <= self.concurrency

@@ -9,6 +9,7 @@ from quorate.cluster.state_machine.memory.notification_room import Notifying
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import Notify
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm, Offer
+from quorate.cluster.state_machine.scheduling.wanted_slots import CountWantedSlots
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Cancel, Submit
 from tests.cluster.state_machine.workflows.conftest import WorkflowDriver, new
@@ -92,6 +93,12 @@ def test_a_task_says_that_it_waits_for_notifications(full):
 
     assert (task.status, task.waiting_for) == ("pending", "notifications")
     assert "start workers for the notifications" in task.waiting_detail
+
+
+def test_tasks_that_wait_for_notifications_want_no_slots(full):
+    wanted = full.machine.answer(CountWantedSlots(("default",)))["default"]
+
+    assert wanted == len(full.listed(type="hook")) + len(["light", "plain"])
 
 
 def test_tasks_without_notify_still_start(full):

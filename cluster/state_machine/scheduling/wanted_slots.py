@@ -1,0 +1,148 @@
+"""Counts the slots that a queue could use now: its running tasks, and those that lack a worker.
+
+It only reads the scheduler's indexes, and looks at no worker. Each queue is counted as if it got
+all free units of its limits. An autoscaler stops the last worker at 0, so a doubt counts as 1.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from itertools import chain
+from typing import TypeVar
+
+from quorate.cluster.state_machine.flow_control.savings import first_of, is_suspect
+from quorate.cluster.state_machine.memory import notification_room
+from quorate.cluster.state_machine.model import PENDING, PROCESSING
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
+from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.records.limit_registry import Limiters
+from quorate.cluster.state_machine.records.limiters import Limiter, LimiterKey, Waiter
+from quorate.cluster.state_machine.records.queues import Queue
+from quorate.cluster.state_machine.records.ready.sub_queues import (
+    Bundle,
+    LimitedSubQueue,
+    QueuePartition,
+    TaskList,
+    TenantGroup,
+)
+from quorate.cluster.state_machine.registry import answers
+from quorate.cluster.state_machine.scheduling.hidden_lists import with_room
+from quorate.cluster.state_machine.scope import Hides, all_queues
+from quorate.cluster.state_machine.state import State
+
+LOOKS_MAX = 5_000  # At how many lists of tasks one query looks, in all its queues together.
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True)
+class CountWantedSlots(Query[dict[str, int]]):
+    """How many slots each of these queues could use. They need not exist."""
+
+    queues: tuple[str, ...]
+    now_ms: int = 0  # Cluster time. A rate's burst recovers also while the log gets no entry.
+    namespace: str = DEFAULT_NAMESPACE
+
+
+@answers(CountWantedSlots, scope=all_queues, hides=Hides.NOTHING)
+def _count_wanted_slots(state: State, query: CountWantedSlots) -> dict[str, int]:
+    by_name = state.namespace(query.namespace).queues.by_name
+    queues = [by_name[name] for name in query.queues if name in by_name]
+    # Short queues come first, and leave the rest of their share of the looks to the long ones.
+    queues.sort(key=lambda queue: queue.by_status[PENDING])
+    wanted, looks = dict.fromkeys(query.queues, 0), LOOKS_MAX
+    for done, queue in enumerate(queues):
+        count = _Count(state, queue, query, looks_max=looks // (len(queues) - done))
+        wanted[queue.name] = count.wanted_slots()
+        looks -= count.looks
+    return wanted
+
+
+class _Count:
+    """Goes through one queue, and notes the units that its tasks would take."""
+
+    def __init__(self, state: State, queue: Queue, query: CountWantedSlots, looks_max: int) -> None:
+        self.looks = 0
+        self._looks_max = looks_max
+        self._is_cut_short = False
+        self._state, self._queue = state, queue
+        self._partitions = state.ready.by_queue.get((query.namespace, queue.name), [])
+        self._now_ms = max(query.now_ms, state.flow.now_ms)
+        self._taken: dict[LimiterKey, int] = {}
+
+    def wanted_slots(self) -> int:
+        slots = self._queue.by_status[PROCESSING]
+        is_stopped = self._queue.is_paused or self._state.maintenance.mode is not None
+        if is_stopped or not self._queue.by_status[PENDING]:
+            return slots
+        slots += sum(map(self._starts_in, self._look_at(self._partitions)))
+        return slots or int(self._waits_for_other_queues() or self._is_cut_short)
+
+    def _look_at(self, items: Iterable[T]) -> Iterator[T]:
+        for item in items:
+            if self.looks == self._looks_max:
+                self._is_cut_short = True
+                return
+            self.looks += 1
+            yield item
+
+    def _starts_in(self, waiter: Waiter) -> int:
+        """Lists that a limit blocks are in no `in_order`, so they cost nothing."""
+        parts: Iterable[Waiter]
+        if isinstance(waiter, QueuePartition):
+            parts = chain(waiter.in_order, waiter.suspects.values())
+        elif isinstance(waiter, (Bundle, LimitedSubQueue, TenantGroup)):
+            parts = waiter.in_order
+        else:
+            assert isinstance(waiter, TaskList), "all other waiters hold their tasks themselves"
+            return self._start(waiter)
+        starts = 0
+        for part in self._look_at(parts):
+            if not self._admitted(1, waiter.limiters):
+                break
+            starts += self._starts_in(part)
+        return starts
+
+    def _start(self, task_list: TaskList) -> int:
+        state, first, count = self._state, first_of(task_list), len(task_list.tasks)
+        if first.spec.notify and notification_room.is_short(state) and not is_suspect(first):
+            count = int(with_room(state, first) is not None)
+        limiters = state.flow.limiters_of(first.spec)
+        count = self._admitted(count, limiters)
+        for limiter, units in limiters:
+            self._taken[limiter.key] = self._taken.get(limiter.key, 0) + count * units
+        return count
+
+    def _admitted(self, count: int, limiters: Limiters) -> int:
+        for limiter, units in limiters:
+            count = limiter.admitted(count, units, self._taken.get(limiter.key, 0), self._now_ms)
+        return count
+
+    def _waits_for_other_queues(self) -> bool:
+        """Whether a task waits only for limits whose units other queues may take again and again.
+
+        Such a limit may never be seen with room, and a task without a worker never gets its turn.
+        """
+        for task_list in self._lists_with_limits():
+            limiters = self._state.flow.limiters_of(first_of(task_list).spec)
+            closed = [each for each in limiters if not self._admitted(1, (each,))]
+            if closed and all(self._is_contested(*each) for each in closed):
+                return True
+        return False
+
+    def _lists_with_limits(self) -> Iterator[TaskList]:
+        for partition in self._look_at(self._partitions):
+            yield from self._look_at(partition.suspects.values())
+            sub_queues = chain.from_iterable(each.values() for each in partition.limited.values())
+            for sub_queue in self._look_at(sub_queues):
+                if sub_queue.limits:
+                    yield from self._look_at(sub_queue.lanes.values())
+
+    def _is_contested(self, limiter: Limiter, units: int) -> bool:
+        if limiter.key[0] != "limit" or limiter.paused_until_ms is not None:
+            return False
+        if not limiter.has_room(units):
+            return limiter.has_room(units - limiter.used)  # None of the running tasks is ours.
+        waiters = self._look_at(limiter.waiters)
+        return any(isinstance(each, TaskList) and each.queue is not self._queue for each in waiters)
