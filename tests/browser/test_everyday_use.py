@@ -44,6 +44,31 @@ def test_which_type_got_worse_after_a_deployment(opened, client):
     assert Axe().run(tab).response["violations"] == []
 
 
+def test_how_many_slots_a_queue_could_use(opened, client):
+    for key in "aaabb":
+        client.submit("export", queue="exports", key=key)
+
+    tab = opened.open("queues/exports")
+    expect(tab.locator(".why")).to_contain_text("The queue could use 2 slots now.")
+    take_picture(tab, "wanted-slots")
+
+    client.set_limit("api", concurrency=2)
+    client.submit("export", queue="limited", limits={"api": 2})
+    client.set_limit("api", concurrency=1)
+    opened.open("queues/limited")
+    expect(tab.locator(".why")).to_contain_text("More workers would not help now.")
+
+
+def test_a_worker_says_whether_its_queues_take_turns(opened, client):
+    for takes_turns in (True, False):
+        worker = client.register(name=f"is-{takes_turns}", round_robin=takes_turns)
+
+        tab = opened.open(f"workers/{worker['worker_id']}")
+
+        expect(tab.get_by_role("heading", level=1)).to_contain_text(f"is-{takes_turns}")
+        expect(tab.get_by_text("Round robin")).to_have_count(int(takes_turns))
+
+
 def test_a_paused_queue_is_healthy_and_explains_a_customers_task(opened, quorate_cluster, client):
     client.pause_queue("exports")
     client.submit("export", queue="exports", tenant="acme")

@@ -49,8 +49,15 @@ export const queue = {
 				buttons(one),
 				flow && rangeChoice(flow.range, route),
 			),
-			h("p.why", why(one, waiting, serving)),
-			waiting > 0 && !serving.length && h("div.remedy", startWorker(one.name)),
+			h(
+				"p.why",
+				why(one, waiting, serving),
+				one.wanted_slots > 0 && ` The queue could use ${counted(one.wanted_slots, "slot")} now.`,
+			),
+			waiting > 0 &&
+				!serving.length &&
+				one.wanted_slots !== 0 &&
+				h("div.remedy", startWorker(one.name)),
 			flowTiles([one], flow, { filter, slots: usableSlots(serving) }),
 			statusTabs(filter, [one]),
 			flow && runs && [flowCharts(flow, marks), timeCharts(runs, marks)],
@@ -109,5 +116,6 @@ function why(one, waiting, serving) {
 			? `1 task waits, for ${duration(one.oldest_seconds)}`
 			: `${number(waiting)} tasks wait, ${oldest}`;
 	if (one.paused) return `${wait}, because the queue is paused.`;
+	if (one.wanted_slots === 0) return `${wait}. More workers would not help now.`;
 	return serving.length ? `${wait}.` : `${wait}, because no worker serves this queue.`;
 }

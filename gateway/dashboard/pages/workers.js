@@ -261,6 +261,7 @@ function single(one) {
 					fact("Last heard", age(one.last_heartbeat)),
 					fact("Node", one.node),
 					tags("Queues", one.queues, "queues"),
+					one.round_robin && fact("Order", "Round robin: its queues take turns"),
 					tags("Types", one.types, "types"),
 					tags("Tags", one.tags),
 				),
