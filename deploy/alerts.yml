@@ -190,11 +190,13 @@ groups:
   - name: quorate-tasks
     rules:
       - alert: QuorateNoWorkers
-        expr: max(quorate_workers_active) == 0
+        expr: >-
+          max(quorate_workers_active) == 0
+          and (max(quorate_queue_wanted_slots) > 0 or max(quorate_queue_tasks{queue="_other", status="pending"}) > 0)
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "No worker is connected"
+          summary: "Tasks could start, but no worker is connected"
       - alert: QuorateTasksWaitLong
         expr: max by (queue) (quorate_queue_oldest_seconds) > 300 unless max by (queue) (quorate_queue_paused) == 1
         for: 1m

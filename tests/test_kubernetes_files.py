@@ -6,18 +6,15 @@ import re
 import shutil
 import subprocess
 import tomllib
-from functools import reduce
-from operator import getitem
 from pathlib import Path
 from typing import Any
-from urllib.parse import urlsplit
 
-import aiohttp
 import pytest
 import yaml  # type: ignore[import-untyped]
 
 from quorate.gateway.client.client import Client
 from quorate.node.testing.cluster import MemoryCluster
+from tests.deploy import keda
 
 ROOT = Path(__file__).resolve().parents[1]
 MANIFESTS = ROOT / "deploy" / "kubernetes"
@@ -131,22 +128,43 @@ def test_the_certificate_of_the_page_covers_all_addresses():
     assert hosts == set(re.findall(r"^\| `(.+?)`", table, re.MULTILINE))
 
 
-async def test_the_autoscaler_reads_how_many_tasks_wait(quorate_cluster: MemoryCluster) -> None:
+async def test_the_autoscaler_reads_how_many_tasks_can_start(
+    quorate_cluster: MemoryCluster,
+) -> None:
     [scaled] = objects("autoscaling.yaml")
-    async with Client(quorate_cluster.url) as client, aiohttp.ClientSession() as http:
-        for _ in range(3):
-            await client.submit("noop", None)
+    async with Client(quorate_cluster.url) as client:
+        for key in "aaabc":
+            await client.submit("noop", None, key=key)
 
-        read = {}
-        for trigger in scaled["spec"]["triggers"]:
-            path = urlsplit(trigger["metadata"]["url"]).path
-            async with http.get(quorate_cluster.url + path) as answer:
-                keys = trigger["metadata"]["valueLocation"].split(".")
-                read[trigger["name"]] = reduce(getitem, keys, await answer.json())
+    assert await keda.read(scaled["spec"], quorate_cluster.url) == 3
 
-    assert read == {"waiting": 3, "running": 0}
-    names = re.findall(r"\w+", scaled["spec"]["advanced"]["scalingModifiers"]["formula"])
-    assert set(names) == set(read)
+
+def test_one_more_wanted_slot_exceeds_the_tolerance_of_kubernetes():
+    [scaled] = objects("autoscaling.yaml")
+
+    for slots in range(1, 1_000):
+        full, more = (
+            keda.evaluate(scaled["spec"], {"wanted_slots_0": n}) for n in (slots, slots + 1)
+        )
+        assert full / slots <= 1.1 < more / slots
+
+
+def test_work_in_any_of_the_queues_keeps_the_last_worker():
+    # `helm upgrade --reuse-values` from the chart of 0.3.0 leaves out `idleSeconds`.
+    values = 'autoscaling={"enabled": true, "min": 0, "queue": ["a", "b"], "idleSeconds": null}'
+    options = (
+        "--show-only=templates/autoscaling.yaml",
+        "--set=tokensSecret=s",
+        "--set-json",
+        values,
+    )
+
+    spec = next(yaml.safe_load_all(helm("template", str(CHART), *options)))["spec"]
+
+    idle = {each["name"]: 0 for each in spec["triggers"] if "authenticationRef" in each}
+    assert [each["metadata"]["url"][-1] for each in spec["triggers"]] == list("aabb")
+    assert [keda.evaluate(spec, idle | {name: 5}) for name in idle] == [5, 1, 5, 1]
+    assert (keda.evaluate(spec, idle), spec["cooldownPeriod"]) == (0, 300)
 
 
 @pytest.mark.slow

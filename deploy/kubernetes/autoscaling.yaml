@@ -1,4 +1,4 @@
-# Scales the workers by the number of tasks in a queue. Needs KEDA 2.12 or newer (https://keda.sh).
+# Scales the workers by the slots that a queue wants. Needs KEDA 2.12 or newer (https://keda.sh).
 apiVersion: keda.sh/v1alpha1
 kind: ScaledObject
 metadata:
@@ -14,19 +14,14 @@ spec:
   maxReplicaCount: 20
   advanced:
     scalingModifiers:
-      # Running tasks count too. Otherwise workers would be stopped as soon as nothing waits.
-      formula: waiting + running
+      # Kubernetes ignores differences of up to a tenth. Without the factor, it would not notice
+      # that busy workers are too few for a rate, which lets only one more task start at a time.
+      formula: float(int((wanted_slots_0) * 1.1))
       target: "4"
   triggers:
     - type: metrics-api
-      name: waiting
+      name: wanted_slots_0
       metadata:
         url: http://quorate.quorate:5000/queues/default
-        valueLocation: depth.pending
-        targetValue: "4"
-    - type: metrics-api
-      name: running
-      metadata:
-        url: http://quorate.quorate:5000/queues/default
-        valueLocation: depth.processing
+        valueLocation: wanted_slots
         targetValue: "4"

@@ -30,7 +30,10 @@ from quorate.node.local.cluster import wait_until
 from tests.ports import HOST, next_port
 
 PROGRAMS = ("etcd", "kube-apiserver", "kube-controller-manager", "helm", "kubectl")
-CONTROLLERS = "statefulset,disruption,deployment,replicaset,job,serviceaccount,pvc-protection"
+CONTROLLERS = (
+    "statefulset,disruption,deployment,replicaset,job,serviceaccount,pvc-protection,"
+    "horizontalpodautoscaling"
+)
 ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
 BROKEN_IMAGE = "quorate:broken"  # Nodes with this image never start.
 WAIT_SECONDS = 180
@@ -130,6 +133,7 @@ class ControlPlane:
             "kube-controller-manager",
             kubeconfig=folder / "config",
             controllers=CONTROLLERS,
+            horizontal_pod_autoscaler_sync_period="2s",
             leader_elect="false",
             secure_port=0,
         )

@@ -400,8 +400,15 @@ async def one_of_two_nodes_diverges(nodes):
 # Tasks.
 
 
+@case("NoWorkers", count=0)
+async def the_workers_are_scaled_to_zero(nodes):
+    await nodes.submit(delay=3_600)
+    await nodes.call("DELETE", nodes.worker)
+
+
 @case("NoWorkers", size=3)
 async def the_last_worker_leaves(nodes):
+    await nodes.submit()
     await nodes.call("DELETE", nodes.worker)
     for replica in nodes.replicas.values():
         await replica.read(GetCounts())  # Every node must have applied it before the scrape.

@@ -97,7 +97,7 @@ CHECKS = {
         CALLS["submit"].body.shape, json.loads(text)
     ),
     ("toml", "[[token]]"): check_tokens,
-    ("yaml", ("nodes:", "workers:")): check_helm_values,
+    ("yaml", ("nodes:", "workers:", "autoscaling:")): check_helm_values,
     ("ini", ""): lambda text: check_first_words(text, "deploy/quorate-worker.service"),
     ("dockerfile", ""): lambda text: check_first_words(text, "Dockerfile"),
     ("mermaid", "flowchart"): check_flowchart,
@@ -106,7 +106,7 @@ CHECKS = {
     ("", "QuorateError"): check_errors,
     ("", "→"): check_frames,
     ("", "quorates://"): check_celery_url,
-    ("", ("id: ", '{"entries"', '{"node_id"')): checked_on_a_node,
+    ("", ("id: ", '{"entries"', '{"node_id"', "max by")): checked_on_a_node,
 }
 
 

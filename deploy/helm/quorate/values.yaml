@@ -58,12 +58,15 @@ workers:
     requests: {cpu: 250m, memory: 256Mi}
     limits: {memory: 1Gi}
 
-# Scales the workers with KEDA, which must be installed.
+# Scales the workers with KEDA, which must be installed (docs/operating/autoscaling.md).
 autoscaling:
   enabled: false
+  # The queue that the workers serve, or a list of them.
   queue: default
+  # With 0, the last worker stops when the queue has been idle for a minute plus `idleSeconds`.
   min: 1
+  idleSeconds: 300
   max: 20
-  # KEDA starts one worker for this many waiting and running tasks. Use the number of slots of a
-  # worker.
+  # KEDA starts one worker for this many tasks that run or could start. Use the number of slots of
+  # a worker.
   tasksPerWorker: 4

@@ -37,6 +37,11 @@ A value as the user wrote it. Helm reads every number in a values file as a floa
 {{- end }}
 {{- end }}
 
+{{/* The sum of one field's triggers, in KEDA's formula: call with (list "wanted_slots" $queues). */}}
+{{- define "quorate.sum" -}}
+{{- range $i, $_ := index . 1 }}{{ if $i }} + {{ end }}{{ index $ 0 }}_{{ $i }}{{ end }}
+{{- end }}
+
 {{/* What all pods have in common: no root, no privileges. */}}
 {{- define "quorate.pod" -}}
 # Otherwise Kubernetes sets variables such as QUORATE_PORT, which Quorate reads as settings.

@@ -1,8 +1,10 @@
 {{- if .Values.autoscaling.enabled -}}
 {{- $name := .Release.Name -}}
 {{- $url := printf "%s://%s.%s:5000" (include "quorate.scheme" .) $name .Release.Namespace -}}
-{{- $queue := printf "%s/queues/%s" $url (include "quorate.text" .Values.autoscaling.queue) -}}
-# Scales the workers by the number of tasks in a queue. Needs KEDA 2.12 or newer (https://keda.sh).
+{{- $queues := include "quorate.text" .Values.autoscaling.queue | nospace | splitList "," | uniq -}}
+{{- $fields := list "wanted_slots" -}}
+{{- $reachesZero := not (int .Values.autoscaling.min) -}}
+# Scales the workers by the slots that a queue wants. Needs KEDA 2.12 or newer (https://keda.sh).
 apiVersion: keda.sh/v1alpha1
 kind: ScaledObject
 metadata:
@@ -13,32 +15,38 @@ spec:
     name: {{ $name }}-worker
   minReplicaCount: {{ .Values.autoscaling.min }}
   maxReplicaCount: {{ .Values.autoscaling.max }}
+  {{- if $reachesZero }}
+  pollingInterval: 5
+  cooldownPeriod: {{ dig "idleSeconds" 300 .Values.autoscaling | int }}
+  {{- end }}
   advanced:
     scalingModifiers:
-      # Running tasks count too. Otherwise workers would be stopped as soon as nothing waits.
-      formula: waiting + running
+      # Kubernetes ignores differences of up to a tenth. Without the factor, it would not notice
+      # that busy workers are too few for a rate, which lets only one more task start at a time.
+      {{- $wanted := printf "int((%s) * 1.1)" (include "quorate.sum" (list "wanted_slots" $queues)) }}
+      {{- if $reachesZero }}
+      {{- $fields = append $fields "completed_per_second" }}
+      # Short tasks begin and end between two polls, so completed ones keep the last worker.
+      formula: float(max({{ $wanted }}, min({{ include "quorate.sum" (list "completed_per_second" $queues) }}, 1)))
+      {{- else }}
+      formula: float({{ $wanted }})
+      {{- end }}
       target: {{ .Values.autoscaling.tasksPerWorker | quote }}
   triggers:
+    {{- range $i, $queue := $queues }}
+    {{- range $field := $fields }}
     - type: metrics-api
-      name: waiting
+      name: {{ $field }}_{{ $i }}
       metadata:
-        url: {{ $queue }}
-        valueLocation: depth.pending
-        targetValue: {{ .Values.autoscaling.tasksPerWorker | quote }}
-        {{- if .Values.tokensSecret }}
+        url: {{ $url }}/queues/{{ required "autoscaling.queue must name a queue" $queue }}
+        valueLocation: {{ $field }}
+        targetValue: {{ $.Values.autoscaling.tasksPerWorker | quote }}
+        {{- if $.Values.tokensSecret }}
         authMode: bearer
       authenticationRef: {name: {{ $name }}-autoscaler}
         {{- end }}
-    - type: metrics-api
-      name: running
-      metadata:
-        url: {{ $queue }}
-        valueLocation: depth.processing
-        targetValue: {{ .Values.autoscaling.tasksPerWorker | quote }}
-        {{- if .Values.tokensSecret }}
-        authMode: bearer
-      authenticationRef: {name: {{ $name }}-autoscaler}
-        {{- end }}
+    {{- end }}
+    {{- end }}
 {{- with .Values.tokensSecret }}
 ---
 apiVersion: keda.sh/v1alpha1
