@@ -10,7 +10,9 @@ ENDS_LEASE = frozenset(
     {"completed", "failed", "cancelled", "expired", "removed"}
     | {"retrying", "snoozed", "released", "blocked", "restarted"}
 )
-KEEPS_STATUS = frozenset({"progress", "output", "cancel_requested", "step", "warning", "woken"})
+KEEPS_STATUS = frozenset(
+    {"progress", "output", "cancel_requested", "step", "warning", "woken", "debounced"}
+)
 
 
 def shows_steps(event: Event) -> bool:

@@ -26,8 +26,9 @@ LEGAL: Mapping[str | None, frozenset[str]] = {
     "scheduled": frozenset({"pending", "cancelled", "expired"}),
     "blocked": frozenset({"pending", "cancelled", "failed", "expired", "scheduled"}),
     # A pending task can end without a new lease: if its worker was declared lost, a late result
-    # from that worker is still accepted until the task is leased again.
-    "pending": frozenset({"processing", "cancelled", "expired", "completed", "failed", "retrying"}),
+    # from that worker is still accepted until the task is leased again. A debounced task may be
+    # scheduled again.
+    "pending": FINAL | {"processing", "retrying", "scheduled"},
     "processing": FINAL | {"processing", "pending", "retrying", "blocked"},
     "retrying": frozenset({"pending", "cancelled", "expired"}),
     "completed": frozenset(),

@@ -22,6 +22,7 @@ from quorate.cluster.state_machine.schedules.part import SCHEDULES
 from quorate.cluster.state_machine.scheduling.part import QUEUES, SCHEDULER, WORKERS
 from quorate.cluster.state_machine.statistics.part import REFUSED_STARTS, STATISTICS
 from quorate.cluster.state_machine.store.part import STORE
+from quorate.cluster.state_machine.tasks.debounce_part import DEBOUNCE_KEYS
 from quorate.cluster.state_machine.tasks.part import EVICTION, TASKS
 from quorate.cluster.state_machine.tasks.submission_parts import (
     IDEMPOTENCY_KEYS,
@@ -62,4 +63,5 @@ PARTS = Parts(
     MAINTENANCE,
     REFUSED_STARTS,
     AUDIT,
+    DEBOUNCE_KEYS,
 )

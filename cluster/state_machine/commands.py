@@ -52,6 +52,7 @@ class Refusal(StrEnum):
     TASK_ENDED = "task_ended"  # The task takes no more signals.
     STEPS_FULL = "steps_full"  # The task has too many steps for another signal.
     STEP_UNKNOWN = "step_unknown"
+    CLOCK_AHEAD = "clock_ahead"
     DEPENDENCY_UNKNOWN = "dependency_unknown"
     UPLOAD_UNKNOWN = "upload_unknown"  # It has expired, was used, or belongs to someone else.
     UPLOAD_CONFLICT = "upload_conflict"  # A chunk is out of order, or differs from the stored one.

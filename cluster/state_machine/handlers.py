@@ -41,6 +41,7 @@ import quorate.cluster.state_machine.statistics.queries
 import quorate.cluster.state_machine.store.queries
 import quorate.cluster.state_machine.store.writes
 import quorate.cluster.state_machine.tasks.cancellation
+import quorate.cluster.state_machine.tasks.debounce_part
 import quorate.cluster.state_machine.tasks.outcomes
 import quorate.cluster.state_machine.tasks.queries
 import quorate.cluster.state_machine.tasks.retries

@@ -240,6 +240,15 @@ class Unique(NamedTuple):
     in_queue: bool = True  # If true, only tasks in the same queue can be equal.
 
 
+class Debounce(NamedTuple):
+    """How a submission joins the others of its key. It needs `Extras.key` and `delay_ms` too."""
+
+    wait_ms: int
+    max_ms: int | None = None  # The longest wait, from the submission that added the task.
+    version: int | None = None
+    made_us: int | None = None  # The submitter's clock. None: the order of arrival counts.
+
+
 class Extras(NamedTuple):
     """Fields that few tasks use. If a task uses none of them, its `extras` is None."""
 
@@ -260,6 +269,7 @@ class Extras(NamedTuple):
     # Only the state machine sets this, for a derived task without a tenant: see `origins.py`.
     origin_tenant: str | None = None
     forwards_output: bool = False  # Whether a child's output is copied into its parent's.
+    debounce: Debounce | None = None
 
     @classmethod
     def of_plain(cls, values: tuple[Any, ...]) -> Extras:
@@ -267,6 +277,8 @@ class Extras(NamedTuple):
         if len(values) == EXTRAS_FIELDS_V3 and values[_UNIQUE] is None:
             usual: Extras = _new(cls, values + NO_NEWER_EXTRAS)
             return usual
+        if len(values) > _DEBOUNCE and values[_DEBOUNCE] is not None:
+            values = (*values[:_DEBOUNCE], Debounce(*values[_DEBOUNCE]), *values[_DEBOUNCE + 1 :])
         if len(values) <= _UNIQUE or values[_UNIQUE] is None:
             return cls(*values)
         digest, among, *others = values[_UNIQUE]
@@ -277,6 +289,7 @@ class Extras(NamedTuple):
 
 NO_EXTRAS = Extras()
 _UNIQUE: Final = Extras._fields.index("unique")
+_DEBOUNCE: Final = Extras._fields.index("debounce")
 _TRACEPARENT: Final = Extras._fields.index("traceparent")
 _PARENT: Final = Extras._fields.index("parent")
 _ORIGIN_TENANT: Final = Extras._fields.index("origin_tenant")

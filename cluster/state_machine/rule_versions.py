@@ -84,6 +84,8 @@ DAMAGED_FROM: Final = 5
 # Manual and administrative actions are recorded (`audit/`), timelines name the caller
 # (`events.with_actor`), and events keep their dates after an outage (`event_dates.py`).
 AUDIT_FROM: Final = 5
+# A submission can replace the data of a waiting task (`tasks/debouncing.py`).
+DEBOUNCE_FROM: Final = 5
 # A retry from a step can discard the signals that arrived after it (`later_signals.py`).
 DISCARDED_SIGNALS_FROM: Final = 5
 # An operation erases a tenant (`erasing/`). A derived task records the tenant from which it comes

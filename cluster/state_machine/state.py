@@ -21,6 +21,7 @@ from quorate.cluster.state_machine.parts import Parts
 from quorate.cluster.state_machine.payloads import INLINE_BYTES_MAX, Body, Payload, Stored
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.archive import Archive, Found, TaskClass
+from quorate.cluster.state_machine.records.debounce_keys import DebounceKeys
 from quorate.cluster.state_machine.records.disk_use import DiskUse
 from quorate.cluster.state_machine.records.idempotency import Keys
 from quorate.cluster.state_machine.records.limit_registry import FlowControl
@@ -62,6 +63,7 @@ class State:
         "bytes_used",
         "calendar_offset_ms",
         "dated",
+        "debounce_keys",
         "disk",
         "events",
         "flow",
@@ -147,7 +149,7 @@ class State:
         self.archive = Archive()
         self.looked_up: dict[str, Found] = {}  # The rows that the current command carries, by name.
         self.type_options = OptionsByType()
-        self.unique_tasks = UniqueTasks()
+        self.unique_tasks, self.debounce_keys = UniqueTasks(), DebounceKeys()
         self.workflows = Workflows()
         self.statistics = Statistics()
         self.maintenance = Maintenance()
@@ -250,15 +252,23 @@ class State:
         """Tell the parts that a task was submitted or is retried."""
         for opened in self._on_opened:
             opened(self, task)
-        if task.extras is not None and task.extras.unique is not None:
+        if task.extras is None:
+            return
+        if task.extras.unique is not None:
             self.unique_tasks.opened(task, task.extras.unique)
+        elif task.extras.debounce is not None:
+            self.debounce_keys.opened(task)
 
     def task_ended(self, task: Task) -> None:
         """Tell the parts that a task has ended, or was removed before its end."""
         for ended in self._on_ended:
             ended(self, task)
-        if task.extras is not None and task.extras.unique is not None:
+        if task.extras is None:
+            return
+        if task.extras.unique is not None:
             self.unique_tasks.ended(task, task.extras.unique)
+        elif task.extras.debounce is not None:
+            self.debounce_keys.ended(task, self.now.cluster_ms)
 
     def submitted(self, spec: SharedSpec, tasks: list[Task]) -> None:
         """Add a `submitted` event for each of *tasks*, which all share *spec*."""

@@ -72,7 +72,7 @@ class Handle(Generic[R]):
         is_duplicate: bool = False,
     ) -> None:
         self.id = task_id
-        self.is_duplicate = is_duplicate  # The id or idempotency key was already known.
+        self.is_duplicate = is_duplicate  # The submission has added no task.
         self._known_index = known_index  # A log index at which the task exists, if known.
         self._client = client
         self._returns = returns
@@ -183,9 +183,12 @@ class Handle(Generic[R]):
         """
         known_index, self._known_index = self._known_index, None
         if known_index is None or not wait:
-            return await self._client.call(
+            task = await self._client.call(
                 "task", {"id": self.id}, wait=wait, patience_seconds=patience_seconds
             )
+            if task.get("debounce"):  # An id from an outbox would move on to the key's next task.
+                self.id = task["id"]
+            return task
         task = await self._client.call(
             "task",
             {"id": self.id},

@@ -24,8 +24,14 @@ from quorate.gateway.client.mistakes import suggestion, warn
 from quorate.gateway.conversion.annotations import Annotation, shown
 from quorate.gateway.conversion.encryption.envelopes import deterministic, is_marked
 from quorate.gateway.conversion.values import from_text, simplified, to_text
-from quorate.gateway.wire.ids import new_id
-from quorate.gateway.wire.timestamps import Duration, PointInTime, in_seconds, of_caller
+from quorate.gateway.wire.ids import new_id, new_moment_us
+from quorate.gateway.wire.timestamps import (
+    Duration,
+    PointInTime,
+    in_seconds,
+    of_caller,
+    written_exactly,
+)
 
 if TYPE_CHECKING:
     from quorate.gateway.client.sendable import Sendable
@@ -95,7 +101,11 @@ class SubmitOptions(TaskOptions, total=False):
     # Skip the submission if an equal task exists. The value says which tasks count: waiting ones,
     # unfinished ones, or those submitted within the given duration.
     unique: Literal["waiting", "unfinished"] | Duration
-    unique_key: str  # For `unique`, tasks with the same `unique_key` are equal.
+    unique_key: str  # For `unique` and `debounce`, tasks with the same `unique_key` are equal.
+    debounce: Duration  # Run once, this long after the last equal submission, with the last data.
+    debounce_max: Duration  # The longest wait after the first submission.
+    debounce_version: int  # Decides which submission is the last, in place of the clocks.
+    debounce_at: PointInTime  # When the change was made; by default, now.
     origin: str  # The id of the task whose handler submits this task.
     depends_on: Sequence[str | HasId]  # The task is blocked until these tasks have completed.
     on_dependency: Literal["cancel", "run"]  # What happens if one of them does not complete.
@@ -128,6 +138,8 @@ def requested(options: Mapping[str, Any]) -> dict[str, Any]:
         plain["queue"] = name_of(plain["queue"])
     if plain.get("limits") is not None:
         plain["limits"] = units_by_name(plain["limits"])
+    if isinstance(plain.get("debounce_at"), PointInTime):
+        plain["debounce_at"] = of_caller(plain["debounce_at"])
     if "depends_on" in plain:
         plain["depends_on"] = _ids_of(plain["depends_on"])
     if plain.get("notify") is not None:
@@ -237,16 +249,26 @@ class Submission(Generic[R_co]):
             body |= requested(self.options)
             if "run_at" in body:
                 body["run_at"] = of_caller(body["run_at"])
+            if "debounce" in body:
+                self._add_time(body)
             if self.argument == ALL_ARGUMENTS and is_marked(self.data):
                 body["data"] = comparable(self.data, self.options)
         if self.argument is not None:
             body["argument"] = self.argument
         return body
 
+    def _add_time(self, body: dict[str, Any]) -> None:
+        """Date a debounced submission, so that a late delivery does not replace newer data."""
+        if "debounce_at" not in body:
+            body["debounce_at"] = written_exactly(new_moment_us())
+            if "id" in self.options:  # Another call with this id is a repetition, but is later.
+                body.setdefault("idempotency_key", f"debounce:{body['id']}")
+
 
 def comparable(data: Any, options: Mapping[str, Any]) -> Any:
     """Encrypt *data* deterministically if the *options* make the cluster compare it."""
-    if options.get("unique") is not None and options.get("unique_key") is None:
+    is_compared = options.get("unique") is not None or options.get("debounce") is not None
+    if is_compared and options.get("unique_key") is None:
         return deterministic(data, sorts=True)
     return deterministic(data) if options.get("id") or options.get("idempotency_key") else data
 

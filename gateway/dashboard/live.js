@@ -131,6 +131,7 @@ const KINDS = `
   queue_changed limit_changed limit_deleted limit_paused limit_resumed owners_changed cluster_changed
   schedule_changed schedule_deleted schedule_paused schedule_resumed schedule_missed schedule_skipped
   maintenance_began maintenance_ended type_refused type_accepted notification_refused operation_cancelled
+  debounced submission_outdated
   tenant_erased
   key_stored key_deleted key_expired key_evicted
   worker_joined worker_draining worker_left worker_lost leader_changed node_suspended node_resumed lost`

@@ -26,6 +26,7 @@ from quorate.cluster.state_machine.tasks.commands import (
     Cancel,
     DeleteTask,
 )
+from quorate.cluster.state_machine.tasks.debounce_part import GetMerged
 from quorate.cluster.state_machine.tasks.queries import GetCounts, GetTimeline, TaskTimeline
 from quorate.gateway import types
 from quorate.gateway.access.roles import MONITOR, OPERATE, SUBMIT
@@ -52,7 +53,16 @@ from quorate.gateway.wire.retry_safety import RetrySafety
 if TYPE_CHECKING:
     pass
 
-TASK_ID = path_id("task_unknown")
+
+async def _merged_into(service: Service, alias: str, problem: Problem) -> str | None:
+    """The task that a debounced submission from an outbox has joined."""
+    if problem.code != "task_unknown":
+        return None
+    merged = (await service.read(GetMerged(alias), STALE)).value
+    return None if merged is None else merged.task_id
+
+
+TASK_ID = path_id("task_unknown")._replace(resolve=_merged_into)
 
 resource = Resource("/tasks", key=TASK_ID)
 

@@ -83,6 +83,8 @@ class PathParameter(NamedTuple):
 
     schema: Schema
     read: Callable[[str], str]
+    # Finds the id for which a value stands, after the handler has raised this problem for it.
+    resolve: Callable[[Service, str, Problem], Awaitable[str | None]] | None = None
 
 
 def path_id(code: str) -> PathParameter:
@@ -184,10 +186,13 @@ class Route:
     @cached_property
     def handler(self) -> Handler:
         """Checks a call's scope, query, path, body and version, in this order, and answers it."""
-        function, query, body = self.function, self.query, self.body
-        if self.is_audited:
-            function, body = self._audited_function, body and _with_fields(body)
+        function = self._audited_function if self.is_audited else self.function
+        query, body = (
+            self.query,
+            _with_fields(self.body) if self.is_audited and self.body else self.body,
+        )
         last_to_first = self.path_parameters[::-1]
+        resolve = last_to_first[-1][1].resolve if last_to_first else None
         needs_all_queues = self.scope is ALL_QUEUES
         passes_query, passes_body = self._passes_query, self._passes_body
         feature, first_version = self.since
@@ -210,7 +215,13 @@ class Route:
                     arguments += (parsed,)
             if first_version and call.service.rules < first_version:
                 await call.service.check_rules(first_version, feature)
-            return await function(call, *arguments)
+            try:
+                return await function(call, *arguments)
+            except Problem as problem:
+                meant = resolve and await resolve(call.service, str(arguments[0]), problem)
+                if not meant:
+                    raise
+            return await function(call, meant, *arguments[1:])
 
         wrapper = self._redacting if Role.MONITOR in self.roles else self.wrapper
         return answer if wrapper is None else wrapper(answer)

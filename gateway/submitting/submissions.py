@@ -22,6 +22,7 @@ from quorate.cluster.state_machine.new_task import (
     EXTRAS_COMPARED_FROM,
     NO_EXTRAS,
     POLICY,
+    Debounce,
     Extras,
     Idempotency,
     NewTask,
@@ -41,9 +42,17 @@ from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.validation import field_types
 from quorate.gateway.validation.field_types import Check, Invalid
 from quorate.gateway.validation.fields import ERRORS_MAX, Field, Members, Shape
-from quorate.gateway.validation.task_options import DATA, OF_TYPE, OPTIONS, SUBMISSION, TYPE, Option
+from quorate.gateway.validation.task_options import (
+    DATA,
+    OF_TYPE,
+    OPTIONS,
+    SUBMISSION,
+    TYPE,
+    Option,
+    is_wait_too_short,
+)
 from quorate.gateway.validation.tickets import UPLOAD
-from quorate.gateway.wire import trace_context
+from quorate.gateway.wire import debounce, trace_context
 from quorate.gateway.wire.encoding import Format, canonical, encode, pack, plain
 from quorate.gateway.wire.ids import new_id
 
@@ -139,6 +148,8 @@ class _Template:
         delay_ms, run_at_ms = own.get("delay", 0), own.get("run_at")
         new = _new(NewTask, (task_id, payload, spec, delay_ms, run_at_ms, extras, None))
         key = own.get("idempotency_key", key)
+        if "debounce" in own:
+            return _debounced(new, own, key, data)
         return new if key is None else _keyed(new, key, data)
 
 
@@ -303,6 +314,8 @@ def _read(
                 shared[name] = None
     except Invalid:
         return None
+    if "debounce" in own and is_wait_too_short(own):
+        return None
     packed = pack(shared)
     template = _templates.get((packed, defaults, written_in, rules))
     if template is None:
@@ -386,6 +399,20 @@ def _keyed(new: NewTask, key: str, data: object) -> NewTask:
         # earlier versions, which lack the fields.
         body += (extras.key, extras.unique, *newer)
     return _new(NewTask, (*new[:-1], Idempotency(key, _digest(body))))
+
+
+def _debounced(new: NewTask, own: Mapping[str, Any], key: str | None, data: object) -> NewTask:
+    """Complete the option `debounce`. *key* is the idempotency key."""
+    options = Debounce(own["debounce"], own.get("debounce_max"), own.get("debounce_version"))
+    ordering_key = debounce.ordering_key(new.spec.type, own, data)
+    extras = (new.extras or NO_EXTRAS)._replace(key=ordering_key, debounce=options)
+    made_us = own.get("debounce_at")
+    if key is None and "id" in own and made_us is None and options.version is None:
+        key = debounce.KEY_PREFIX + new.id  # Nothing else would tell a repetition from a change.
+    if key is not None:  # The digest has no time, because a repeated call sends a later one.
+        new = _keyed(new._replace(extras=extras), key, data)
+    extras = extras._replace(debounce=options._replace(made_us=made_us))
+    return new._replace(delay_ms=options.wait_ms, extras=extras)
 
 
 def _unique_of(own: Mapping[str, Any], type_: str, data: object) -> Unique:

@@ -79,6 +79,7 @@ class ReturnedOptions(TypedDict):
     tenant: str | None
     limits: dict[str, Count]
     unique: Literal["waiting", "unfinished"] | Seconds | None
+    debounce: Seconds | None
     origin: Annotated[Id | None, "The task whose handler submitted this task."]
     depends_on: list[Id]
     on_dependency: Literal["cancel", "run"] | None

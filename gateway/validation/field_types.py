@@ -291,10 +291,10 @@ def _uuid(value: object) -> str:
     raise refused(f"must be a UUID like 01890a5d-ac96-774b-bcce-b302099a8057, not {shown(value)}")
 
 
-def _instant(value: object) -> int:
-    unix_ms = timestamps.parse(value) if isinstance(value, str) else None
-    if unix_ms is not None:
-        return unix_ms
+def _instant(value: object, unit_us: int = 1_000) -> int:
+    units = timestamps.parse(value, unit_us) if isinstance(value, str) else None
+    if units is not None:
+        return units
     said = f"must be an RFC 3339 time like 2030-01-31T12:00:00Z, not {shown(value)}"
     missing = timestamps.missing_part(value) if isinstance(value, str) else None
     raise refused(f"{said}: there is no {missing}" if missing else said)
@@ -308,3 +308,4 @@ string = Check(_string, {"type": "string"})
 uuid = Check(_uuid, {"type": "string", "format": "uuid"})
 # An RFC 3339 time with its offset, as Unix milliseconds.
 instant = Check(_instant, {"type": "string", "format": "date-time"})
+instant_us = Check(lambda value: _instant(value, unit_us=1), instant.schema)

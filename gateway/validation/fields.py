@@ -6,7 +6,7 @@ A `Shape` lists the fields of one object. It refuses unknown fields and reports 
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from types import MappingProxyType
 from typing import Any, Generic, TypeVar
 
@@ -65,13 +65,14 @@ class Shape:
         only_with: Mapping[str, str] = MappingProxyType({}),
         rule: Schema | None = None,
         misplaced: Mapping[str, str] = MappingProxyType({}),
+        check: Callable[[Mapping[str, object], Members], None] | None = None,
     ) -> None:
         """Declare the fields. Error messages call the object *what*.
 
         At most one of the fields *never_together* may be given. *only_with* maps a field to the
         field that must be given with it. *rule* is extra JSON Schema for other constraints between
-        fields. It only documents them, so the caller must check them. *misplaced* has the error
-        messages for fields that belong to a similar object.
+        fields. It only documents them, so the caller or *check* must check them. *misplaced* has
+        the error messages for fields that belong to a similar object.
         """
         self.name = name
         self.fields = fields
@@ -80,6 +81,7 @@ class Shape:
         self._only_with = only_with
         self._rule = rule or {}
         self._misplaced = misplaced
+        self._check = check
         self._by_name = {field.name: field for field in fields}
         self._required = tuple(field.name for field in fields if field.is_required)
 
@@ -130,6 +132,8 @@ class Shape:
                 members.refuse(name, "is required")
         if self._never_together or self._only_with:
             self._check_combinations(value, members)
+        if self._check is not None:
+            self._check(value, members)
         return members
 
     def nested(self) -> Check[Members]:

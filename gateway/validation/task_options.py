@@ -24,7 +24,7 @@ from quorate.cluster.state_machine.new_task import (
     Unique,
     UniqueAmong,
 )
-from quorate.cluster.state_machine.rule_versions import STEPS_FROM
+from quorate.cluster.state_machine.rule_versions import DEBOUNCE_FROM, STEPS_FROM
 from quorate.cluster.state_machine.step_values import DEPENDENCIES_MAX
 from quorate.gateway.validation import field_types
 from quorate.gateway.validation.field_types import (
@@ -35,7 +35,7 @@ from quorate.gateway.validation.field_types import (
     text,
     thousandths,
 )
-from quorate.gateway.validation.fields import Field, Shape
+from quorate.gateway.validation.fields import Field, Members, Shape
 from quorate.gateway.validation.tickets import UPLOAD, replacing
 
 T = TypeVar("T")
@@ -45,6 +45,7 @@ SECONDS_MAX = 315_360_000  # Ten years.
 MULTIPLIER_MAX = 1_000
 LIMIT_UNITS_MAX = 1_000
 LIMITS_OF_TASK_MAX = 8
+VERSION_MAX = (1 << 63) - 1
 
 ENDINGS = Notify("").on
 PRIORITIES: Mapping[str, int] = {"low": 1, "normal": PRIORITY_NORMAL, "high": 7, "critical": 9}
@@ -296,9 +297,23 @@ _TABLE: tuple[Option[Any], ...] = (
         "seconds. If the submission is skipped, the response shows the existing task. Tasks are "
         "equal if they have the same type, queue, tenant and data. A period ends when its task is "
         "cancelled or deleted."),
-    Option("unique_key", _check_key, None, since=3, needs="unique",
+    Option("unique_key", _check_key, None, since=3,
         description="For `unique`, tasks with the same `unique_key` are equal, even if their type, "
-        "queue, tenant or data differ. It matches only in the queues that the token may see."),
+        "queue, tenant or data differ. It matches only in the queues that the token may see. For "
+        "`debounce`, it counts within one type, queue and tenant."),
+    Option("debounce", _check_some_seconds, "extras.debounce", since=DEBOUNCE_FROM,
+        show=lambda debounce: debounce and number(debounce.wait_ms),
+        description="Run once, this many seconds after the last submission with the same "
+        "`unique_key`, with the newest data. Without that key, submissions with equal data share a "
+        "task. A submission during the run adds a task that runs afterwards."),
+    Option("debounce_max", _check_some_seconds, None, since=DEBOUNCE_FROM, needs="debounce",
+        description="For `debounce`, the longest wait in seconds after the first submission."),
+    Option("debounce_version", integer(0, VERSION_MAX), None, since=DEBOUNCE_FROM, needs="debounce",
+        description="For `debounce`, a number that grows with each change. Only a higher version "
+        "replaces data that has a version."),
+    Option("debounce_at", field_types.instant_us, None, since=DEBOUNCE_FROM, needs="debounce",
+        description="For `debounce`, when the change was made. Without versions, the later change "
+        "wins. Quorate's clients send their time; otherwise the order of arrival counts."),
     Option("origin", field_types.uuid, "extras.origin", since=4, is_hint=True,
         description="Id of the task whose handler submits this task. A repeated submission may "
         "have another origin; the task keeps the first."),
@@ -337,18 +352,54 @@ FORWARD_OUTPUT = Field(
     "Whether the values that the child emits are also added to its parent's output.",
     default=False,
 )
+DEBOUNCE_OPTIONS = ("debounce", "debounce_max", "debounce_version", "debounce_at")
+_NOT_WITH_DEBOUNCE = {
+    "delay": "which decides when the task starts",
+    "run_at": "which decides when the task starts",
+    "depends_on": "which decides when the task starts",
+    "unique": "which keeps the newest submission instead of the first",
+    "key": "whose tasks run one at a time for each unique_key",
+}
+
+
+def _check_debounce(given: Mapping[str, object], members: Members) -> None:
+    if "debounce" not in given:
+        if "unique_key" in given and "unique" not in given:
+            members.refuse("unique_key", "can only be given together with unique or debounce")
+        return
+    for name, why in _NOT_WITH_DEBOUNCE.items():
+        if name in given:
+            members.refuse(name, f"cannot be combined with debounce, {why}")
+    if is_wait_too_short(members.values):
+        said = f"must be at least debounce ({given['debounce']}), not {given['debounce_max']}"
+        members.refuse("debounce_max", said)
+
+
+def is_wait_too_short(values: Mapping[str, Any]) -> bool:
+    """Whether the validated `debounce_max` contradicts `debounce`."""
+    return "debounce_max" in values and values["debounce_max"] < values.get("debounce", 0)
+
+
+_SUBMISSION_RULES: dict[str, Any] = {**replacing(DATA.name)}
+_SUBMISSION_RULES["dependentSchemas"] |= {
+    "unique_key": {"anyOf": [{"required": ["unique"]}, {"required": ["debounce"]}]},
+    "debounce": {"not": {"anyOf": [{"required": [name]} for name in _NOT_WITH_DEBOUNCE]}},
+}
 SUBMISSION = Shape(
     "Submission",
     TYPE,
     DATA,
     UPLOAD,
     *_TABLE,
-    rule=replacing(DATA.name),
+    rule=_SUBMISSION_RULES,
+    check=_check_debounce,
     never_together=(OPTIONS["delay"], OPTIONS["run_at"]),
     only_with={option.name: option.needs for option in _TABLE if option.needs},
     misplaced={FORWARD_OUTPUT.name: "can only be given for a child task, in a step of its parent"},
 )
-NOT_OF_CHILD = frozenset({"id", "idempotency_key", "unique", "unique_key", "key_on_failure"})
+NOT_OF_CHILD = frozenset(
+    {"id", "idempotency_key", "unique", "unique_key", "key_on_failure", *DEBOUNCE_OPTIONS}
+)
 _OF_CHILD = [option for option in _TABLE if option.name not in NOT_OF_CHILD]
 CHILD_TASK = Shape(
     "ChildTask",
@@ -358,7 +409,9 @@ CHILD_TASK = Shape(
     only_with={option.name: option.needs for option in _OF_CHILD if option.needs},
 )
 _OF_SCHEDULE = [
-    option for option in STORED if option.name not in ("origin", "depends_on", "on_dependency")
+    option
+    for option in STORED
+    if option.name not in ("origin", "depends_on", "on_dependency", "debounce")
 ]
 SCHEDULED_TASK = Shape(
     "ScheduledTask",
@@ -366,6 +419,7 @@ SCHEDULED_TASK = Shape(
     DATA,
     *_OF_SCHEDULE,
     what="the task",
+    misplaced=dict.fromkeys(DEBOUNCE_OPTIONS, "cannot be given for the task of a schedule"),
     only_with={option.name: option.needs for option in _OF_SCHEDULE if option.needs},
 )
 OPTIONS_OF_TYPE = Shape(

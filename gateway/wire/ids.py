@@ -14,6 +14,7 @@ import threading
 import time
 from array import array
 
+from quorate.cluster.constants import DEBOUNCE_AHEAD_US, DEBOUNCE_TAIL
 from quorate.gateway import forks
 
 _RANDOM_BITS = 74  # The RFC's fields rand_a (12 bits) and rand_b (62 bits).
@@ -37,6 +38,19 @@ def new_id() -> str:
     """A new UUIDv7, greater than all earlier ones of this process."""
     forks.notice()
     return _sequence.next(time.time_ns() // 1_000_000)
+
+
+def new_moment_us() -> int:
+    """This host's time in Unix microseconds. It increases unless the clock is set far back."""
+    forks.notice()
+    return _sequence.next_moment(time.time_ns() // 1_000)
+
+
+def new_alias(key: str) -> str:
+    """A new UUIDv7 with microseconds (§6.2, method 3), which ends like the debounced *key*."""
+    unix_ms, micros = divmod(new_moment_us(), 1_000)
+    fraction = (micros << 12) // 1_000
+    return uuid7(unix_ms, fraction << 62 | random_bits(62))[:-DEBOUNCE_TAIL] + key[-DEBOUNCE_TAIL:]
 
 
 def uuid7(unix_ms: int, random: int) -> str:
@@ -66,6 +80,7 @@ class Sequence:
         self._random = 0  # The random bits of the newest id, except those in the tail.
         self._head = ""  # The text of the newest id, without the tail.
         self._tail = 0
+        self._moment_us = 0
         self._steps = array("I")  # Random increments for the next ids of this millisecond.
         self._lock = threading.Lock()  # Each blocking client creates ids on a thread of its own.
 
@@ -82,6 +97,13 @@ class Sequence:
                     carry, random = divmod(self._random + self._tail, 1 << _RANDOM_BITS)
                     self.move_to(self._unix_ms + carry, random)
             return self._head + self._tail.to_bytes(6).hex()
+
+    def next_moment(self, unix_us: int) -> int:
+        """Return *unix_us*, or a time just after the last result if a cluster would accept that."""
+        with self._lock:
+            is_behind = 0 <= self._moment_us - unix_us < DEBOUNCE_AHEAD_US
+            self._moment_us = self._moment_us + 1 if is_behind else unix_us
+            return self._moment_us
 
     def move_to(self, unix_ms: int, random: int) -> None:
         """Continue from the id with this time and these random bits."""

@@ -19,15 +19,15 @@ _PATTERN = re.compile(
 _CALENDAR_END_MS = 253_402_300_799_999  # The end of the year 9999. RFC 3339 has no later times.
 
 
-def parse(written: str) -> int | None:
-    """The time in Unix milliseconds, or None if *written* is not a valid time.
+def parse(written: str, unit_us: int = 1_000) -> int | None:
+    """The time in Unix milliseconds or another unit, or None if *written* is not a valid time.
 
     Leap seconds (:60) are not valid here.
     """
     if not _PATTERN.fullmatch(written):
         return None
     try:
-        return (datetime.fromisoformat(written.upper()) - _EPOCH) // timedelta(milliseconds=1)
+        return (datetime.fromisoformat(written.upper()) - _EPOCH) // timedelta(microseconds=unit_us)
     except (ValueError, OverflowError):
         return None
 
@@ -66,6 +66,11 @@ def written(unix_ms: int | None) -> str | None:
 def _written(unix_ms: int) -> str:
     moment = _EPOCH + timedelta(milliseconds=min(unix_ms, _CALENDAR_END_MS))
     return moment.replace(tzinfo=None).isoformat(timespec="milliseconds") + "Z"
+
+
+def written_exactly(unix_us: int) -> str:
+    """Format Unix microseconds as a UTC timestamp."""
+    return (_EPOCH + timedelta(microseconds=unix_us)).isoformat()
 
 
 def as_datetime(written: str | None) -> datetime | None:

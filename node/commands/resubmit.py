@@ -49,8 +49,9 @@ _CHILD = "with a parent; only the parent can create its children"
 _BEGUN = "with saved steps; with --repeat-steps, they start again from the first step"
 _DEPENDANT = "with a dependency that the cluster lacks; --finished also submits those that ended"
 _REASONS = (_SCHEDULED, _HIDDEN, _CHILD, _BEGUN, _DAMAGED, _DEPENDANT)
-# `unique` is not copied, because only a digest of its key is stored.
-_COPIED = ("id", "type", "run_at", *(each.name for each in STORED if each.name != "unique"))
+# These are not copied, because only a digest of their key is stored.
+_NOT_COPIED = ("unique", "debounce")
+_COPIED = ("id", "type", "run_at", *(each.name for each in STORED if each.name not in _NOT_COPIED))
 
 
 @click.command()

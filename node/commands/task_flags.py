@@ -30,6 +30,7 @@ _SPECIAL: Mapping[str, Mapping[str, Any]] = {
     "id": {"metavar": "UUID"},
     "origin": {"metavar": "ID"},
     "run_at": {"metavar": "TIME"},
+    "debounce_at": {"metavar": "TIME"},
     "priority": {"metavar": "low|normal|high|critical|0-9"},
     "unique": {"metavar": "waiting|unfinished|SECONDS"},
     "limits": {"type": share, "metavar": "NAME[=N]"},

@@ -27,7 +27,7 @@ from quorate.gateway.conversion.encryption.envelopes import ARGUMENT
 from quorate.gateway.conversion.values import from_text, to_text
 from quorate.gateway.validation.fields import Shape
 from quorate.gateway.validation.task_options import OF_TYPE, OF_USERS
-from quorate.gateway.wire.timestamps import Duration
+from quorate.gateway.wire.timestamps import Duration, PointInTime
 
 # Django has its own fields for these, and its backends choose the id and the origin.
 _NOT_OFFERED = {"queue", "priority", "delay", "run_at", "id", "origin"}
@@ -56,6 +56,10 @@ class QuorateTask(Task):  # type: ignore[type-arg]  # Django's own class has no 
     tenant: str | None = None
     unique: Literal["waiting", "unfinished"] | Duration | None = None
     unique_key: str | None = None
+    debounce: Duration | None = None
+    debounce_max: Duration | None = None
+    debounce_version: int | None = None
+    debounce_at: PointInTime | None = None
     depends_on: Sequence[str | HasId] | None = field(default=None, hash=False)
     on_dependency: Literal["cancel", "run"] | None = None
     notify: Notify | HasType | str | None = field(default=None, hash=False)

@@ -113,6 +113,18 @@ def test_a_refused_task_has_failed_with_the_reason(client):
     assert "the idempotency key 'box' stands for another body" in result.errors[0].traceback
 
 
+@with_least_rights
+@pytest.mark.parametrize("has_outbox", [True, False])
+def test_all_results_of_a_burst_show_the_last_arguments(client, has_outbox):
+    with with_outbox(outbox=has_outbox):
+        debounced = tasks.pack.using(debounce=timedelta(minutes=1), unique_key="box")
+        with transaction.atomic():
+            results = [debounced.enqueue(item) for item in ("tea", "jam", "oil")]
+
+        assert items(client) == ["oil"]
+        assert [debounced.get_result(each.id).args for each in results] == [["oil"]] * 3
+
+
 @pytest.mark.usefixtures("client")
 def test_unique_is_refused():
     with pytest.raises(InvalidTask, match="the outbox does not take `unique`"):

@@ -113,6 +113,20 @@ def test_duplicates_are_found_until_the_first_key_changes(use_keys):
         keyed.submit(row)
 
 
+def test_encrypted_data_is_debounced_by_key_and_by_value(quorate_cluster):
+    @task("save")
+    def save(text: Encrypted[str]) -> str:
+        return text
+
+    quorate_cluster.serve(save)
+    by_key = [save.using(debounce=30, unique_key="k").submit(text) for text in "ab"]
+    by_value = [save.using(debounce=30).submit(text) for text in "aab"]
+    quorate_cluster.advance(31)
+
+    assert [each.result() for each in by_key + by_value] == list("bbaab")
+    assert by_value[0].id == by_value[1].id
+
+
 @pytest.mark.parametrize("needs", ["result", "function", "child", "signal"])
 def test_a_missing_key_starts_no_work_and_no_compensation(quorate_cluster, use_keys, needs):
     calls = []

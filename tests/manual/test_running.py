@@ -200,8 +200,6 @@ def test_the_recipes(run, quorate_cluster, tmp_path):
     file = tmp_path / "lines"
     file.write_text("a\nb\nc\n")
 
-    page.page_changed("home")
-    page.page_changed("home")
     statuses = [page.request_reindex("help", "request-1") for _ in range(2)]
     handles = [page.fetch.submit("http://crm.invalid"), page.count_lines.submit(file)]
     export = page.export.submit(1)
@@ -210,7 +208,32 @@ def test_the_recipes(run, quorate_cluster, tmp_path):
     assert page.progress_view(export.id)["progress"] == {"done": 1, "total": 1}
     assert [each.result() for each in handles] == ["ok", 3]
     assert page.count_lines(Context(last_checkpoint=[2, 1]), file) == 3
-    assert (statuses, len(quorate_cluster.submitted(page.reindex))) == ([202, 202], 2)
+    assert (statuses, len(quorate_cluster.submitted(page.reindex))) == ([202, 202], 1)
+
+
+def test_the_recipe_for_a_burst_runs_after_its_longest_wait_and_at_its_end(run, quorate_cluster):
+    page = run("recipes", without=["sentry_sdk"])
+
+    for number in range(20):
+        page.page_changed("home", f"edit {number}")
+        quorate_cluster.advance(20)
+    quorate_cluster.advance(11)
+
+    runs = [
+        (each.arguments["text"], each.status) for each in quorate_cluster.submitted(page.reindex)
+    ]
+    assert runs == [("edit 14", "completed"), ("edit 19", "completed")]
+
+
+def test_debounced_pages_are_indexed_with_their_last_texts(run, quorate_cluster):
+    page = run("debounce")
+
+    for words in (1, 3, 2):
+        page.page_saved("home", "word " * words)
+        page.revision_saved("help", "word " * words, revision=words)
+    quorate_cluster.advance(31)
+
+    assert [each.result for each in quorate_cluster.submitted(page.reindex)] == [2, 3]
 
 
 def test_the_chain_and_the_chord(run):

@@ -459,3 +459,15 @@ def test_a_worker_submits_the_rows_that_a_release_left_in_its_table(release, eng
     assert mail["data"] == {"month": "März", "day": "2026-03-01", "scan": b"\x00\xff"}
     assert (mail["status"], reminder["status"]) == ("blocked", "scheduled")
     assert client.submit("remind", 7, delay=3_600, idempotency_key="once").id == reminder["id"]
+
+
+def test_the_id_of_each_debounced_row_leads_to_the_task_with_the_last_data(outbox, engine, client):
+    debounced = confirm.using(debounce=30, unique_key="cart", tenant="acme")
+    with engine.begin() as connection:
+        ids = [outbox.add(connection, debounced.submission(number)) for number in range(5)]
+    assert outbox.flush()
+    (found,) = client.tasks()
+
+    assert (found["data"], {client.task(each)["id"] for each in ids}) == (4, {found["id"]})
+    client.cancel(ids[3])
+    assert client.handle(ids[2]).ended()["status"] == "cancelled"

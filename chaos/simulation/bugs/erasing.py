@@ -71,8 +71,10 @@ def _events_keep_texts(stack: ExitStack) -> None:
 
 @planted("skipped-tasks-not-counted", removes=rules.SKIPS, profile=PROFILE)
 def _skipped_tasks_not_counted(stack: ExitStack) -> None:
-    def concerns(_state: State, operation: Operation, task: Task) -> bool:
-        return filtered_actions.is_meant(filtered_actions.action_of(operation), task, operation.end)
+    def concerns(state: State, operation: Operation, task: Task) -> bool:
+        return filtered_actions.is_meant(
+            state, filtered_actions.action_of(operation), task, operation.end
+        )
 
     for module in (filtered_actions, archived_tasks):
         replace(stack, module, "concerns", lambda _original: concerns)

@@ -36,15 +36,17 @@ _NAMED_PARTS: Final = 4
 EVICTED: Final = "evicted"  # The reason in the event of a task that is evicted to free memory.
 
 
-def claim(state: State, tasks: list[NewTask], *, keys: int, later: int = 0) -> Refused | None:
+def claim(
+    state: State, tasks: list[NewTask], *, keys: int, later: int = 0, stored: int = 0
+) -> Refused | None:
     """Reserve memory for new tasks and their idempotency keys, or return a refusal.
 
     *keys* is the number of new keys. The records that tasks share (`TaskSpec` and `EntryStamp`) are
     not reserved. The function `share` accounts for them later. *later* more bytes must be free,
-    but are not reserved either, and so must the memory of new specs with `meta`.
+    but are not reserved either, and so must the memory of new specs with `meta`. The disk needs
+    room for *stored* more bytes.
     """
     need = sizes.KEY_BYTES * keys
-    stored = 0
     with_meta: dict[TaskSpec, None] = {}
     for new in tasks:
         need += sizes.new_task_bytes(new, state.machine_version)
@@ -232,7 +234,10 @@ def share(state: State, plain: TaskSpec, count: int) -> SharedSpec:
 
 
 def change_spec(state: State, task: Task, plain: TaskSpec) -> None:
-    """Give a running task another spec with the same queue, type and limits."""
+    """Give a task another spec with the same queue and type.
+
+    The task must not be pending. If it is running, the limits must be the same too.
+    """
     _leave_spec(state, task.spec)
     task.spec = _use_spec(state, plain, 1)
 

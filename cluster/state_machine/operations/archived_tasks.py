@@ -89,7 +89,7 @@ def act_on_found(state: State, command: ActOnFound) -> Noted:
         task = lookups.known_task(state, DEFAULT_NAMESPACE, task_id)
         if task is None or task.number != number or not _matches(wanted, task):
             continue
-        if not is_meant(action, task, operation.end):
+        if not is_meant(state, action, task, operation.end):
             operation.skipped += concerns(state, operation, task)
             continue
         if operation.kind not in _REMOVING and restoring.refuse_retry(state, task):

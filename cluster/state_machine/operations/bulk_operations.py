@@ -291,7 +291,8 @@ def _dead(state: State, operation: Operation) -> Iterator[tuple[int, Task | None
     for task in state.namespace(operation.namespace).dead.after(operation.cursor):
         if task.sort_key > operation.end:
             return
-        yield task.sort_key, task if wanted.select((task,)) else None
+        is_meant = wanted.select((task,)) and retries.is_retryable(state, task)
+        yield task.sort_key, task if is_meant else None
 
 
 _SCANS: Mapping[OperationKind, _Scan] = MappingProxyType(

@@ -32,7 +32,7 @@ _SEARCH_FACTOR = 10
 class Action(NamedTuple):
     """What an action does to a task, and to which tasks it applies."""
 
-    applies: Callable[[Task], bool]
+    applies: Callable[[State, Task], bool]
     act: Callable[[State, Task], object]
     applies_to_archived: Callable[[TaskClass], bool]
     # `retry` starts with the oldest tasks, so that they run again in the order of submission. Most
@@ -60,7 +60,7 @@ def advance(state: State, operation: Operation, wanted: TaskFilter) -> None:
             break
         operation.cursor = look.cursor
         examined += (look.examined + look.surcharge) * _SEARCH_FACTOR if is_slow else look.examined
-        if look.task is not None and is_meant(action, look.task, operation.end):
+        if look.task is not None and is_meant(state, action, look.task, operation.end):
             found.append(look.task)
             if own := steps_of(look.task):
                 examined += len(own.by_name) * EXAMINED_A_UNIT // steps.STEPS_A_UNIT
@@ -104,9 +104,9 @@ def _searched(state: State, operation: Operation, look: Look, text: str | None) 
     return None
 
 
-def is_meant(action: Action, task: Task, end: int) -> bool:
+def is_meant(state: State, action: Action, task: Task, end: int) -> bool:
     """Whether the action changes *task*, which matches the filter. *end* is `Operation.end`."""
-    return action.applies(task) and not (task.status.is_final and task.sort_key > end)
+    return action.applies(state, task) and not (task.status.is_final and task.sort_key > end)
 
 
 def concerns(state: State, operation: Operation, task: Task) -> bool:
@@ -119,7 +119,7 @@ def concerns(state: State, operation: Operation, task: Task) -> bool:
     reports = is_deletion and wanted is not None and wanted.status is None
     if reports and state.machine_version >= ERASING_FROM:
         return True
-    return is_meant(action_of(operation), task, operation.end)
+    return is_meant(state, action_of(operation), task, operation.end)
 
 
 def action_of(operation: Operation) -> Action:
@@ -141,15 +141,19 @@ ACTIONS: Mapping[OperationKind, Action] = MappingProxyType(
             is_oldest_first=True,
         ),
         OperationKind.CANCEL: Action(
-            cancellation.is_cancellable, cancellation.request, lambda _of: False
+            lambda _state, task: cancellation.is_cancellable(task),
+            cancellation.request,
+            lambda _of: False,
         ),
         OperationKind.DELETE: Action(
-            lambda task: task.status is not PROCESSING, transitions.delete, lambda _of: True
+            lambda _state, task: task.status is not PROCESSING, transitions.delete, lambda _of: True
         ),
-        OperationKind.WAKE: Action(waking.is_wakeable, waking.request, lambda _of: False),
+        OperationKind.WAKE: Action(
+            lambda _state, task: waking.is_wakeable(task), waking.request, lambda _of: False
+        ),
         # A parent goes before its children, whose end would let it run again.
         OperationKind.ERASE: Action(
-            lambda _task: True, _erase, lambda _of: True, is_oldest_first=True
+            lambda _state, _task: True, _erase, lambda _of: True, is_oldest_first=True
         ),
     }
 )

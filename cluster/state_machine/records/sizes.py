@@ -60,6 +60,8 @@ KEY_BYTES: Final = 500
 # Additional size of a task with an ordering key: its entry in `Queue.keys`.
 KEYED_BYTES: Final = 500
 UNIQUE_BYTES: Final = 500  # Additional size of a unique task.
+DEBOUNCED_BYTES: Final = 150  # Additional size of a debounced task.
+DEBOUNCE_KEY_BYTES: Final = 900  # The record of a debounced key, with its index entries.
 LIMITED_BYTES: Final = 2_000  # Additional size of a `TaskSpec` that has a tenant or limits.
 # Size of one entry in `Worker.leases`. The other data of a lease is included in `RUN_BYTES`.
 LEASE_BYTES: Final = 65
@@ -146,7 +148,7 @@ def extras_bytes(extras: Extras) -> int:
         size += UNIQUE_BYTES
     newer: tuple[object, ...] = extras[EXTRAS_FIELDS_V3:]
     if newer != NO_NEWER_EXTRAS:
-        size += values_bytes(newer)
+        size += values_bytes(newer) + (0 if extras.debounce is None else DEBOUNCED_BYTES)
     return size + pairs_bytes(extras.meta)
 
 

@@ -228,7 +228,7 @@ def count_tasks(state: State, query: CountTasks) -> TaskCount:
     search.counted_until = counted
     matching, examined = search.count_covered() if query.cursor is None else 0, 0
     for look in with_text(search.newest_first(bound), wanted.text, state.read):
-        if look.task is not None and action.applies(look.task):
+        if look.task is not None and action.applies(state, look.task):
             matching += 1
         examined += look.examined + look.surcharge
         if examined >= EXAMINED_MAX:

@@ -19,6 +19,7 @@ from quorate.cluster.state_machine.scope import (
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import CANCEL
 from quorate.cluster.state_machine.tasks import (
+    debouncing,
     dependencies,
     exceptions,
     later_signals,
@@ -60,6 +61,12 @@ def retry(state: State, command: Retry) -> Accepted | Refused:
         return Refused(
             Refusal.NOT_RETRYABLE, f"task {task.id} is a child: retry its parent {parent}"
         )
+    if debouncing.may_be_outdated(state, task):
+        return Refused(
+            Refusal.NOT_RETRYABLE,
+            f"task {task.id} is debounced, and its key has newer data or is no longer remembered: "
+            "submit the current data instead",
+        )
     own, name = steps_of(task), command.from_step
     start = None if own is None or name is None else own.named(name)
     if name is not None and start is None:
@@ -88,9 +95,13 @@ def _suggestion(task: Task, name: str) -> str:
     return f"; its first steps are {', '.join([repr(each) for each in list(own.by_name)[:5]])}"
 
 
-def is_retryable(task: Task) -> bool:
+def is_retryable(state: State, task: Task) -> bool:
     """Whether `retry` would accept *task*."""
-    return task.status in RETRYABLE and not task.spec.is_child
+    return (
+        task.status in RETRYABLE
+        and not task.spec.is_child
+        and not debouncing.may_be_outdated(state, task)
+    )
 
 
 @handles(RemoveDead, code=19, since=1, traffic=UPKEEP, scope=of_task, describe=all_fields)

@@ -12,6 +12,7 @@ from quorate.cluster.state_machine.descriptions import all_fields, task_fields
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import BLOCKED, PENDING, SCHEDULED
 from quorate.cluster.state_machine.new_task import (
+    DEFAULT_NAMESPACE,
     EXTRAS_COMPARED_FROM,
     NO_EXTRAS,
     Extras,
@@ -45,6 +46,7 @@ from quorate.cluster.state_machine.scope import (
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import (
     counting,
+    debouncing,
     dependencies,
     duplicates,
     origins,
@@ -68,18 +70,18 @@ def _described(command: Submit | SubmitEach) -> dict[str, Any]:
 
 @handles(Submit, code=1, since=1, traffic=SUBMISSION, scope=new_tasks, describe=_described)
 def submit(state: State, command: Submit) -> Submitted | Refused:
-    """Add the new tasks. Tasks that already exist are left unchanged.
+    """Add the new tasks. Tasks that already exist are left unchanged, unless they are debounced.
 
     Refused: ID_CONFLICT and IDEMPOTENCY_CONFLICT when an id or idempotency key was already used
     with a different body, or the id by a hidden task; IDEMPOTENCY_FULL when too many idempotency
     keys are stored; QUEUE_FULL when a queue would get longer than its settings allow; CLUSTER_FULL
     when the new tasks exceed the memory quota; FORBIDDEN when a task would get a hidden queue or
     option from its type; DEPENDENCY_UNKNOWN; UPLOAD_UNKNOWN; IN_MAINTENANCE; TYPE_REFUSED;
-    TENANT_ERASING.
+    TENANT_ERASING; CLOCK_AHEAD.
     """
     if state.maintenance.is_restricting and (refused := _restriction(state, command.tasks)):
         return refused
-    duplicates.require_looked_up(state, command.tasks, command.visible)
+    _require_looked_up(state, command.tasks, command.visible)
     return _submit(state, command.tasks, command.visible)
 
 
@@ -106,10 +108,16 @@ def _restriction(state: State, news: tuple[NewTask, ...]) -> Refused | None:
     return state.maintenance.refuse_submission([new.spec.type for new in news])
 
 
+def _require_looked_up(state: State, news: tuple[NewTask, ...], visible: Patterns) -> None:
+    duplicates.require_looked_up(state, news, visible)
+    if state.debounce_keys.expiring.first is not None:
+        lookups.require(state, DEFAULT_NAMESPACE, debouncing.earlier_ids(state, news))
+
+
 def _submit_each(
     state: State, news: tuple[NewTask, ...], visible: Patterns
 ) -> tuple[SubmittedTask | Refused, ...]:
-    duplicates.require_looked_up(state, news, visible)
+    _require_looked_up(state, news, visible)
     together = _submit(state, news, visible)
     if isinstance(together, Submitted):
         return together.tasks
@@ -214,17 +222,14 @@ def _forbidden(state: State, spec: TaskSpec, visible: Patterns) -> str | None:
 
 
 def _find_new(state: State, tasks: tuple[NewTask, ...], visible: Patterns) -> list[bool] | Refused:
-    """Find out which tasks are new and reserve memory for them, or refuse the whole command.
-
-    If a task's idempotency key is already stored, the key alone decides whether the task is a
-    duplicate. Its id is then ignored.
-    """
+    """Find out which tasks are new and reserve memory for them, or refuse the whole command."""
     are_new = []
     by_id: dict[tuple[str, str], NewTask] = {}  # The new tasks that were found so far.
     bodies: dict[tuple[str, str], bytes] = {}  # By namespace and new idempotency key.
     unique: dict[tuple[UniqueKey, str | None], None] = {}
     namespace = None
     has_settings = False
+    forecast: debouncing.Forecast | None = None
     for new in tasks:
         if namespace is None or new.spec.namespace != namespace:
             namespace = new.spec.namespace
@@ -232,7 +237,7 @@ def _find_new(state: State, tasks: tuple[NewTask, ...], visible: Patterns) -> li
             has_settings = has_settings or bool(namespace_record.queues.with_settings)
         if new.idempotency is not None:
             body = _earlier_body(state, namespace, new.idempotency, bodies, visible)
-            if body == new.idempotency.body:
+            if body == new.idempotency.body:  # A stored key alone decides: the id is ignored.
                 are_new.append(False)
                 continue
             if body is not None:
@@ -241,22 +246,49 @@ def _find_new(state: State, tasks: tuple[NewTask, ...], visible: Patterns) -> li
         known = namespace_record.tasks.get(new.id) or by_id.get(key)
         if known is None and state.looked_up:
             known = lookups.known_task(state, namespace, new.id)
-        if known is None and _has_equal(state, new, unique, visible):
-            are_new.append(False)
-            continue
-        if known is None:
+        if new.extras is not None and new.extras.debounce is not None:
+            forecast = forecast or debouncing.Forecast(state)
+            is_new = forecast.adds_task(new, known)
+        elif known is None:
+            is_new = new.extras is None or not _has_equal(state, new, unique, visible)
+        else:
+            is_new = _id_conflict(new, known, visible) or False
+        if is_new is True:
             by_id[key] = new
-        elif (conflict := _id_conflict(new, known, visible)) is not None:
-            return conflict
-        are_new.append(known is None)
+        elif is_new is not False:
+            return is_new
+        are_new.append(is_new)
     if bodies and len(state.keys) + len(bodies) > KEYS_MAX:
         return _keys_full(state)
     added = list(by_id.values())
-    remembered_keys = len(bodies) + (_newly_remembered(state, added) if unique else 0)
-    refused = uploads.check(state, added) or (_over_length(state, added) if has_settings else None)
-    if later := dependencies.bytes_needed(added):
-        refused = dependencies.check(state, tasks, are_new, visible) or refused
-    return refused or quota.claim(state, added, keys=remembered_keys, later=later) or are_new
+    new_keys = len(bodies) + (_newly_remembered(state, added) if unique else 0)
+    later = dependencies.bytes_needed(added)
+    return (
+        (dependencies.check(state, tasks, are_new, visible) if later else None)
+        or _claim(state, added, forecast, keys=new_keys, later=later, has_settings=has_settings)
+        or are_new
+    )
+
+
+def _claim(
+    state: State,
+    added: list[NewTask],
+    forecast: debouncing.Forecast | None,
+    *,
+    keys: int,
+    later: int,
+    has_settings: bool,
+) -> Refused | None:
+    """Like `quota.claim`, after a check of the uploads and of the queues' lengths."""
+    with_data, stored = added, 0
+    if forecast is not None:
+        with_data, stored = added + forecast.replacing, forecast.stored
+        later += forecast.memory
+    return (
+        uploads.check(state, with_data)
+        or (_over_length(state, added) if has_settings else None)
+        or quota.claim(state, added, keys=keys, later=later, stored=stored)
+    )
 
 
 def _earlier_body(
@@ -321,21 +353,25 @@ def _over_length(state: State, tasks: Iterable[NewTask]) -> Refused | None:
 
 def _known(state: State, new: NewTask, visible: Patterns) -> tuple[str, Task | None, bool]:
     """Return `(id, task, True)` for a duplicate submission. The task is None if it was removed."""
-    task_id = new.id
-    namespace = new.spec.namespace
-    unique = None if new.extras is None else new.extras.unique
-    if unique is not None and lookups.known_task(state, namespace, task_id) is None:
-        task_id = duplicates.find_equal(state, new.spec, unique, visible) or task_id
-    if new.idempotency is not None:
-        remembered = duplicates.find_key(state, namespace, new.idempotency, visible)
-        if remembered is None:
-            duplicates.remember_key(state, new.spec, task_id, new.idempotency)
-        else:
-            task_id = remembered.task_id
+    namespace, key = new.spec.namespace, new.idempotency
+    remembered = None if key is None else duplicates.find_key(state, namespace, key, visible)
+    task_id = _join(state, new, visible) if remembered is None else remembered.task_id
+    if key is not None and remembered is None:
+        duplicates.remember_key(state, new.spec, task_id, key)
     task = lookups.known_task(state, namespace, task_id)
     # If the task was removed, a task in a hidden queue may have reused its id.
     is_shown = task is not None and matches(visible, task.spec.queue)
     return task_id, task if is_shown else None, True
+
+
+def _join(state: State, new: NewTask, visible: Patterns) -> str:
+    """The id of the earlier task that stands for *new*. A debounced one may take its data."""
+    extras = new.extras
+    if extras is None or lookups.known_task(state, new.spec.namespace, new.id) is not None:
+        return new.id
+    if extras.unique is None:
+        return debouncing.merge(state, new)
+    return duplicates.find_equal(state, new.spec, extras.unique, visible) or new.id
 
 
 def _id_conflict(new: NewTask, known: Task | NewTask, visible: Patterns) -> Refused | None:
@@ -480,7 +516,14 @@ def _new_task(state: State, new: NewTask, spec: SharedSpec) -> Task:
         transitions.set_timer(state, task)
     spec.namespace_record.tasks[task_id] = task
     state.task_opened(task)
-    unique = None if extras is None else extras.unique
-    if unique is not None and unique.among is UniqueAmong.RECENT:
-        duplicates.remember_unique(state, new.spec, task_id, unique)
+    if extras is not None:
+        _remember(state, new, task, extras)
     return task
+
+
+def _remember(state: State, new: NewTask, task: Task, extras: Extras) -> None:
+    """Let later submissions find a new task that is unique or debounced."""
+    if extras.unique is not None and extras.unique.among is UniqueAmong.RECENT:
+        duplicates.remember_unique(state, new.spec, task.id, extras.unique)
+    elif extras.debounce is not None:
+        debouncing.begin(state, new, task)

@@ -23,7 +23,7 @@ def check(state: State, news: list[NewTask]) -> Refused | None:
     taken: dict[tuple[str, str], None] = {}
     for new in news:
         if new.spec.is_large:
-            upload = find(state, _owner_of(new), new.payload)
+            upload = find(state, owner_of(new), new.payload)
             if upload is None or upload.result_of or (upload.owner, upload.id) in taken:
                 return unknown(payloads.read_ticket(new.payload)[0])
             taken[upload.owner, upload.id] = None
@@ -40,7 +40,7 @@ def take(state: State, owner: str, ticket: bytes) -> Payload:
 
 def take_data(state: State, new: NewTask) -> Payload:
     """Like `take`, for a task whose ticket was counted in the memory in place of its payload."""
-    payload = take(state, _owner_of(new), new.payload)
+    payload = take(state, owner_of(new), new.payload)
     state.bytes_used += sizes.blob_bytes(payload) - sizes.blob_bytes(new.payload)
     return payload
 
@@ -70,5 +70,6 @@ def unknown(upload_id: str) -> Refused:
     )
 
 
-def _owner_of(new: NewTask) -> str:
+def owner_of(new: NewTask) -> str:
+    """The owner of the upload that *new* may take."""
     return (new.extras or NO_EXTRAS).submitted_by or ""

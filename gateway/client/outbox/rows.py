@@ -15,8 +15,9 @@ from quorate.gateway.client.read_only import check_call
 from quorate.gateway.client.submissions import Submission, check_data
 from quorate.gateway.conversion.values import plain, to_text
 from quorate.gateway.validation.task_options import SUBMISSION
+from quorate.gateway.wire.debounce import ordering_key
 from quorate.gateway.wire.encoding import pack
-from quorate.gateway.wire.ids import new_id
+from quorate.gateway.wire.ids import new_alias, new_id
 
 TABLE = "quorate_outbox"
 ID_CHARACTERS = 36
@@ -26,7 +27,7 @@ class Row(NamedTuple):
     """A task that waits to be submitted. Its fields are the table's columns."""
 
     id: str  # The task's id too, unless the application has chosen another one.
-    submission: str  # As `Submission.to_json` writes it, with an id and an idempotency key.
+    submission: str  # As `Submission.to_json` writes it, with all that makes it safe to repeat.
     trace: str | None  # The trace context of the transaction, as a JSON object of headers.
 
 
@@ -85,8 +86,11 @@ def new_row(submission: Submission[Any], client: Client) -> tuple[str, Row]:
         (body,) = outgoing.tasks
         # An id that the application has chosen may be repeated, so it cannot be the table's key.
         row_id = new_id() if "id" in submission.options else body["id"]
-        body.setdefault("idempotency_key", key_of(row_id))
         try:
+            if "debounce" not in body:  # Otherwise its time identifies a repetition.
+                body.setdefault("idempotency_key", key_of(row_id))
+            elif "id" not in submission.options:
+                row_id = body["id"] = _alias_of(plain(body))
             text = to_text(body)
         except TypeError:
             check_data([submission])
@@ -101,11 +105,16 @@ def key_of(row_id: str) -> str:
     return f"outbox:{row_id}"
 
 
+def _alias_of(body: dict[str, Any]) -> str:
+    """An id by which the cluster finds the task even if the submission joins an earlier one."""
+    return new_alias(ordering_key(body["type"], body, body["data"]))
+
+
 def _check(body: dict[str, Any], *, characters: int) -> None:
     if "unique" in body:
         raise ValueError(
             f"{body['type']}: the outbox does not take `unique`, because the cluster could then"
-            " skip the task of a committed transaction; submit the task directly"
+            " skip the task of a committed transaction; use `debounce`, or submit the task directly"
         )
     if SUBMISSION.read(body).errors:
         # Check again as the node will see it, with lists for tuples and strings for UUIDs.

@@ -52,6 +52,8 @@ const TASKS = {
 	scheduled: "finished waiting for dependencies",
 	step: "added or ended {steps}",
 	warning: "got a warning",
+	debounced: "got newer data",
+	submission_outdated: "dropped an outdated submission",
 	notification_refused: "sent no notification",
 	cancel_requested: "{was} asked to stop",
 	completed: "{was} completed by {worker}",

@@ -289,6 +289,8 @@ function why(one, queue, workers) {
 		case "blocked":
 			return ["It ", waitOf(one), "."];
 		case "scheduled":
+			if (one.debounce)
+				return ["It is debounced. Unless newer data arrives, it runs at ", tried(one.run_at)];
 			return ["It is not due yet. It runs at ", tried(one.run_at)];
 		case "retrying":
 			if (one.waiting_for === "snooze")

@@ -46,7 +46,7 @@ from quorate.node.worker.tasks import Handler, kept_with_size
 
 G = TypeVar("G", All, First)
 
-_NOT_FOR_CHILDREN = ("id", "idempotency_key", "unique", "unique_key", "key_on_failure")
+_NOT_FOR_CHILDREN = ("id", "idempotency_key", "debounce", "unique", "unique_key", "key_on_failure")
 _OPTIONS_WARNING = (
     "this workflow began before the upgrade to Quorate 0.4, so its functions have the task's"
     " backoff, and at most the task's attempts and timeout"

@@ -206,6 +206,7 @@ def test_every_kind_of_event_about_a_task_is_told_or_left_out():
         "type_",
         "operation_",
         "tenant_",
+        "submission_",
     )
     about_tasks = {kind for kind in EVENT_KINDS if not kind.startswith(others)}
     told = {

@@ -118,6 +118,7 @@ from quorate.cluster.state_machine.uploads.changes import AddChunk, DropUpload
 from quorate.cluster.state_machine.workflows.commands import AddSteps, Restart
 from quorate.cluster.state_machine.workflows.kept_children import ReleaseChildren
 from tests.cluster.state_machine import workload_steps
+from tests.cluster.state_machine.reference_debounce import edit
 
 QUEUES = ("default", "images")
 TYPES = ("resize", "mail", "sum")
@@ -269,6 +270,8 @@ def rare_commands(machine: StateMachine) -> list[Command[Any]]:
             Register("rare", "rare", ("rare",), (), (), 2, "node3"),
             Offer("rare", 1, 2, is_standing=False),
             Submit((new, new._replace(id="loop"), dependant)),
+            Submit(tuple(edit(f"edit{n}", version=n, queue="edits") for n in (1, 3, 2))),
+            DeleteTask("edit1"),
         ]
     lease = task.id, task.run.lease_token
     return [

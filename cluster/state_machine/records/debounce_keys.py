@@ -1,0 +1,124 @@
+"""What the cluster remembers of each debounced key. `tasks/debouncing.py` has the rules.
+
+A record has no data, and names neither a tenant nor the caller's key: it has only their digest.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from quorate.cluster.constants import DEBOUNCE_TAIL
+from quorate.cluster.state_machine.model import FAILED
+from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask
+from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.sorted_records import Ordered
+
+# How long a record outlasts its task. This is cluster time, because late deliveries are most likely
+# after an outage. A task can be retried only while its record shows that it is the newest.
+REMEMBERED_MS: Final = 3_600_000
+DEAD_REMEMBERED_MS: Final = 14 * 86_400_000
+
+Slot = tuple[str, str, str]  # Namespace, queue and ordering key.
+
+
+class Rank(NamedTuple):
+    """What decides which of two submissions is newer."""
+
+    version: int | None
+    made_us: int  # Calendar time.
+    submission_id: str
+
+
+class DebounceKey(NamedTuple):
+    """The newest submission of a key, and the task that has its data."""
+
+    slot: Slot
+    rank: Rank
+    task_id: str
+    task_number: int  # A later task may reuse the id.
+    last_alias: str = ""  # The highest id of a submission that ends like the key.
+    until_ms: int | None = None  # None while the task is unfinished.
+
+
+def slot_of(task: Task | NewTask) -> Slot:
+    """The value that is equal for the tasks of one debounced key."""
+    return task.spec.namespace, task.spec.queue, (task.extras or NO_EXTRAS).key or ""
+
+
+def tail_of(text: str) -> str:
+    """The digits that a key has in common with the ids that an outbox gives its submissions."""
+    return text[-DEBOUNCE_TAIL:]
+
+
+def _by_end(record: DebounceKey) -> tuple[int | None, int]:
+    return record.until_ms, record.task_number
+
+
+def _by_task(record: DebounceKey) -> int:
+    return record.task_number
+
+
+class DebounceKeys:
+    """The records of all keys."""
+
+    __slots__ = ("_all", "_by_tail", "expiring")
+
+    def __init__(self) -> None:
+        self._by_tail: dict[str, dict[Slot, DebounceKey]] = {}
+        self._all: Ordered[DebounceKey] = Ordered(_by_task)
+        self.expiring: Ordered[DebounceKey] = Ordered(_by_end)
+
+    def __len__(self) -> int:
+        return len(self._all)
+
+    def __iter__(self) -> Iterator[DebounceKey]:
+        """The records in the order of their tasks, which is the same on all nodes."""
+        return iter(self._all)
+
+    def ending_like(self, text: str) -> dict[Slot, DebounceKey]:
+        """The records whose keys have the tail of *text*."""
+        return self._by_tail.get(tail_of(text), {})
+
+    def find(self, slot: Slot) -> DebounceKey | None:
+        """The record of a key."""
+        return self.ending_like(slot[2]).get(slot)
+
+    def of_newest(self, task: Task) -> DebounceKey | None:
+        """The record of the key of *task*, if that has no newer task."""
+        record = self.find(slot_of(task))
+        return record if record is not None and record.task_number == task.number else None
+
+    def put(self, record: DebounceKey) -> None:
+        """Add a record, or replace that of the same key."""
+        former = self.find(record.slot)
+        if former is not None:
+            self.remove(former)
+        self._by_tail.setdefault(tail_of(record.slot[2]), {})[record.slot] = record
+        self._all.add(record)
+        if record.until_ms is not None:
+            self.expiring.add(record)
+
+    def remove(self, record: DebounceKey) -> None:
+        """Forget a key."""
+        tail = tail_of(record.slot[2])
+        del self._by_tail[tail][record.slot]
+        if not self._by_tail[tail]:
+            del self._by_tail[tail]
+        self._all.remove(record)
+        if record.until_ms is not None:
+            self.expiring.remove(record)
+
+    def opened(self, task: Task) -> None:
+        """Keep the record of a debounced task that is retried."""
+        self._keep_until(task, None)
+
+    def ended(self, task: Task, now_ms: int) -> None:
+        """Let the record of a debounced task expire."""
+        kept_ms = DEAD_REMEMBERED_MS if task.status is FAILED else REMEMBERED_MS
+        self._keep_until(task, now_ms + kept_ms)
+
+    def _keep_until(self, task: Task, until_ms: int | None) -> None:
+        record = self.of_newest(task)
+        if record is not None:
+            self.put(record._replace(until_ms=until_ms))

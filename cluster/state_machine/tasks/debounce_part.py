@@ -1,0 +1,101 @@
+"""The debounced keys as a part of the state, and the query that reads them. It changes no task."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from itertools import islice
+from typing import NamedTuple
+
+from quorate.cluster.state_machine.parts import (
+    RECORDS_MAX,
+    Clock,
+    Contents,
+    Loading,
+    Part,
+    Row,
+    Section,
+    Timer,
+    batches,
+)
+from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.debounce_keys import DebounceKey, Rank
+from quorate.cluster.state_machine.registry import answers
+from quorate.cluster.state_machine.scope import Hides, no_queue
+from quorate.cluster.state_machine.state import State
+
+
+class Merged(NamedTuple):
+    """The task that has the data of a submission, or newer data."""
+
+    task_id: str
+    queue: str
+
+
+@dataclass(frozen=True, slots=True)
+class GetMerged(Query[Merged | None]):
+    """The task for an *alias*: the id that an outbox has given to a debounced submission.
+
+    An alias begins with its time and ends like its key, so the cluster need not keep each one.
+    """
+
+    alias: str
+
+
+@answers(GetMerged, scope=no_queue, hides=Hides.ANSWER)
+def get_merged(state: State, query: GetMerged) -> Merged | None:
+    """None until this or a later submission has arrived, and if several queues may have it."""
+    records = state.debounce_keys.ending_like(query.alias).values()
+    found = [each for each in records if each.last_alias >= query.alias]
+    return Merged(found[0].task_id, found[0].slot[1]) if len(found) == 1 else None
+
+
+def _dump(state: State) -> Contents:
+    return batches(state.debounce_keys)
+
+
+def _load(loading: Loading, *rows: Row) -> None:
+    for slot, rank, *others in rows:
+        loading.state.debounce_keys.put(DebounceKey(slot, Rank(*rank), *others))
+
+
+def _free(state: State) -> Iterator[None]:
+    while records := list(islice(state.debounce_keys, RECORDS_MAX)):
+        for record in records:
+            state.debounce_keys.remove(record)
+        yield
+
+
+def _check(state: State) -> Iterator[str]:
+    for record in state.debounce_keys:
+        task = state.task(record.slot[0], record.task_id)
+        is_open = (
+            task is not None and task.number == record.task_number and not task.status.is_final
+        )
+        if is_open != (record.until_ms is None):
+            yield f"the debounced key of task {record.task_id} expires at {record.until_ms}"
+
+
+def _next_ms(state: State) -> int | None:
+    first = state.debounce_keys.expiring.first
+    return None if first is None else first.until_ms
+
+
+def _forget_due(state: State) -> bool:
+    first = state.debounce_keys.expiring.first
+    if first is None or (first.until_ms or 0) > state.now.cluster_ms:
+        return False
+    state.debounce_keys.remove(first)
+    state.bytes_used -= sizes.DEBOUNCE_KEY_BYTES
+    return True
+
+
+DEBOUNCE_KEYS = Part(
+    records=None,
+    sections=(Section("debounce_keys", _dump, _load),),
+    free=_free,
+    check=_check,
+    bytes_used=lambda state: sizes.DEBOUNCE_KEY_BYTES * len(state.debounce_keys),
+    timers=(Timer(Clock.CLUSTER, _next_ms, _forget_due),),
+)
