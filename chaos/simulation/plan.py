@@ -78,6 +78,7 @@ class Plan:
     uploaders: int = 0  # Clients with large data, and as many workers that take it.
     deployers: int = 0  # Clients that declare and prune limits, queues and schedules.
     customers: int = 0  # Tenants who have their data erased.
+    editors: int = 0  # Clients whose submissions are debounced.
     auditors: int = 0  # Clients whose actions the audit trail records.
     maintainers: int = 0  # Operators who hold the cluster, refuse types and cancel operations.
     # The nodes' disk quotas. Nodes begin with different ones, and each start takes the next.

@@ -28,6 +28,7 @@ from quorate.chaos.simulation.clients.auditor import Auditor
 from quorate.chaos.simulation.clients.clients import Client, Reader, Submitter
 from quorate.chaos.simulation.clients.customer import Customer
 from quorate.chaos.simulation.clients.deployer import Deployer
+from quorate.chaos.simulation.clients.editor import Editor
 from quorate.chaos.simulation.clients.historian import Historian
 from quorate.chaos.simulation.clients.idle_fleet import IdleFleet
 from quorate.chaos.simulation.clients.limit_admin import LimitAdmin
@@ -359,6 +360,7 @@ class Simulation:
             (Deployer, plan.deployers),
             (Maintainer, plan.maintainers),
             (Customer, plan.customers),
+            (Editor, plan.editors),
             (Auditor, plan.auditors),
             (Broadcaster, plan.broadcasters),
             (Emitter, plan.emitters),

@@ -103,6 +103,11 @@ UNSEEN = {
         for name, bug in bugs().items()
         if bug.profile == "corrupted"
     },
+    **{
+        name: "no experiment debounces"
+        for name, bug in bugs().items()
+        if bug.profile == "debounced"
+    },
     **{name: "real runs never erase" for name, bug in bugs().items() if bug.profile == "erased"},
     **{
         name: "no checker reads the trail"

@@ -143,6 +143,6 @@ def _claims(command: Command[Any], reply: Any) -> Iterator[tuple[str, bool]]:
     if refusal is None and not reply.tasks[0].is_duplicate:
         yield from ((task_id, True) for task_id in extras.depends_on)
     elif refusal is None and new.idempotency is None and extras.unique is None:
-        yield new.id, True
+        yield reply.tasks[0].task_id if extras.debounce else new.id, True
     elif refusal is Refusal.DEPENDENCY_UNKNOWN and len(extras.depends_on) == 1:
         yield extras.depends_on[0], False

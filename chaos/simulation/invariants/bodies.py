@@ -261,11 +261,12 @@ def _newest_snapshot(disk: Disk) -> str | None:
 def judge_reads(attempts: Sequence[Attempt], *, intact: Container[str]) -> Iterator[Finding]:
     """Compare the tasks and leases that clients got with what clients sent, and not with a state.
 
-    `output.py`, `workflows/` and `uploads.py` do the same for their bodies. No fault has
-    damaged the disks of the nodes *intact*.
+    `output.py`, `workflows/`, `debounce.py` and `uploads.py` do the same for their bodies. No
+    fault has damaged the disks of the nodes *intact*.
     """
     asked = [each.asked for each in attempts]
-    payloads = {t.id: t.payload for each in asked if isinstance(each, Submit) for t in each.tasks}
+    news = [new for each in asked if isinstance(each, Submit) for new in each.tasks]
+    payloads = {new.id: new.payload for new in news if not (new.extras and new.extras.debounce)}
     results = {(each.task_id, each.result) for each in asked if isinstance(each, Complete)}
     reports = {
         (each.task_id, each.progress if isinstance(each, Report) else each.checkpoint)

@@ -179,6 +179,7 @@ class FlowPromises:
             line = self._lines[task.spec.queue, task.key]
             is_held = event.kind == "failed" and task.spec.holds_key
             waits_again = event.kind == "blocked" and event.worker_id is None  # For dependencies.
+            waits_again |= event.kind == "scheduled"  # It is debounced.
             if event.status == "pending" and task.id not in line:
                 line.append(task.id)
             elif (has_ended or waits_again) and not is_held and task.id in line:

@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 
 from quorate.chaos.checkers.events import KEEPS_STATUS, shows_steps
 from quorate.chaos.simulation.invariants.audit import AuditPromises
+from quorate.chaos.simulation.invariants.debounce import DebouncePromises
 from quorate.chaos.simulation.invariants.disk_quota import DiskPromises
 from quorate.chaos.simulation.invariants.duplicates import DuplicatePromises
 from quorate.chaos.simulation.invariants.erasing import SKIPS, ErasurePromises
@@ -159,6 +160,7 @@ class Promises:
         self._places: dict[str, _LastSeen] = {}
         self._losses = Losses(machine)
         self._duplicates = DuplicatePromises(machine)
+        self._debounce = DebouncePromises(machine)
         self._types = TypePromises(machine)
         self._schedules = SchedulePromises(machine)
         self._flow = FlowPromises(machine)
@@ -193,6 +195,7 @@ class Promises:
         yield from self._erasures.after(answered, events)
         yield from self._audit.after(answered, events)
         yield from self._duplicates.after(answered, events)
+        yield from self._debounce.after(answered, events)
         yield from self._types.after(answered, events)
         yield from self._schedules.after(answered, events)
         yield from self._flow.after(answered, events)

@@ -103,6 +103,23 @@ PROFILES: dict[str, WorkloadProfile] = {
         },
         is_drawn=False,
     ),
+    "debounced": WorkloadProfile(
+        "bursts of debounced submissions arrive late and twice, while nodes fail",
+        (generators.change_leader, generators.kill, generators.isolate, generators.power_cut),
+        (2.0, 4.0),
+        {
+            "nodes": (3,),
+            "seconds": (10.0,),
+            "editors": (2,),
+            "submitters": (1,),
+            "workers": (3,),
+            "readers": (0,),
+            "stewards": (0,),
+            "pause_seconds": (0.3,),
+            "burst": (1,),
+        },
+        is_drawn=False,
+    ),
     "audited": WorkloadProfile(
         "people change settings and an application floods the audit trail, while nodes fail",
         (generators.change_leader, generators.kill, generators.isolate),

@@ -47,8 +47,8 @@ def test_the_promises_hold(seed: int) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("profile", ["streamed", "audited"])
-def test_the_promises_of_output_and_of_the_audit_trail_hold(profile) -> None:
+@pytest.mark.parametrize("profile", ["streamed", "audited", "debounced"])
+def test_the_promises_of_a_feature_hold_under_its_profile(profile) -> None:
     report = simulate(draw(1, profile=profile))
 
     assert report.verdict is Verdict.HELD, "\n".join(map(str, report.violations))

@@ -4,6 +4,7 @@ import random
 
 import pytest
 
+from quorate.chaos.simulation.bugs.catalogue import bugs, plant
 from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.new_task import Backoff, Policy
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, RetryDead
@@ -123,3 +124,17 @@ def test_the_state_machine_agrees_with_the_model(seed):
     history.run()
 
     assert any(burst.has_started for burst in history.model.bursts)
+
+
+def run_many():
+    for seed in range(20):
+        History(seed).run()
+
+
+@pytest.mark.search
+@pytest.mark.parametrize(
+    "bug", [name for name, bug in bugs().items() if bug.profile == "debounced"]
+)
+def test_the_histories_find_a_planted_bug(bug):
+    with plant(bug), pytest.raises(AssertionError):
+        run_many()
