@@ -50,6 +50,7 @@ STATE_MACHINE = (
     "scheduling.former_isolation", "scheduling.isolation", "scheduling.paused_queues",
     "scheduling.agenda", "scheduling.scheduler", "scheduling.workers", "scheduling.assignments",
     "scheduling.former_passes", "scheduling.hidden_lists", "flow_control.savers",
+    "scheduling.batches", "records.ready.gathering",
     "memory.notification_room", "tasks.origins", "event_dates",
     "tasks.backoff", "tasks.cancellation", "tasks.deadlines", "tasks.dependencies", "tasks.holds",
     "tasks.duplicates", "tasks.retries", "tasks.step_attempts", "tasks.step_pages", "tasks.steps",

@@ -9,6 +9,8 @@ from typing import Final
 DEFAULT_QUEUE: Final = "default"
 PRIORITY_MAX: Final = 9
 WORKER_QUEUES_MAX: Final = 1_000
+BATCH_SIZE_MAX: Final = 1_000
+BATCH_WAIT_SECONDS_MAX: Final = 3_600
 
 PAYLOAD_BYTES_MAX: Final = 1 << 20  # Limit for a payload, a result, an error or a progress report.
 CHUNK_BYTES: Final = 256 << 10  # The most that one command adds to an upload.

@@ -19,6 +19,7 @@ Start a local cluster with workers, and run the program in a second terminal:
 Where to read on, for example with help(quorate.task):
 
     task, schedule, Limit, Queue      declare handlers, and when they may run
+    batch_task                        a handler that takes many tasks in one call
     Context, Step, Signal             progress, cancellation and workflows, inside a handler
     resource, middleware              what handlers share, and code that runs around them
     Encrypted, scrubber               keep secrets out of the cluster, its errors and logs
@@ -73,6 +74,8 @@ if _typing.TYPE_CHECKING:
     from quorate.gateway.client.submissions import Submission as Submission
     from quorate.gateway.conversion.encryption.annotation import Encrypted as Encrypted
     from quorate.gateway.conversion.encryption.envelopes import decrypt as decrypt
+    from quorate.node.worker.batches import batch_task as batch_task
+    from quorate.node.worker.context import BatchItem as BatchItem
     from quorate.node.worker.context import Context as Context
     from quorate.node.worker.context import GiveUp as GiveUp
     from quorate.node.worker.middleware import middleware as middleware

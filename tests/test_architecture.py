@@ -54,9 +54,9 @@ WORKER_LAYERS = {
         "builtin_tasks",
     ),
     "finding handlers": ("loading",),
-    "outcomes": ("exceptions", "outcomes"),
+    "outcomes": ("exceptions", "outcomes", "batches"),
     "the session": ("session",),
-    "running handlers": ("steps", "runs", "processes", "executor"),
+    "running handlers": ("steps", "runs", "processes", "executor", "batch_run"),
     "the worker": ("worker",),
 }  # fmt: skip
 # The only imports in the other direction, all for type checking alone.

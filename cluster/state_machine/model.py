@@ -157,3 +157,5 @@ class Lease(NamedTuple):
     parent: str | None = None
     payload_bytes: int | None = None  # The size of a large payload, which is left out.
     replay: int = FIRST_REPLAY  # The newest version by which the worker may replay.
+    # The first token of its batch, and whether the worker has a later lease of that batch.
+    batch: tuple[int, bool] | None = None

@@ -17,7 +17,7 @@ def before_submit(outgoing: Outgoing) -> None:
     """Change the tasks as `prepared` does. This must be the first middleware."""
     if sources.before_submit:
         outgoing.tasks = [prepared(submission).body() for submission in outgoing.submissions]
-    elif (run := current_run.get()) is not None:
+    elif (run := current_run.get()) is not None and run._is_origin:
         for task in outgoing.tasks:
             task.setdefault("origin", run.task_id)
 
@@ -31,7 +31,7 @@ def prepared(submission: Submission[R]) -> Submission[R]:
     Raises:
         TypeError: a function returned something other than a submission or None.
     """
-    if (run := current_run.get()) is not None:
+    if (run := current_run.get()) is not None and run._is_origin:
         submission = _copied(submission)
         submission.options.setdefault("origin", run.task_id)
     for function in sources.before_submit:

@@ -18,6 +18,10 @@ class Run(Protocol):
     deliveries: int
     lease_token: int
 
+    @property
+    def _is_origin(self) -> bool:
+        """Whether the tasks that the run submits derive from `task_id`."""
+
 
 # The worker sets this to the `Context` of each run, in the run's own context variables.
 current_run: ContextVar[Run | None] = ContextVar("quorate.current_run", default=None)

@@ -19,7 +19,12 @@ from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.model import WorkerStatus
 from quorate.cluster.state_machine.new_task import TypeOptions
-from quorate.cluster.state_machine.rule_versions import OPTIONS_KEPT_FROM, REPLAY_FROM, STEPS_FROM
+from quorate.cluster.state_machine.rule_versions import (
+    BATCH_HANDLERS_FROM,
+    OPTIONS_KEPT_FROM,
+    REPLAY_FROM,
+    STEPS_FROM,
+)
 from quorate.cluster.state_machine.scheduling.commands import Register, SetTypeOptions
 from quorate.cluster.state_machine.scheduling.queries import GetTypeOptions, GetWorker, WorkerView
 from quorate.cluster.state_machine.step_values import FIRST_REPLAY
@@ -46,6 +51,8 @@ class Abilities(NamedTuple):
 
 
 NO_ABILITIES = Abilities()
+# The options of types that need a later version than the others, the newest first.
+_LATER_OPTIONS = {"batch": BATCH_HANDLERS_FROM, "notify": STEPS_FROM}
 
 
 class _Waiting(NamedTuple):
@@ -61,7 +68,7 @@ class Registrations:
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
         self._options = _Waiting(OPTIONS_KEPT_FROM, {})
-        self._notifications = _Waiting(STEPS_FROM, {})
+        self._later = {name: _Waiting(version, {}) for name, version in _LATER_OPTIONS.items()}
         self._abilities = _Waiting(STEPS_FROM, {})
         self._replays = _Waiting(REPLAY_FROM, {})
         self._task: asyncio.Task[None] | None = None  # Waits for the cluster upgrade.
@@ -114,19 +121,21 @@ class Registrations:
 
     def _without_later_options(self, command: SetTypeOptions) -> SetTypeOptions:
         """Return *command* as the cluster's version allows it, and keep the rest for later."""
-        for type_ in (*command.types, *(each.type for each in command.options)):
-            self._notifications.commands.pop(type_, None)
-        if self._replica.machine.version >= STEPS_FROM:
-            return command
-        for each in command.options:
-            if each.notify is not None:
-                self._keep(self._notifications, each.type, partial(self._with_notify, each))
-        options = tuple(each._replace(notify=None) for each in command.options)
-        return replace(command, options=options)
+        for name, waiting in self._later.items():
+            for type_ in (*command.types, *(each.type for each in command.options)):
+                waiting.commands.pop(type_, None)
+            if self._replica.machine.version >= waiting.version:
+                continue
+            unset: dict[str, Any] = {name: None}
+            options = tuple(each._replace(**unset) for each in command.options)
+            for each, known in zip(command.options, options, strict=True):
+                if each != known:
+                    self._keep(waiting, each.type, partial(self._completed, known, each))
+            command = replace(command, options=options)
+        return command
 
-    def _with_notify(self, options: TypeOptions) -> SetTypeOptions | None:
-        stored = self._replica.machine.answer(GetTypeOptions((options.type,)))
-        is_replaced = options._replace(notify=None) not in stored
+    def _completed(self, known: TypeOptions, options: TypeOptions) -> SetTypeOptions | None:
+        is_replaced = known not in self._replica.machine.answer(GetTypeOptions((options.type,)))
         return None if is_replaced else SetTypeOptions((options.type,), (options,))
 
     def _enabled(self, worker_id: str, abilities: Abilities) -> Register | None:
@@ -148,7 +157,7 @@ class Registrations:
             self._task = asyncio.create_task(self._store_later())
 
     async def _store_later(self) -> None:
-        kinds = (self._options, self._notifications, self._abilities, self._replays)
+        kinds = (self._options, *reversed(self._later.values()), self._abilities, self._replays)
         while any(kind.commands for kind in kinds):
             await asyncio.sleep(LOOK_SECONDS)
             try:

@@ -59,6 +59,7 @@ class Offering(NamedTuple):
     lease_tokens: tuple[int, ...] | None
     ahead: tuple[tuple[str, int], ...] = ()  # As in `Offer`.
     abilities: Abilities = NO_ABILITIES
+    batching: tuple[tuple[str, int, int, bool], ...] = ()  # As in `Offer`.
 
 
 class Pusher:
@@ -307,7 +308,14 @@ class Sessions:
         """Assign the worker to this node and commit its offer, in one batch."""
         epoch = offering.epoch << 1
         ahead = offering.ahead if self._replica.machine.version >= AHEAD_FROM else ()
-        offer = Offer(worker_id, epoch, offering.slots, is_standing=True, ahead=ahead)
+        offer = Offer(
+            worker_id,
+            epoch,
+            offering.slots,
+            is_standing=True,
+            ahead=ahead,
+            batching=offering.batching,
+        )
         if tokens is None:
             index = await self._propose(offer, seconds)
         else:

@@ -13,6 +13,7 @@ from quorate.cluster.results import Committed
 from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.state_machine.records.durations import BOUNDS_MS, Plain
 from quorate.cluster.state_machine.rule_versions import (
+    BATCH_HANDLERS_FROM,
     BATCHES_FROM,
     CHOSEN_RETRIES_FROM,
     EXCEPTIONS_KEPT_FROM,
@@ -133,6 +134,13 @@ CRASHED = Field(
     "that had begun, if there are any.",
     default=False,
 )
+OF_BATCH = Field(
+    "batch",
+    field_types.boolean,
+    "`true` if the task's batch has failed as a whole. Unless the task was alone in it, it uses no "
+    "attempt, and is retried in a batch of half the size.",
+    default=False,
+)
 
 
 def _both(one: Field[bool], other: Field[bool]) -> field_types.Schema:
@@ -144,7 +152,7 @@ def _both(one: Field[bool], other: Field[bool]) -> field_types.Schema:
 FAILURE = Shape(
     "Failure",
     *(LEASE_TOKEN, ERROR, RETRY, STARTED, EXCEPTION, RETRY_AFTER, COUNTS, PAUSE, CANCELLED),
-    *(STEP, STEP_CURSOR, CRASHED),
+    *(STEP, STEP_CURSOR, CRASHED, OF_BATCH),
     rule={"not": {"anyOf": [_both(COUNTS, RETRY), _both(COUNTS, STARTED)]}},
 )
 HAND_BACK = Shape("HandBack", LEASE_TOKEN)
@@ -229,6 +237,7 @@ def _failure_of(body: Body) -> _Failure:
         step=members.get(STEP, None),
         cursor=cursor_of(members[STEP_CURSOR]) if members.has(STEP) else None,
         has_crashed=members[CRASHED],
+        is_of_batch=members[OF_BATCH] and rules >= BATCH_HANDLERS_FROM,
     )
 
 

@@ -5,7 +5,11 @@ from __future__ import annotations
 from dataclasses import replace
 
 from quorate.cluster.state_machine.new_task import TypeOptions
-from quorate.cluster.state_machine.rule_versions import OPTIONS_KEPT_FROM, STEPS_FROM
+from quorate.cluster.state_machine.rule_versions import (
+    BATCH_HANDLERS_FROM,
+    OPTIONS_KEPT_FROM,
+    STEPS_FROM,
+)
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.scheduling.queries import GetTypeOptions
 from quorate.gateway import types
@@ -54,6 +58,8 @@ async def set_type_options(call: Call, body: Members) -> Reply[types.TypeChanges
     command = SetTypeOptions(tuple(body[OPTIONS]), tuple(options))
     if any(each.notify for each in command.options):
         await service.check_rules(STEPS_FROM, "types with notify")
+    if any(each.batch for each in command.options):
+        await service.check_rules(BATCH_HANDLERS_FROM, "types with batch")
     stored = (await service.replica.read(GetTypeOptions(command.types))).value
     differing = {each.type for each in set(stored) ^ set(command.options)}
     changes: types.TypeChanges = {"changed": sorted(differing)}

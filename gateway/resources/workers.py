@@ -9,6 +9,7 @@ from prometheus_client.core import Metric
 from quorate.cluster.constants import DEFAULT_QUEUE, WORKER_QUEUES_MAX
 from quorate.cluster.state_machine.model import AHEAD_TYPES_MAX, SLOTS_MAX
 from quorate.cluster.state_machine.rule_versions import (
+    BATCH_HANDLERS_FROM,
     BATCHES_FROM,
     BLOCKED_SLOTS_FROM,
     CODE_VERSIONS_FROM,
@@ -65,7 +66,7 @@ from quorate.gateway.submitting.submissions import type_options_of
 from quorate.gateway.validation import field_types
 from quorate.gateway.validation.field_types import number
 from quorate.gateway.validation.fields import Field, Members, Shape
-from quorate.gateway.validation.task_options import check_name, check_tags, check_type
+from quorate.gateway.validation.task_options import BATCHING, check_name, check_tags, check_type
 from quorate.gateway.wire import timestamps
 from quorate.gateway.wire.ids import new_id
 from quorate.gateway.wire.retry_safety import RetrySafety
@@ -221,7 +222,12 @@ AHEAD = Field(
     ),
     "For each task type, how many tasks the worker prefetches while its slots are busy.",
 )
-OFFER = Shape("Offer", EPOCH, OFFERED_SLOTS, HELD, AHEAD, STEPS_AGAIN, LARGE_AGAIN, REPLAY)
+BATCHES = Field(
+    "batches",
+    field_types.object_of(check_type, BATCHING.check, entries_max=1_000),
+    "The task types that the worker runs in batches. A batch uses one slot.",
+)
+OFFER = Shape("Offer", EPOCH, OFFERED_SLOTS, HELD, AHEAD, BATCHES, STEPS_AGAIN, LARGE_AGAIN, REPLAY)
 
 
 class Registration(NamedTuple):
@@ -283,8 +289,10 @@ def poll_of(body: object) -> PollRequest:
 def _offering_of(body: Body) -> Offering:
     members = problems.parse(OFFER, body.value)
     ahead = tuple((members.get(AHEAD, None) or {}).items())
+    batches = members.get(BATCHES, None) or {}
+    batching = tuple((type_, *each) for type_, each in batches.items())
     return Offering(
-        members[EPOCH], members[OFFERED_SLOTS], _held(members), ahead, _abilities(members)
+        members[EPOCH], members[OFFERED_SLOTS], _held(members), ahead, _abilities(members), batching
     )
 
 
@@ -422,9 +430,13 @@ async def offer(call: Call, worker_id: str, offering: Offering) -> Reply[types.O
     assert isinstance(call, FrameCall), "the route is served only over /connect"
     service = call.service
     await service.check_worker(worker_id)
+    if service.rules < BATCH_HANDLERS_FROM:
+        offering = offering._replace(batching=())
     index = await service.sessions.offer(worker_id, offering, call.buffer, service.timeout_seconds)
     service.registrations.enable(worker_id, offering.abilities)
     offered: types.Offer = {"success": True, "complete_batch": service.rules >= BATCHES_FROM}
+    if offering.batching:
+        offered["batches"] = True
     return Reply(offered, headers={"Quorate-Applied-Index": str(index)})
 
 
@@ -477,6 +489,7 @@ def _shown(view: WorkerView) -> types.Worker:
         "types": list(view.types),
         "tags": list(view.tags),
         "slots": view.slots,
+        "slots_used": view.slots_used,
         "blocked_slots": view.blocked_slots,
         "current_tasks": list(view.current_tasks),
         "running": [

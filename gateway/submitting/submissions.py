@@ -43,6 +43,7 @@ from quorate.gateway.validation import field_types
 from quorate.gateway.validation.field_types import Check, Invalid
 from quorate.gateway.validation.fields import ERRORS_MAX, Field, Members, Shape
 from quorate.gateway.validation.task_options import (
+    BATCHING,
     DATA,
     OF_TYPE,
     OPTIONS,
@@ -278,8 +279,9 @@ def type_options_of(type_: str, members: Members, defaults: SubmitDefaults) -> T
     values = {
         OPTIONS[name].attribute: _completed(name, value, defaults)
         for name, value in members.values.items()
+        if name != BATCHING.name
     }
-    return TypeOptions(type_, **values)
+    return TypeOptions(type_, **values, batch=members.get(BATCHING, None))
 
 
 def _too_large(payload: bytes, field: str, bytes_max: int) -> Problem:

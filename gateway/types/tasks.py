@@ -25,6 +25,7 @@ _REASONS = (
     "tenant",
     "rate",
     "notifications",
+    "batch",
     "free_worker",
     "slot",
     "snooze",

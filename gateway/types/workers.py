@@ -33,6 +33,7 @@ class Worker(TypedDict):
     types: list[str]
     tags: list[str]
     slots: Count
+    slots_used: Annotated[Count, "How many slots its running tasks use. A batch uses one."]
     blocked_slots: Count
     current_tasks: list[Id]
     running: list[RunningTask]
@@ -69,6 +70,13 @@ class Session(TypedDict):
     ]
 
 
+class PlaceInBatch(TypedDict):
+    """The batch of a leased task. Its tasks arrive one after the other, and share one slot."""
+
+    id: Count
+    more: Annotated[bool, "Whether another task of the batch follows."]
+
+
 class LeasedTask(TypedDict):
     """What a worker needs to start a task, or to continue an earlier attempt."""
 
@@ -78,6 +86,7 @@ class LeasedTask(TypedDict):
     type: str
     data: Any
     data_bytes: NotRequired[LargeSize]
+    batch: NotRequired[PlaceInBatch]
     queue: str
     priority: Count
     timeout: Seconds | None
@@ -105,6 +114,7 @@ class Leases(TypedDict):
 
 
 class Offer(Success):
+    batches: NotRequired[Annotated[bool, "Present if the offer's `batches` are in effect."]]
     complete_batch: bool
 
 

@@ -11,12 +11,18 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Protocol, TypeVar
 
-from quorate.cluster.constants import DEFAULT_QUEUE, PRIORITY_MAX
+from quorate.cluster.constants import (
+    BATCH_SIZE_MAX,
+    BATCH_WAIT_SECONDS_MAX,
+    DEFAULT_QUEUE,
+    PRIORITY_MAX,
+)
 from quorate.cluster.state_machine.new_task import (
     LEFT_OUT_BITS,
     NO_EXTRAS,
     PRIORITY_NORMAL,
     Backoff,
+    Batching,
     Extras,
     Notify,
     Policy,
@@ -224,6 +230,22 @@ def _check_notify() -> Check[Notify]:
     return Check(read, nested.schema)
 
 
+def _check_batching() -> Check[Batching]:
+    size = Field("size", integer(1, BATCH_SIZE_MAX), "The most tasks in a batch.", is_required=True)
+    seconds = thousandths(0, BATCH_WAIT_SECONDS_MAX)
+    wait = Field("wait", seconds, "Seconds that a task waits for its batch to fill.", default=0)
+    per_tenant = Field(
+        "per_tenant", field_types.boolean, "One tenant in each batch.", default=False
+    )
+    nested = Shape("Batching", size, wait, per_tenant, what="batch").nested()
+
+    def read(value: object) -> Batching:
+        members = nested(value)
+        return Batching(members[size], members[wait], members[per_tenant])
+
+    return Check(read, nested.schema)
+
+
 def _show_notify(notify: Notify | None) -> dict[str, object] | None:
     if notify is None:
         return None
@@ -422,9 +444,15 @@ SCHEDULED_TASK = Shape(
     misplaced=dict.fromkeys(DEBOUNCE_OPTIONS, "cannot be given for the task of a schedule"),
     only_with={option.name: option.needs for option in _OF_SCHEDULE if option.needs},
 )
+BATCHING = Field(
+    "batch",
+    _check_batching(),
+    "How workers batch the tasks. It only serves to count the slots that they need.",
+)
 OPTIONS_OF_TYPE = Shape(
     "TypeOptions",
     *(Field(option.name, option.check, option.description) for option in OF_TYPE),
+    BATCHING,
     what="the options of a type",
 )
 

@@ -65,7 +65,10 @@ async def _reason(client: Client, task: types.Task) -> str:
     match task["status"], task["waiting_for"]:
         case "pending", "worker":
             return _unserved(task)
-        case "pending", "key" | "earlier_run" | "queue" | "tenant" | "rate" | "free_worker":
+        case (
+            "pending",
+            "key" | "earlier_run" | "queue" | "tenant" | "rate" | "free_worker" | "batch",
+        ):
             return str(task["waiting_detail"])
         case "pending", str(reason) if reason == "notifications" or reason.startswith("limit:"):
             return str(task["waiting_detail"])

@@ -15,6 +15,7 @@ from quorate.cluster.state_machine.flow_control import usage
 from quorate.cluster.state_machine.model import PENDING, due_ms
 from quorate.cluster.state_machine.records.limiters import _STEPS_PER_MS, Limiter
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
+from quorate.cluster.state_machine.scheduling import batches
 from quorate.cluster.state_machine.state import State
 from quorate.node.testing.memory_host import MemoryHost
 
@@ -42,8 +43,9 @@ class Clock:
         )
 
     def next_retry_ms(self, retried: Iterable[Task]) -> int | None:
-        """The wall time at which the first wait of these tasks ends, if time can end one."""
-        return min((each for task in retried for each in self._waits_of(task)), default=None)
+        """The wall time at which the first wait of these tasks, or for a batch, ends by itself."""
+        waits = [each for task in retried for each in self._waits_of(task)]
+        return min(filter(None, [*waits, batches.next_ms(self._machine.state)]), default=None)
 
     async def skip_towards(self, until_ms: int) -> bool:
         """Skip to the next deadline, but not beyond *until_ms*. Returns False if that has come."""

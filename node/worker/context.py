@@ -15,7 +15,18 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, MutableMappi
 from contextlib import AbstractContextManager
 from dataclasses import InitVar, dataclass, field
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Any, Literal, NoReturn, ParamSpec, Protocol, TypeVar, overload
+from types import MappingProxyType
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    Literal,
+    NamedTuple,
+    NoReturn,
+    ParamSpec,
+    Protocol,
+    TypeVar,
+    overload,
+)
 
 from quorate.gateway.client.current_run import log_fields
 from quorate.gateway.client.signals import Signal, hint_of
@@ -88,6 +99,28 @@ class GiveUp(Exception):
 
 class NotStarted(GiveUp):
     """The handler was not started, because the task does not match this version of the program."""
+
+
+class BatchItem(NamedTuple):
+    """One task of a batch, in `Context.items`. A test can make one.
+
+    Args:
+        task_id: the task's id.
+        attempt: counts from 1. A batch that fails as a whole uses none.
+        lease_token: increases with each lease, so your storage can use it as a fencing token.
+        tenant: the task's tenant, if it has one.
+        key: its ordering key, if it has one.
+        parent: the id of the workflow whose child it is, or None.
+        meta: its metadata.
+    """
+
+    task_id: str
+    attempt: int = 1
+    lease_token: int = 0
+    tenant: str | None = None
+    key: str | None = None
+    parent: str | None = None
+    meta: Mapping[str, str] = MappingProxyType({})
 
 
 class TaskLog(logging.LoggerAdapter[logging.Logger]):
@@ -209,6 +242,7 @@ class Context:
         cancelled: its `wait(seconds)` sleeps, but returns True as soon as the handler should stop.
             Its `reason` is None, "cancelled", "timeout", "lease lost" or "shutdown", and in a
             workflow also "suspended" or "failed".
+        items: in a batch handler, the task of each item, in the order of the list.
         dependencies: a step for each task in `depends_on`, in that order. A test passes the result
             of each, or the exception of a failed one.
         traceparent: the W3C trace context, or None without a trace.
@@ -238,6 +272,7 @@ class Context:
     waited_seconds: float | None = None
     scheduled_for: datetime | None = None
     last_checkpoint: Any = None
+    items: Sequence[BatchItem] = ()
     cancelled: Cancellation = field(default_factory=Cancellation)
     resources: Mapping[Resource[Any], Any] = field(default_factory=dict, repr=False)
     on_progress: Callable[[Any], None] = ignore
@@ -533,6 +568,11 @@ class Context:
     def step_key(self) -> str:
         """Inside a step's function: an idempotency key that is equal for each run of that step."""
         return self._open_workflow().step_key()
+
+    @property
+    def _is_origin(self) -> bool:
+        # Otherwise, erasing the first item's tenant would delete what was submitted for others.
+        return len(self.items) < 2 or self.tenant is not None
 
     def _open_workflow(self) -> Workflow:
         with _WORKFLOW_LOCK:

@@ -20,7 +20,6 @@ from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.state_machine.step_values import FIRST_REPLAY
 from quorate.gateway.client.current_run import current_run
 from quorate.gateway.client.middleware import Middleware, entered
-from quorate.gateway.conversion.results import of_function
 from quorate.gateway.conversion.scrubbing import RunSecrets, run_secrets
 from quorate.gateway.wire import timestamps
 from quorate.node.worker.context import (
@@ -364,7 +363,7 @@ class HandlerRun:
     def _for_parent(self, completed: Completed) -> Outcome:
         """Fail a child whose result does not fit its annotation. No replay could get past it."""
         try:
-            of_function(self._handler.function).read(completed.result)
+            self._handler.result_type.read(completed.result)
         except Exception as error:  # noqa: BLE001 - The user's class may raise any error.
             return self._failure(UnreportableError(error))
         return completed
@@ -373,7 +372,7 @@ class HandlerRun:
         if isinstance(error, asyncio.CancelledError) and self.context.cancelled.reason:
             return STOPPED  # A handler on a thread has raised it.
         variables, advises = self.variables_for_logs(), self.context.parent is None
-        failed = self._judge_start(variables.run(failure, error, advises=advises))
+        failed = judge_start(self._lease, variables.run(failure, error, advises=advises))
         variables.run(self._log, failed, error)
         if self._link is None or self._is_first_replay or not failed.started:
             return failed
@@ -397,28 +396,6 @@ class HandlerRun:
         self._watch()
         if self.context.cancelled.reason is not None:
             work.cancel()
-
-    def _judge_start(self, failed: Failed) -> Failed:
-        """Turn repeated start failures into a final failure if nobody checked the task's data.
-
-        A program that submits a task through its own `@task` handler checks the data, and sets the
-        submission's `argument` field. If such data does not fit this worker's handler, the worker
-        probably runs another version of the program. Workers with the right version will probably
-        start soon, so the cluster retries for ten minutes.
-
-        Data from other sources, such as `curl`, is unchecked. A task with such data gets a few
-        tries, because workers with another version may be connected. If all tries fail, the data is
-        probably wrong, and the task fails without another retry, so that the sender soon notices
-        the mistake. But the data of a workflow that has begun has already fitted a handler.
-        """
-        if failed.started or failed.is_returned or self._lease.get("argument") is not None:
-            return failed
-        times = self._lease.get("failed_starts", 0) + 1
-        if times < UNCHECKED_STARTS_MAX or is_resumed(self._lease.get("steps")):
-            return failed
-        # Operators search for these words, which the cluster uses too.
-        error = f"{failed.error} (workers have tried {times} times to start the task)"
-        return replace(failed, error=error, started=True, retry=False)
 
     def _log_stop(self, reason: StopReason) -> None:
         task = f"task {self.context.task_id} of type {self.context.type}"
@@ -448,6 +425,29 @@ class HandlerRun:
             log.error("%s", raised, exc_info=(type(error), error, frames_of_handler(error)))
 
 
+def judge_start(lease: Mapping[str, Any], failed: Failed) -> Failed:
+    """Turn repeated start failures into a final failure if nobody checked the task's data.
+
+    A program that submits a task through its own `@task` handler checks the data, and sets the
+    submission's `argument` field. If such data does not fit this worker's handler, the worker
+    probably runs another version of the program. Workers with the right version will probably
+    start soon, so the cluster retries for ten minutes.
+
+    Data from other sources, such as `curl`, is unchecked. A task with such data gets a few
+    tries, because workers with another version may be connected. If all tries fail, the data is
+    probably wrong, and the task fails without another retry, so that the sender soon notices
+    the mistake. But the data of a workflow that has begun has already fitted a handler.
+    """
+    if failed.started or failed.is_returned or lease.get("argument") is not None:
+        return failed
+    times = lease.get("failed_starts", 0) + 1
+    if times < UNCHECKED_STARTS_MAX or is_resumed(lease.get("steps")):
+        return failed
+    # Operators search for these words, which the cluster uses too.
+    error = f"{failed.error} (workers have tried {times} times to start the task)"
+    return replace(failed, error=error, started=True, retry=False)
+
+
 def _context_of(
     lease: Mapping[str, Any],
     reporter: _Reporter,
@@ -469,6 +469,7 @@ def _context_of(
     context.on_progress = reporter.on_progress
     context.on_checkpoint = reporter.on_checkpoint
     context.on_emit = ignore if output is None else output.emit
+    context.items = ()
     context.signals = _NO_SIGNALS
     context._workflow = None
     # Older nodes do not send the remaining fields.

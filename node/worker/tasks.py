@@ -50,6 +50,7 @@ from quorate.gateway.conversion.encryption.envelopes import (
     unmarked,
 )
 from quorate.gateway.conversion.encryption.keys import first_key
+from quorate.gateway.conversion.results import ResultType, of_function
 from quorate.gateway.conversion.scrubbing import remember
 from quorate.gateway.conversion.sorted_sets import with_sorted_sets
 from quorate.gateway.conversion.values import plain, simplified
@@ -121,6 +122,8 @@ class Handler(Generic[P, R]):
     unchanged. If it has several, the members of an object are passed by name. Other data goes to
     the *main* parameter, so that a new parameter with a default does not change its meaning.
     """
+
+    batching: dict[str, Any] | None = None  # For a batch handler: `size`, `wait` and `per_tenant`.
 
     def __init__(
         self,
@@ -239,6 +242,11 @@ class Handler(Generic[P, R]):
         """The annotated type of the result."""
         return self.annotations["return"]
 
+    @property
+    def result_type(self) -> ResultType:
+        """The type of the result, as a workflow reads it."""
+        return of_function(self.function)
+
     @cached_property
     def annotations(self) -> dict[str, Annotation]:
         """The annotated type of each parameter that gets data, and of the result as `return`.
@@ -349,12 +357,15 @@ class Handler(Generic[P, R]):
         return function(context, **converted)
 
     def _encrypting(self, /, *args: Any, **kwargs: Any) -> Any:
+        self._prepare_encryption()
+        return self._encrypted(self.function(*args, **kwargs))
+
+    def _prepare_encryption(self) -> None:
         try:
             first_key()
         except EncryptionError as error:
             raise NotStarted(f"{self.name}: the result cannot be encrypted: {error}") from None
         remember(None)  # The function's local variables will have the result.
-        return self._encrypted(self.function(*args, **kwargs))
 
     def _encrypted(self, result: Any) -> Any:
         if isinstance(result, CoroutineType):
@@ -624,10 +635,8 @@ def task(
     given, name = (name, None) if callable(name) else (None, name)
     if not isinstance(name, str | None):
         raise TypeError(f"@task takes a function or the name of a task type, not {name!r}")
-    if unknown := sorted(options.keys() - TaskOptions.__annotations__.keys()):
-        owner = "@task" if name is None else f"task type {name!r}"
-        advice = _advice_for_options(unknown)
-        raise TypeError(f"unknown options for {owner}: {', '.join(unknown)}{advice}")
+    own = ("context", "process", "match_steps", "former_names", "renamed_steps")
+    check_options("@task" if name is None else f"task type {name!r}", options, own)
 
     def decorate(function: Callable[..., Any]) -> Any:
         has_context = takes_context(signature_of(function)) if context is None else context
@@ -661,6 +670,7 @@ def options_of(handlers: Mapping[str, Handler[..., Any]]) -> dict[str, dict[str,
     shared = TaskOptions.__annotations__.keys()
     options = {
         type_: requested({k: v for k, v in handler.options.items() if k in shared})
+        | ({"batch": handler.batching} if handler.batching else {})
         for type_, handler in handlers.items()
     }
     return {type_: of_type for type_, of_type in options.items() if of_type}
@@ -674,10 +684,18 @@ def may_be_object(hint: Any) -> bool:
     return not (isinstance(origin, type) and issubclass(origin, _NO_OBJECTS))
 
 
-def _advice_for_options(unknown: list[str]) -> str:
+def check_options(owner: str, options: Mapping[str, object], own: Sequence[str]) -> None:
+    """Raise `TypeError` for options that no task type has. *own* are those of the decorator."""
+    if unknown := sorted(options.keys() - TaskOptions.__annotations__.keys()):
+        advice = _advice_for_options(unknown, own)
+        raise TypeError(f"unknown options for {owner}: {', '.join(unknown)}{advice}")
+
+
+def _advice_for_options(unknown: list[str], own: Sequence[str]) -> str:
+    if any(name.startswith("batch") for name in unknown):
+        return ". For batches, write @batch_task(size=…, wait=…)"
     if single := [name for name in unknown if name in SubmitOptions.__annotations__]:
         return f". {single[0]!r} is an option of a single task: set it with `using({single[0]}=…)`"
-    own = ("context", "process", "match_steps", "former_names", "renamed_steps")
     return suggestion(unknown, [*TaskOptions.__annotations__, *own])
 
 

@@ -27,8 +27,9 @@ from quorate.gateway.client.urls import parse_urls
 from quorate.node.logs import is_on_terminal
 from quorate.node.runtime import unless_set
 from quorate.node.signals import stop_signal
+from quorate.node.worker.batch_run import BatchRun
 from quorate.node.worker.context import Context
-from quorate.node.worker.executor import HandlerRun
+from quorate.node.worker.executor import HandlerRun, RunListener
 from quorate.node.worker.loading.declared import limits_in
 from quorate.node.worker.loading.handlers import by_type, on_thread
 from quorate.node.worker.loading.missing_limits import create_missing
@@ -224,6 +225,7 @@ class _Runner(SessionDriver):
             setup=self._process_setup(),
         )
         self._runs: dict[int, HandlerRun] = {}  # The handlers that have not ended, by lease token.
+        self._batches: dict[int, BatchRun] = {}  # The same for the items of batch handlers.
         self._is_stopping = asyncio.Event()
         self._blocked = BlockedRuns(settings.restart_when_blocked)
         self.wants_restart = False  # `run` has ended because too many slots are blocked.
@@ -289,7 +291,8 @@ class _Runner(SessionDriver):
         await super()._work()
 
     async def _close_runs(self) -> None:
-        await asyncio.gather(*(run.abandon() for run in list(self._runs.values())))
+        runs: set[HandlerRun | BatchRun] = {*self._runs.values(), *self._batches.values()}
+        await asyncio.gather(*(run.abandon() for run in runs))
         await self._large.close()
         await self._output.close()
         await self._processes.close()
@@ -339,7 +342,9 @@ class _Runner(SessionDriver):
     def on_outcome(self, token: int, outcome: Outcome) -> None:
         """A task has finished running."""
         run = self._runs.pop(token, None)
-        if run is not None and log.isEnabledFor(self._end_level):
+        if run is None:
+            self._batches.pop(token, None)
+        elif log.isEnabledFor(self._end_level):
             seconds = self._session.leases.seconds_run(token)
             run.variables_for_logs().run(log_end, self._end_level, run.context, outcome, seconds)
         if isinstance(outcome, Failed) and outcome.interrupted and not self._session.is_draining:
@@ -350,6 +355,32 @@ class _Runner(SessionDriver):
     def _stop(self, token: int) -> None:
         if run := self._runs.get(token):
             run.stop(self._session.stop_reason(token))
+        elif batch := self._batches.get(token):
+            batch.stop(token, self._session.stop_reason(token))
+
+    def _start_batch(self, leases: Sequence[Mapping[str, Any]]) -> None:
+        handler = self._handlers[leases[0]["type"]]
+        # The lines are kept with the first item, whose tenant must not get those of another.
+        keeps_logs = len({lease["tenant"] for lease in leases}) == 1
+
+        def new_run(lease: Mapping[str, Any], listener: RunListener) -> HandlerRun:
+            output = RunOutput(self._output, lease["id"], lease["lease_token"], None)
+            return HandlerRun(
+                handler,
+                lease,
+                self._processes,
+                listener,
+                self._process_middleware if handler.in_process else self._middleware,
+                self._resources.values,
+                self._variables,
+                output if keeps_logs else None,
+            )
+
+        log.log(
+            self._end_level, "starting a batch of %d tasks of type %s", len(leases), handler.name
+        )
+        batch = BatchRun(leases, new_run, self, self._large)
+        self._batches.update({lease["lease_token"]: batch for lease in leases})
 
     def _start(self, lease: Mapping[str, Any]) -> None:
         token = lease["lease_token"]
@@ -357,6 +388,9 @@ class _Runner(SessionDriver):
         if handler is None:
             error = f"worker {self._settings.name} has no handler for type {lease['type']!r}"
             self.on_outcome(token, Failed(error, started=False))
+            return
+        if handler.batching:
+            self._start_batch([lease])
             return
         if lease.get("steps") and has_large_results(lease["steps"]):
             lease = without_steps(lease)
@@ -387,4 +421,5 @@ def _describe(handlers: Mapping[str, Handler[..., Any]], settings: WorkerSetting
         has_child_processes=all(each.in_process for each in handlers.values()),
         takes_large=True,
         lease_ahead=settings.lease_ahead,
+        batches={type_: each.batching for type_, each in handlers.items() if each.batching},
     )

@@ -20,7 +20,7 @@ import sqlalchemy as sa
 from sqlalchemy import orm
 
 import quorate
-from quorate import BlockingClient, Context, Handler, task
+from quorate import BatchItem, BlockingClient, Context, Handler, task
 from quorate.cluster.state_machine.memory.quota import unended_bytes_max
 from quorate.cluster.state_machine.records.disk_use import room_of
 from quorate.gateway.client.outbox.relays import stop_relays
@@ -234,6 +234,27 @@ def test_debounced_pages_are_indexed_with_their_last_texts(run, quorate_cluster)
     quorate_cluster.advance(31)
 
     assert [each.result for each in quorate_cluster.submitted(page.reindex)] == [2, 3]
+
+
+def test_the_recipe_for_inserts(run, quorate_cluster, tmp_path):
+    page = run("recipes", without=["sentry_sdk"])
+    page.DATABASE = tmp_path / "visits.db"
+
+    handles = [page.record_visit.submit(each) for each in ("home", "home", "help")]
+    quorate_cluster.run_until_idle()
+    page.record_visit(Context(items=[BatchItem(handles[0].id)]), ["home"])
+
+    with page.closing(page.sqlite3.connect(page.DATABASE)) as database:
+        assert database.execute("SELECT count(*) FROM visits").fetchone() == (3,)
+
+
+def test_the_batches(run):
+    page = run("batches")
+
+    good, bad = page.parse.submit("7"), page.parse.submit("x")
+
+    assert page.vector_of("a b") == [3, 1]
+    assert (good.result(), bad.ended()["error"]) == (7, "not a number: x")
 
 
 def test_the_chain_and_the_chord(run):

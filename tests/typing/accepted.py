@@ -15,8 +15,11 @@ from tests.typing.work import (
     Order,
     add,
     count,
+    embed,
     forward,
+    insert,
     loose,
+    measure,
     nothing,
     options,
     pay,
@@ -180,3 +183,13 @@ async def using_declared_signals(
 
 def dependencies_in_a_test() -> None:
     assert_type(Context(dependencies=[3, OSError()]).dependencies[0].name, str)
+
+
+async def batches(client: Client, context: Context) -> None:
+    assert_type(embed.submit("text").result(), list[float])
+    assert_type(measure.using(tenant="acme").submit("text").result(), int)
+    assert_type(insert.submit(1).result(), None)
+    assert_type(await (await client.submit(measure, "text")).result(), int)
+    assert_type(await context.step("embed", embed, "text"), list[float])
+    await embed(["a", "b"])
+    measure(context, ["a"])

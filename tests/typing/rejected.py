@@ -5,7 +5,7 @@ from __future__ import annotations
 import quorate
 from quorate.gateway import BlockingClient, Client
 from quorate.node import Context, task
-from tests.typing.work import add, count, forward, resize, tick, welcome
+from tests.typing.work import add, count, embed, forward, measure, resize, tick, welcome
 
 
 async def submitting(client: Client) -> None:
@@ -120,3 +120,20 @@ async def using_declared_signals(context: Context, client: Client, other: Blocki
 
 def misspelling_an_export() -> None:
     quorate.Klient()  # E: attr-defined
+
+
+async def batches() -> str:
+    embed.submit(["a", "b"])  # E: arg-type
+    await embed("a")  # E: arg-type
+    quorate.batch_task(size="100")  # E: arg-type
+    return measure.submit("a").result()  # E: return-value
+
+
+@quorate.batch_task()  # E: arg-type
+def takes_one(text: str) -> list[int]:
+    return [len(text)]
+
+
+@quorate.batch_task()  # E: arg-type
+def returns_one(texts: list[str]) -> int:
+    return len(texts)

@@ -8,6 +8,7 @@ from decimal import Decimal
 from typing import Any, TypedDict
 from uuid import UUID
 
+from quorate import batch_task
 from quorate.node import Context, task
 
 
@@ -71,3 +72,17 @@ async def loose(_context: Context, members: dict[str, Any]) -> list[Any]:
 @task(context=False)
 def forward(anything: object) -> str:
     return str(anything)
+
+
+@batch_task(size=100, wait=0.5)
+async def embed(texts: list[str]) -> list[list[float]]:
+    return [[len(each)] for each in texts]
+
+
+@batch_task("lengths", per_tenant=True, max_attempts=2)
+def measure(context: Context, texts: list[str]) -> list[int | ValueError]:
+    return [len(each) or ValueError(context.items[0].task_id) for each in texts]
+
+
+@batch_task(process=True)
+def insert(rows: list[int]) -> None: ...

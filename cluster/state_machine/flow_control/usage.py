@@ -27,16 +27,16 @@ from quorate.cluster.state_machine.state import State
 _by_name: Final = attrgetter("name")
 
 
-def take(state: State, task: Task) -> None:
-    """Count a newly leased task against its limits.
+def take(state: State, task: Task, *, uses_turn: bool = True) -> None:
+    """Count a newly leased task against its limits, and as a turn of its tenant and its queue.
 
     Call this before the task is removed from its sub-queue.
     """
     spec = task.spec
     queue = spec.queue_record
-    if queue.tenants is not None:
+    if uses_turn and queue.tenants is not None:
         queue.tenants.serve(spec.tenant)
-    if queue.turns.weighted or queue.is_round_robin:
+    if uses_turn and (queue.turns.weighted or queue.is_round_robin):
         queue.served = queue.turns.serve(queue.served, queue.settings.weight)
     if not spec.has_limiters:
         return

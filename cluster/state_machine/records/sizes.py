@@ -285,8 +285,9 @@ def worker_bytes(worker: Worker) -> int:
 
 
 def ahead_bytes(worker: Worker) -> int:
-    """Size of a worker's list of task types to prefetch."""
-    return sum([PAIR_BYTES + text_bytes(type_) for type_, _ in worker.ahead])
+    """Size of a worker's lists of task types to prefetch and to run in batches."""
+    types = [type_ for type_, _ in worker.ahead] + list(worker.batching)
+    return sum([PAIR_BYTES + text_bytes(type_) for type_ in types])
 
 
 UNBOUNDED_BYTES: Final = (1 << 63) - 1  # The memory limit until a leader sets one.

@@ -20,6 +20,7 @@ from quorate.cluster.state_machine.model import (
 )
 from quorate.cluster.state_machine.new_task import Extras, NewTask, TaskSpec
 from quorate.cluster.state_machine.payloads import Body, Payload
+from quorate.cluster.state_machine.records.items import NEW_ITEM, Item
 from quorate.cluster.state_machine.records.steps import Steps
 from quorate.cluster.state_machine.records.streams import Stream
 from quorate.cluster.state_machine.records.workers import ability_tags
@@ -247,6 +248,7 @@ class Run:
     logs: Stream | None = None
     stepped_at_ms: int = 0  # The cluster time of the newest step, if the task has a timeout.
     is_kept: bool = False  # Whether a failed child outlasts its retention: see `kept_children.py`.
+    item: Item | None = None  # For an unfinished task that runs in batches.
     steps: Steps | None = None
     timeout: int | None = None  # The cluster time at which the run times out, encoded by `due_key`.
 
@@ -303,7 +305,7 @@ def blank_run() -> Run:
     run.attempts = run.deliveries = run.killed = run.stepped_at_ms = 0
     run.losses = run.suspects_max = run.killed_in_company = 0
     run.cancel_requested = run.is_suspect = run.is_kept = False
-    run.output = run.logs = run.steps = None
+    run.output = run.logs = run.steps = run.item = None
     run.timeline = (0,)
     run.unstarted_by = run.exceptions = ()
     return run
@@ -322,6 +324,20 @@ def tenant_of(task: Task | NewTask) -> str | None:
 def steps_of(task: Task) -> Steps | None:
     """The steps of *task*, if it has any."""
     return None if task.run is None else task.run.steps
+
+
+def item_of(task: Task) -> Item:
+    """What is known about the batches of *task*."""
+    run = task.run
+    return NEW_ITEM if run is None or run.item is None else run.item
+
+
+def batch_of(task: Task) -> Item | None:
+    """The task's `Item`, if its newest lease was granted together with others."""
+    run = task.run
+    if run is None or run.item is None or run.item.size < 2:
+        return None
+    return run.item if (run.lease_token or 0) < run.item.first_token + run.item.size else None
 
 
 def is_dead_letter(task: Task) -> bool:

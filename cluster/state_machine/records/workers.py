@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from quorate.cluster.state_machine.model import WorkerStatus
+from quorate.cluster.state_machine.new_task import Batching
 from quorate.cluster.state_machine.step_values import FIRST_REPLAY
 
 # The scheduler treats the abilities of a worker as tags. Users cannot write these.
@@ -65,5 +66,14 @@ class Worker:
     takes_large: bool = False  # Other workers would run a task without its large data.
     replay: int = FIRST_REPLAY  # The newest version by which it can replay.
     is_round_robin: bool = False  # Whether its queues take turns.
+    batching: dict[str, Batching] = field(default_factory=dict)  # By type: see `Offer`.
     # The worker's sort key in its worker group. It is set only while the worker has free slots.
     load_key: tuple[int, int, int] | None = None
+    # How many leases of each batch the worker still holds, by `Item.first_token`.
+    batches: dict[int, int] = field(default_factory=dict)
+    riders: int = 0  # How many leases need no slot: all of each batch but one.
+
+    @property
+    def slots_used(self) -> int:
+        """How many slots its leases need, including the prefetched ones."""
+        return len(self.leases) - self.riders

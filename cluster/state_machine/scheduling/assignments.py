@@ -7,7 +7,7 @@ from quorate.cluster.state_machine.records.ready.worker_groups import WorkerGrou
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.rule_versions import HALVING_FROM
-from quorate.cluster.state_machine.scheduling import isolation
+from quorate.cluster.state_machine.scheduling import batches, isolation
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, transitions
 
@@ -27,11 +27,20 @@ def assign(state: State, task: Task, sub_queue: SubQueue, worker: Worker) -> boo
     if run is not None and run.unstarted_by:
         worker = _least_loaded_other(sub_queue, run.unstarted_by) or worker
     suspect = suspect_before(state, task, worker)
-    if suspect is None:
-        leases.grant(state, task, worker)
-    else:
+    if suspect is not None:
         isolation.grant(state, suspect, worker)
+    elif worker.batching and task.spec.type in worker.batching:
+        return batches.serve(state, task, worker, worker.batching[task.spec.type])
+    else:
+        leases.grant(state, task, worker)
     return True
+
+
+def may_begin_batch(task: Task, worker: Worker) -> bool:
+    """Whether `assign` may lease other tasks with *task*. It may also choose another worker."""
+    return task.spec.type in worker.batching or (
+        task.run is not None and bool(task.run.unstarted_by)
+    )
 
 
 def is_expired(state: State, task: Task) -> bool:

@@ -78,6 +78,9 @@ class Offer(Command[Offered | Refused]):
 
     *ahead* holds `(task type, count)` pairs for prefetching. The worker gets tasks of such a type
     even without a free slot, until it holds *count* more tasks than it has slots.
+
+    *batching* has the types that the worker runs in batches, each with the fields of `Batching`. A
+    batch counts as one task in *slots* and *ahead*.
     """
 
     op: ClassVar[str] = "offer"
@@ -87,6 +90,7 @@ class Offer(Command[Offered | Refused]):
     is_standing: bool
     namespace: str = DEFAULT_NAMESPACE
     ahead: tuple[tuple[str, int], ...] = field(default=(), metadata={"since": 3})
+    batching: tuple[tuple[str, int, int, bool], ...] = field(default=(), metadata={"since": 5})
 
 
 class Renewed(NamedTuple):

@@ -46,7 +46,8 @@ def check(state: State) -> Iterator[str]:
 
 def _pending(state: State) -> Iterator[str]:
     """Each pending task is in exactly one sub-queue, unless its key or an overrun holds it back."""
-    waiting = Counter[int]()
+    groups = state.ready.gathering.groups.values()
+    waiting = Counter(task.number for group in groups for task in group)
     for partition in state.ready.partitions.values():
         for task_list in (*partition.task_lists(), *partition.suspects.values()):
             waiting.update(task.number for task in task_list.tasks)
@@ -240,7 +241,7 @@ def _groups(state: State) -> Iterator[str]:
         if group is None:
             continue
         members[group.profile] += 1
-        load = len(worker.leases) * 1_000 // worker.slots if worker.slots else 0
+        load = worker.slots_used * 1_000 // worker.slots if worker.slots else 0
         is_served = worker.free_slots > 0 and not worker.is_silent and not worker.is_reserved
         load_key = (load, worker.newest_token, worker.number) if is_served else None
         if worker.load_key != load_key:

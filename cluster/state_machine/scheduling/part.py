@@ -7,6 +7,7 @@ from typing import Any
 
 from quorate.cluster.state_machine.layouts import Layout
 from quorate.cluster.state_machine.model import WorkerStatus
+from quorate.cluster.state_machine.new_task import Batching
 from quorate.cluster.state_machine.parts import (
     Clock,
     Contents,
@@ -40,7 +41,9 @@ from quorate.cluster.state_machine.scheduling import (
     worker_invariants,
     workers,
 )
+from quorate.cluster.state_machine.scheduling.batches import end_due, next_ms
 from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.tasks.leases import count_item
 
 
 def _dump_paused(_state: State, namespace: Namespace) -> Contents:
@@ -71,7 +74,7 @@ _QUEUES_UNCOUNTED = 64  # Released versions allow no more, and their snapshots s
 _WORKERS = Layout(
     Worker,
     last={2: "newest_token", 3: "ahead", 4: "takes_large"},
-    derived=("load_key",),
+    derived=("load_key", "batches", "riders"),
     shared=("status", "node", "namespace", "queues", "types", "tags", "code_version"),
 )
 
@@ -83,13 +86,19 @@ class _WithoutSession(dict[int, Worker]):
 def _worker_bytes(worker: Worker) -> int:
     """About the size of the fields that may be large."""
     names = worker.types + worker.queues[_QUEUES_UNCOUNTED:]
-    return 50 * len(worker.leases) + 255 * len(worker.ahead) + sum(map(len, names))
+    offered = len(worker.ahead) + len(worker.batching)
+    return 50 * len(worker.leases) + 255 * offered + sum(map(len, names))
 
 
 def _dump_workers(state: State, namespace: Namespace) -> Contents:
     # A token and a UUID take about 50 bytes.
     for some in batches(namespace.roster, _worker_bytes):
-        yield _WORKERS.columns(state, some, leases=lambda leases: tuple(leases.items()))
+        yield _WORKERS.columns(
+            state,
+            some,
+            leases=lambda leases: tuple(leases.items()),
+            batching=lambda by_type: tuple(sorted(by_type.items())),
+        )
 
 
 def _load_workers(loading: Loading, *columns: Any) -> None:
@@ -101,10 +110,13 @@ def _load_workers(loading: Loading, *columns: Any) -> None:
         len(columns[0]),
         status=WorkerStatus,
         leases=lambda pairs: {token: namespace.tasks[task_id].id for token, task_id in pairs},
+        batching=lambda pairs: {type_: Batching(*values) for type_, values in pairs},
     ):
         worker.id = loading.intern(worker.id)
         namespace.workers[worker.id] = loading.notes(_WithoutSession)[worker.number] = worker
         namespace.roster.add(worker)
+        for task_id in worker.leases.values():
+            count_item(namespace.tasks[task_id], worker, 1)
         if worker.status is not WorkerStatus.LOST:
             _add_suspects(state, namespace, worker)
         if worker.status is WorkerStatus.ACTIVE:
@@ -319,4 +331,5 @@ SCHEDULER = Part(
     free=_free_sub_queues,
     check=invariants.check,
     bytes_used=None,
+    timers=(Timer(Clock.WALL, next_ms, end_due, Urgency.ORDINARY),),
 )

@@ -71,6 +71,7 @@ class WorkerView(NamedTuple):
     takes_large: bool = False
     replay: int = FIRST_REPLAY
     is_round_robin: bool = False
+    slots_used: int = 0  # A batch uses one.
 
     @property
     def current_tasks(self) -> tuple[str, ...]:
@@ -247,7 +248,7 @@ def _running(state: State, task: Task) -> RunningTask:
 
 def _worker(state: State, worker: Worker) -> WorkerView:
     tasks = state.namespace(worker.namespace).tasks
-    running = list(islice(worker.leases.values(), worker.slots))
+    running = list(islice(worker.leases.values(), leases.running_count(state, worker)))
     return WorkerView(
         id=worker.id,
         name=worker.name,
@@ -265,6 +266,7 @@ def _worker(state: State, worker: Worker) -> WorkerView:
         blocked_slots=worker.blocked_slots,
         code_version=worker.code_version,
         attempts_failed=worker.attempts_failed,
+        slots_used=min(worker.slots, worker.slots_used),
         leased_ahead=len(worker.leases) - len(running),
         is_round_robin=worker.is_round_robin,
         has_child_processes=worker.has_child_processes,

@@ -17,11 +17,12 @@ from quorate.cluster.state_machine.flow_control import usage
 from quorate.cluster.state_machine.memory import notification_room
 from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.state_machine.records import keys
+from quorate.cluster.state_machine.records.items import RIDERS_MAX
 from quorate.cluster.state_machine.records.ready.sub_queues import SubQueue
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.rule_versions import KEYS_AHEAD_FROM, ONE_ORDER_FROM
-from quorate.cluster.state_machine.scheduling import assignments, former_passes
+from quorate.cluster.state_machine.scheduling import assignments, batches, former_passes
 from quorate.cluster.state_machine.scheduling.agenda import Agenda
 from quorate.cluster.state_machine.scheduling.assignments import suspect_before
 from quorate.cluster.state_machine.scheduling.hidden_lists import with_room
@@ -83,26 +84,31 @@ def _serve_next(state: State, token_max: int) -> bool:
         return True
     if flow.sub_queues or flow.postponed or notification_room.is_short(state):
         return _serve_agenda(state, token_max)
-    return _serve(state, sub_queue, worker, token_max)
+    task = _next_task(state, sub_queue)
+    return state.newest_token < token_max and assignments.assign(state, task, sub_queue, worker)
 
 
 def _serve_agenda(state: State, token_max: int) -> bool:
-    """Lease until no task can start, or one has expired. Return False if the pass must stop."""
+    """Lease until no task can start, an expiry or a batch. Return False if the pass must stop."""
     agenda, units_left, may_go_on = Agenda(state), state.units_left, True
     # An expiry can make other tasks pending, of which the agenda does not know.
     while may_go_on and units_left == state.units_left and (sub_queue := agenda.next_sub_queue()):
         worker = assignments.least_loaded(sub_queue)
         assert worker is not None, "a task that can start must have a worker"
-        may_go_on = _serve(state, sub_queue, worker, token_max)
+        task, may_go_on = _next_task(state, sub_queue), state.newest_token < token_max
+        if may_go_on and assignments.may_begin_batch(task, worker):
+            agenda.close()  # A batch also takes tasks from lists that the agenda has hidden.
+            return assignments.assign(state, task, sub_queue, worker)
+        may_go_on = may_go_on and assignments.assign(state, task, sub_queue, worker)
     agenda.close()
     return may_go_on
 
 
-def _serve(state: State, sub_queue: SubQueue, worker: Worker, token_max: int) -> bool:
+def _next_task(state: State, sub_queue: SubQueue) -> Task:
     first = sub_queue.next_task()
     task = None if first is None else with_room(state, first)
     assert task is not None, "a sub-queue that is ready to be served must have a task"
-    return state.newest_token < token_max and assignments.assign(state, task, sub_queue, worker)
+    return task
 
 
 def lease_ahead(state: State) -> None:
@@ -135,16 +141,22 @@ def _serve_ahead(state: State, worker: Worker, wanted: dict[str, int]) -> bool:
         return False
     slots = min(worker.slots - worker.blocked_slots, worker.asked)
     sub_queue = group.next_sub_queue()
-    if sub_queue is None or not slots:
+    if sub_queue is None or not slots or worker.riders >= RIDERS_MAX:
         return False
-    if len(worker.leases) >= min(slots + wanted.get(sub_queue.type, 0), SLOTS_MAX):
+    if len(worker.leases) - worker.riders >= min(slots + wanted.get(sub_queue.type, 0), SLOTS_MAX):
         return False
     task = sub_queue.next_task()
     assert task is not None, "a sub-queue that is ready to be served must have a task"
     # Suspects are not prefetched, so they would never find a free slot behind prefetched tasks.
     if not _may_wait_in_worker(state, task) or suspect_before(state, task, worker):
         return False
-    leases.grant(state, task, worker)
+    batching = worker.batching.get(sub_queue.type) if worker.batching else None
+    if batching is None:
+        leases.grant(state, task, worker)
+    elif batches.is_full(task, batching) and not batches.gathered(state, task, batching):
+        batches.lease(state, task, worker, batching, _may_wait_in_worker)
+    else:
+        return False
     return True
 
 

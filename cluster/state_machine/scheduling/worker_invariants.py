@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from quorate.cluster.state_machine.model import SLOTS_MAX, TaskStatus, WorkerStatus
 from quorate.cluster.state_machine.records.namespaces import by_number
-from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.records.tasks import Task, batch_of
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.rule_versions import AHEAD_FROM, HALVING_FROM
 from quorate.cluster.state_machine.scheduling import workers
@@ -19,6 +19,7 @@ def check(state: State) -> Iterator[str]:
     """Yield a message for each violated invariant."""
     for rule in (_listed, _round_robin, _workers, _leases, _members, _running_suspects, _sessions):
         yield from rule(state)
+    yield from _riders(state)
 
 
 def _listed(state: State) -> Iterator[str]:
@@ -44,9 +45,9 @@ def _round_robin(state: State) -> Iterator[str]:
 def _workers(state: State) -> Iterator[str]:
     """Each worker's number of free slots is consistent with its latest `Offer` command."""
     for worker in state.all_workers():
-        free = worker.slots - len(worker.leases)
+        free = worker.slots - worker.slots_used
         held_max = SLOTS_MAX if state.machine_version >= AHEAD_FROM else worker.slots
-        if len(worker.leases) > held_max or worker.slots > SLOTS_MAX:
+        if worker.slots_used > held_max or worker.slots > SLOTS_MAX:
             yield (
                 f"worker {worker.id} holds {len(worker.leases)} tasks in {worker.slots} slots; "
                 f"a worker has at most {SLOTS_MAX} slots, and this one at most {held_max} tasks"
@@ -80,6 +81,25 @@ def _leases(state: State) -> Iterator[str]:
         newest = task.run.lease_token if task.run else None
         if task.status is TaskStatus.PROCESSING and given.get(newest or 0) != task.id:
             yield f"task {task.id} has lease {newest}, which no worker holds"
+
+
+def _riders(state: State) -> Iterator[str]:
+    """Workers and queues count all running items of each batch but one."""
+    for name, namespace in state.namespaces.items():
+        sizes = Counter(
+            (task.run.worker_id, task.spec.queue, item.first_token)
+            for task in namespace.tasks.values()
+            if task.status is TaskStatus.PROCESSING and task.run and (item := batch_of(task))
+        )
+        by_worker = Counter[str | None](
+            {each.id: each.riders for each in namespace.workers.values()}
+        )
+        by_queue = Counter({each.name: each.riders for each in namespace.queues})
+        for (worker_id, queue, _), size in sizes.items():
+            by_worker[worker_id] -= size - 1
+            by_queue[queue] -= size - 1
+        if any(by_worker.values()) or any(by_queue.values()):
+            yield f"{name}: the counts of riders do not match the running batches"
 
 
 def _holds(worker: Worker, task: Task | None, token: int) -> bool:

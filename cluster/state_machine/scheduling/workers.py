@@ -28,13 +28,14 @@ from quorate.cluster.state_machine.model import (
     TaskStatus,
     WorkerStatus,
 )
-from quorate.cluster.state_machine.new_task import TypeOptions
+from quorate.cluster.state_machine.new_task import Batching, TypeOptions
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import (
     AHEAD_FROM,
+    BATCH_HANDLERS_FROM,
     HALVING_FROM,
     LARGE_FROM,
     OPTIONS_KEPT_FROM,
@@ -168,6 +169,8 @@ def offer(state: State, command: Offer) -> Offered | Refused:
         if state.machine_version >= AHEAD_FROM:
             state.bytes_used -= sizes.ahead_bytes(worker)
             worker.ahead = command.ahead if command.is_standing else ()
+            if state.machine_version >= BATCH_HANDLERS_FROM:
+                worker.batching = {each[0]: Batching(*each[1:]) for each in command.batching}
             state.bytes_used += sizes.ahead_bytes(worker)
         if command.slots > 0 and state.machine_version >= WHOLE_LEASES_FROM:
             # An offer of 0 slots does not extend the session, because the gateway also makes such
@@ -314,7 +317,7 @@ def expire_due(state: State) -> bool:
 
     tasks = state.namespaces[worker.namespace].tasks
     # Prefetched tasks are not suspected of having crashed the worker.
-    if len(worker.leases) > worker.slots:
+    if worker.slots_used > worker.slots:
         return_from_lost(state, tasks[next(reversed(worker.leases.values()))])
     elif worker.leases:
         lose_delivery(state, tasks[next(iter(worker.leases.values()))])

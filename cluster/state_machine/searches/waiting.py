@@ -11,6 +11,7 @@ from quorate.cluster.state_machine.memory import notification_room
 from quorate.cluster.state_machine.model import BLOCKED, PENDING, RETRYING, TaskStatus, due_ms
 from quorate.cluster.state_machine.records import keys
 from quorate.cluster.state_machine.records.limiters import Limiter
+from quorate.cluster.state_machine.records.ready.gathering import is_gathering
 from quorate.cluster.state_machine.records.ready.worker_groups import WorkerGroup
 from quorate.cluster.state_machine.records.steps import Steps
 from quorate.cluster.state_machine.records.tasks import Run, SharedSpec, Task, key_of, steps_of
@@ -36,8 +37,8 @@ def waiting(state: State, task: Task) -> Waiting:
     """Return the first reason that explains why *task* is waiting.
 
     The reason is one of `paused`, `worker`, `key`, `earlier_run`, `limit:NAME`, `queue`, `tenant`,
-    `rate`, `notifications`, `free_worker` or `slot` for a pending task, and `snooze` for a task
-    that is retried without having failed.
+    `rate`, `notifications`, `batch`, `free_worker` or `slot` for a pending task, and `snooze` for
+    a task that is retried without having failed.
     """
     if task.status is BLOCKED:
         return _for_steps(task)
@@ -56,6 +57,8 @@ def waiting(state: State, task: Task) -> Waiting:
         tags += f" that can {' and '.join(needs)}" if needs else ""
         detail = f"no worker{tags} serves the type {spec.type} in the queue {spec.queue}"
         return Waiting("worker", detail)
+    if is_gathering(task):
+        return Waiting("batch", "the task waits for more items to fill its batch")
     return (
         _for_overrun(task)
         or _for_key(task)

@@ -137,6 +137,8 @@ class Fail(Command[Accepted | Refused]):
     cursor: tuple[int, int] | None = field(default=None, metadata={"since": 5})
     # Whether the handler's process has died, which counts against the functions that had begun.
     has_crashed: bool = field(default=False, metadata={"since": 5})
+    # Whether the task's batch has failed as a whole, so that another item may be the cause.
+    is_of_batch: bool = field(default=False, metadata={"since": 5})
 
     @property
     def chooses_retry(self) -> bool:

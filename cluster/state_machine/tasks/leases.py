@@ -31,7 +31,8 @@ from quorate.cluster.state_machine.model import (
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.queries import READ_BYTES_MAX
 from quorate.cluster.state_machine.records import sizes
-from quorate.cluster.state_machine.records.tasks import Run, Task, ends_cancelled
+from quorate.cluster.state_machine.records.items import RIDERS_MAX
+from quorate.cluster.state_machine.records.tasks import Run, Task, batch_of, ends_cancelled
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.rule_versions import (
     PROGRESS_KEPT_FROM,
@@ -45,11 +46,14 @@ from quorate.cluster.state_machine.tasks import durations, step_output, step_pag
 _new: Final = tuple.__new__  # Creates a NamedTuple three times as fast as its constructor.
 
 
-def grant(state: State, task: Task, worker: Worker) -> None:
-    """Lease a pending task to a worker. If the worker has no free slot, this is a prefetch."""
+def grant(state: State, task: Task, worker: Worker, *, is_rider: bool = False) -> None:
+    """Lease a pending task to a worker. If the worker has no free slot, this is a prefetch.
+
+    A rider joins the batch of the previous lease, and uses neither a slot nor a turn.
+    """
     state.last_task = task.id
     if task.spec.has_limiters or task.spec.queue_record.is_shared_fairly:
-        usage.take(state, task)
+        usage.take(state, task, uses_turn=not is_rider)
     state.newest_token = token = state.newest_token + 1
     run = task.run or transitions.run_of(state, task)
     durations.add_wait(state, task, run)
@@ -75,9 +79,34 @@ def grant(state: State, task: Task, worker: Worker) -> None:
         state.groups.add_suspect(worker, token, run.suspects_max)
     state.bytes_used += sizes.LEASE_BYTES
     worker.newest_token = token
-    if worker.free_slots:
+    if worker.free_slots and not is_rider:
         state.groups.set_free_slots(worker, worker.free_slots - 1)
     state.happened("leased", task, worker.id, run.attempts + 1)
+
+
+def count_item(task: Task, worker: Worker, change: int) -> None:
+    """If *task* is leased in a batch, count the start (1) or the end (-1) of its lease."""
+    item = batch_of(task)
+    if item is None:
+        return
+    before = worker.batches.pop(item.first_token, 0)
+    if before + change:
+        worker.batches[item.first_token] = before + change
+        if before:
+            worker.riders += change
+            task.spec.queue_record.riders += change
+
+
+def running_count(state: State, worker: Worker) -> int:
+    """How many of the worker's leases have a slot. The later ones are prefetched."""
+    if not worker.riders:
+        return min(len(worker.leases), worker.slots)
+    tasks, ids = state.namespaces[worker.namespace].tasks, list(worker.leases.values())
+    count = 0
+    for _ in range(min(worker.slots, worker.slots_used)):
+        item = batch_of(tasks[ids[count]])
+        count += 1 if item is None else worker.batches[item.first_token]
+    return count
 
 
 def set_timeout(state: State, task: Task, timeout_ms: int) -> None:
@@ -110,6 +139,8 @@ def take_back(state: State, task: Task) -> Worker:
     assert run.lease_token is not None, "a running task must have a token"
     worker = task.spec.namespace_record.workers[run.worker_id]
     del worker.leases[run.lease_token]
+    if run.item is not None:
+        count_item(task, worker, -1)
     if task.spec.notify is not None:
         state.of(Notifying).running -= 1
     if state.groups.suspects_of:
@@ -122,7 +153,7 @@ def take_back(state: State, task: Task) -> Worker:
         run.timeout = None
     if worker.is_reserved and run.is_suspect:
         state.groups.release(worker)
-    if len(worker.leases) < worker.slots:
+    if len(worker.leases) - worker.riders < worker.slots:
         update_free_slots(state, worker)
     return worker
 
@@ -184,7 +215,9 @@ def give_back(
 
 def free_slots_of(worker: Worker) -> int:
     """How many more tasks the worker can take, according to its latest `Offer`."""
-    held = len(worker.leases)
+    if worker.riders >= RIDERS_MAX:
+        return 0
+    held = len(worker.leases) - worker.riders
     open_slots = worker.slots - worker.blocked_slots
     if worker.is_standing:
         free_slots = min(open_slots, worker.asked) - held
@@ -273,8 +306,20 @@ def lease_of(state: State, task: Task, token: int, steps: StepPage | None) -> Le
         spec.plain.replay
         if spec.has_steps or state.machine_version < REPLAY_FROM
         else NEWEST_REPLAY,
+        None if run.item is None else _place_in_batch(task, run, token),
     )
     return _new(Lease, values)
+
+
+def _place_in_batch(task: Task, run: Run, token: int) -> tuple[int, bool] | None:
+    item = batch_of(task)
+    if item is None:
+        return None
+    held = task.spec.namespace_record.workers[run.worker_id or ""].leases
+    for later in range(token + 1, item.first_token + item.size):
+        if later in held:
+            return item.first_token, True
+    return item.first_token, False
 
 
 def _waited_ms(task: Task, run: Run) -> int:

@@ -19,7 +19,7 @@ from quorate.cluster.state_machine.new_task import Backoff
 from quorate.cluster.state_machine.payloads import Payload
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.steps import Step
-from quorate.cluster.state_machine.records.tasks import Run, Task, ends_cancelled
+from quorate.cluster.state_machine.records.tasks import Run, Task, batch_of, ends_cancelled
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import (
     BATCHES_FROM,
@@ -101,6 +101,27 @@ def fail_attempt(
     state.happened("retrying", task, worker_id, run.attempts, error)
 
 
+def fail_with_batch(
+    state: State, task: Task, error: str, worker_id: str | None, chosen_ms: int | None
+) -> bool:
+    """Retry an item whose whole batch has failed, in a batch of half the size.
+
+    That uses no attempt. Returns False if the task ran alone, or is to be cancelled.
+    """
+    run, item = transitions.run_of(state, task), batch_of(task)
+    if item is None or ends_cancelled(task, run):
+        return False
+    suspects.forget_losses(run)
+    _count_failure(state, task, run, worker_id)
+    run.attempts -= 1
+    run.item = item._replace(failures=item.failures + 1, size_max=(item.size + 1) // 2)
+    error = f"its batch of {item.size} failed: {error}"
+    transitions.set_error(state, run, error)
+    _retry_after(state, task, _delay_ms(task, item.failures + 1, chosen_ms))
+    state.happened("retrying", task, worker_id, run.attempts + 1, error)
+    return True
+
+
 def _count_failure(state: State, task: Task, run: Run, worker_id: str | None) -> None:
     forget_unstarted(state, run)
     run.attempts += 1
@@ -110,13 +131,13 @@ def _count_failure(state: State, task: Task, run: Run, worker_id: str | None) ->
 
 
 def cut_off(state: State, task: Task, error: str, worker_id: str | None) -> None:
-    """Count a run that a timeout or a crash has ended: against its functions, or else the task."""
+    """Count a run that a timeout or a crash has ended: against functions, a batch or the task."""
     run = transitions.run_of(state, task)
     has_news = step_attempts.has_news(run)
     if begun := step_attempts.cut_off(state, task, run, error, is_final=False):
         delay_ms = 0 if has_news else step_failures.soonest_ms(state, begun)
         _fail_functions(state, task, error, worker_id, delay_ms)
-    else:
+    elif not fail_with_batch(state, task, error, worker_id, None):
         fail_attempt(state, task, error, may_retry=True, worker_id=worker_id)
 
 
@@ -155,7 +176,9 @@ def _delay_ms(task: Task, attempt: int, chosen_ms: int | None) -> int:
     """The time from the end of a run of this *attempt* until the next run."""
     if chosen_ms is not None:
         return chosen_ms
-    return backoff_ms(task.spec.policy.backoff, task_id=task.id, attempt=attempt)
+    item = batch_of(task)  # The items of a batch get the same jitter, so they return together.
+    seed = task.id if item is None else str(item.first_token)
+    return backoff_ms(task.spec.policy.backoff, task_id=seed, attempt=attempt)
 
 
 def fail_unstarted(
@@ -351,7 +374,7 @@ def _accept_failure(state: State, task: Task, run: Run, command: Fail) -> None:
         fail_unstarted(state, task, error, worker_id=worker_id, chosen_ms=chosen_ms)
     elif command.has_crashed and command.retry:
         cut_off(state, task, error, worker_id)
-    else:
+    elif not (command.is_of_batch and fail_with_batch(state, task, error, worker_id, chosen_ms)):
         fail_attempt(
             state, task, error, may_retry=command.retry, worker_id=worker_id, chosen_ms=chosen_ms
         )

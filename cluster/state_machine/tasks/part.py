@@ -30,6 +30,7 @@ from quorate.cluster.state_machine.parts import (
     packed_size,
 )
 from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.items import item_of_values
 from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.overrun_records import Overrun
 from quorate.cluster.state_machine.records.streams import stream_of_values, values_of_stream
@@ -132,7 +133,12 @@ def _load_tasks(
     )
     tasks = list(records)
     runs = _RUNS.records(
-        loading, run_columns, len(started), output=stream_of_values, logs=stream_of_values
+        loading,
+        run_columns,
+        len(started),
+        output=stream_of_values,
+        logs=stream_of_values,
+        item=item_of_values,
     )
     for at, run in zip(started, runs, strict=True):
         run.timeline = event_history.loaded(run.timeline, loading.intern)

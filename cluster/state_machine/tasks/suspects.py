@@ -48,7 +48,7 @@ def charge(state: State, worker: Worker) -> None:
     table = state.namespaces[worker.namespace].tasks
     tasks = [table[task_id] for task_id in worker.leases.values()]
     runs = [transitions.run_of(state, task) for task in tasks]
-    running = runs[: worker.slots]  # The others were prefetched.
+    running = runs[: leases.running_count(state, worker)]
     for run in running:
         _count(state, worker, run)
     if worker.has_child_processes:
@@ -140,7 +140,7 @@ def _count(state: State, worker: Worker, run: Run) -> None:
 def _narrow(suspects: list[Run]) -> None:
     """Halve the number of suspects that may run together with each of these."""
     for run in suspects:
-        together = min(len(suspects), run.suspects_max) if run.is_suspect else len(suspects)
+        together = min(len(suspects), run.suspects_max if run.is_suspect else SLOTS_MAX)
         run.suspects_max = (together + 1) // 2 if together > 1 else 0
         run.is_suspect = True
 

@@ -25,6 +25,7 @@ from quorate.cluster.state_machine.model import (
     sort_key_of,
 )
 from quorate.cluster.state_machine.records import keys, sizes
+from quorate.cluster.state_machine.records.ready.gathering import is_gathering
 from quorate.cluster.state_machine.records.steps import Step, children_of
 from quorate.cluster.state_machine.records.tasks import (
     Run,
@@ -95,6 +96,8 @@ def show(state: State, task: Task) -> None:
     run = task.run
     if run is not None and run.is_suspect:
         state.groups.wait_apart(task, state.ready)
+    elif run is not None and is_gathering(task):
+        state.ready.gathering.add(task)
     else:
         state.groups.wait(task.spec, [task], state.ready)
 
@@ -225,6 +228,7 @@ def finish(
     state.bytes_used += sizes.ENDED_BYTES
     move(state, task, status, next_sort_key(state))
     run.is_suspect = False
+    run.item = None
     state.happened(status, task, worker_id, attempt, error)
     state.bytes_ended += sizes.task_bytes(task)
     state.disk.count_ended(task, 1)

@@ -80,10 +80,10 @@ export const workers = {
 
 /** A worker that drains takes no more tasks, and a handler that does not stop blocks its slot. */
 const freeSlots = (one) =>
-	one.status === "active" ? Math.max(0, one.slots - one.blocked_slots - one.running.length) : 0;
+	one.status === "active" ? Math.max(0, one.slots - one.blocked_slots - one.slots_used) : 0;
 
 /** The slots that run a task, or could. */
-export const usableSlots = (listed) => sum(listed, (one) => one.running.length + freeSlots(one));
+export const usableSlots = (listed) => sum(listed, (one) => one.slots_used + freeSlots(one));
 
 const matches = (one, { version, queue, text = "" }) =>
 	(!version || versionOf(one) === version) &&
@@ -97,7 +97,7 @@ function totals(listed, first) {
 		first,
 		{
 			name: "Busy slots",
-			value: number(total((one) => one.running.length)),
+			value: number(total((one) => one.slots_used)),
 			note: `of ${number(slots)}`,
 		},
 		{ name: "Free slots", value: number(total(freeSlots)), note: "can take a task" },
@@ -117,7 +117,7 @@ const byStatus = (one, other) =>
 
 const present = (listed) => listed.filter((worker) => worker.status !== "lost");
 const busy = (listed) =>
-	`${number(sum(present(listed), (one) => one.running.length))} of ${number(sum(present(listed), (one) => one.slots))}`;
+	`${number(sum(present(listed), (one) => one.slots_used))} of ${number(sum(present(listed), (one) => one.slots))}`;
 const versionOf = (worker) => worker.code_version ?? UNSTATED;
 
 /** Count the workers by status, such as `34 active, 6 draining`. */

@@ -413,8 +413,9 @@ async def _pass_on(kind: str, value: Any, context: Context, output: RunOutput | 
                 await output.wait_while_full()
         case "variable":
             adopt(*value)
-        case "line" if output is not None:
-            output.keep_line(value)
+        case "line":
+            if output is not None:
+                output.keep_line(value)
         case _:
             return False
     return True

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import contextvars
 import os
 from collections.abc import Mapping
 from contextlib import AbstractContextManager
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from quorate.gateway.tracing import active as tracing
 from quorate.node.worker.context import Context
@@ -26,6 +27,17 @@ def traced(context: Context) -> AbstractContextManager[object] | None:
     # context variables of its own.
     span = None if spans is None else spans.run(context)
     return None if span is None else _Recording(span)
+
+
+def span_of_item(lease: Mapping[str, Any]) -> RunSpan | None:
+    """Record `wait`, and begin `run`, in the trace of an item that shares another one's run."""
+    spans = tracing.active() if lease["traceparent"] else None
+    if spans is None:
+        return None
+    names = ("type", "queue", "attempt", "deliveries", "tenant", "traceparent", "tracestate")
+    fields = {name: lease[name] for name in names}
+    context = Context(task_id=lease["id"], waited_seconds=lease["waited"], **fields)
+    return contextvars.Context().run(spans.run, context)
 
 
 def continued(

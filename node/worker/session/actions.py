@@ -29,6 +29,12 @@ class Start(Struct, frozen=True):
     lease: Object
 
 
+class StartBatch(NamedTuple):
+    """Start these leased tasks in one slot. Each has its own outcome."""
+
+    leases: list[Object]
+
+
 class Stop(NamedTuple):
     """Stop the task of this lease. Its outcome is still passed to `Session.finished`."""
 
@@ -48,7 +54,7 @@ class MoveOn(NamedTuple):
     why: str
 
 
-Action = Ask | Start | Stop | Joined | MoveOn
+Action = Ask | Start | StartBatch | Stop | Joined | MoveOn
 
 
 class Calls:

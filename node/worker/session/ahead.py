@@ -15,6 +15,8 @@ WORK_SECONDS: Final = 0.05  # The worker asks for as many tasks as it can start 
 WAIT_SECONDS_MAX: Final = 0.1
 # Task types whose average run takes longer than this are not prefetched.
 RUN_SECONDS_MAX: Final = 0.025
+# The cluster takes longer to replace a batch than a task, so the time of a batch counts less.
+BATCH_WEIGHT: Final = 0.6
 RUNS_MIN: Final = 16  # A task type is prefetched only after this many measured runs.
 TASKS_MAX: Final = 512
 _GROWTH: Final = 4  # The worker asks for at most this many tasks for each run that it has measured.
@@ -41,7 +43,7 @@ class Ahead:
         self._slots = slots
         self._runs: dict[str, _Runs] = {}
 
-    def measure(self, type_: str, seconds: float) -> None:
+    def measure(self, type_: str, seconds: float, *, is_batch: bool = False) -> None:
         """Count a run that took *seconds*."""
         if not self._is_enabled:
             return
@@ -49,7 +51,7 @@ class Ahead:
         if runs is None:
             runs = self._runs[type_] = _Runs()
         runs.count += 1
-        runs.seconds += seconds
+        runs.seconds += seconds * BATCH_WEIGHT if is_batch else seconds
         before = self.wanted.get(type_, 0)
         is_slower = before > 0 and runs.seconds > WORK_SECONDS * self._slots
         if not is_slower and (runs.count < before or runs.count < RUNS_MIN):

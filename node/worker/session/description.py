@@ -27,6 +27,7 @@ class Description:
     takes_large: bool = False  # Whether the worker fetches data over 1 MiB.
     is_round_robin: bool = False  # Whether its queues take turns.
     lease_ahead: bool = True  # Whether to prefetch tasks. This is not sent with the registration.
+    batches: Mapping[str, Object] | None = None  # By task type. It is sent with each offer.
 
     def registration(self, worker_id: str) -> Object:
         """The body of the `register` call."""

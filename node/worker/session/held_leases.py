@@ -23,7 +23,7 @@ from quorate.node.worker.outcomes import (
     fallback,
     unsuspended,
 )
-from quorate.node.worker.session.actions import Ask, Calls, Object, Start, Stop
+from quorate.node.worker.session.actions import Ask, Calls, Object, Start, StartBatch, Stop
 from quorate.node.worker.session.ahead import WAIT_SECONDS_MAX, Ahead
 
 log = logging.getLogger(__name__)
@@ -34,6 +34,12 @@ FAILURES_MAX: Final = 10
 BATCH_RESULTS_MAX: Final = 256
 # A result larger than this is sent in its own call, not in a batch.
 BATCHED_BYTES_MAX: Final = 2 << 10
+# The items of a batch handler are reported together up to this size, so that the keys and limits
+# that they free make one batch again.
+RESULTS_BYTES_MAX: Final = 1_000_000
+# The items of a batch may arrive in several messages. If the next takes longer than this, its lease
+# has probably ended, and the others start.
+ARRIVAL_SECONDS: Final = 1.0
 # The cluster counts a timeout from the lease, which may reach the worker this much later.
 DELIVERY_SECONDS: Final = 1.0
 
@@ -55,10 +61,23 @@ REPORTING: Final = Hold.REPORTING
 LOST: Final = Hold.LOST
 
 
+class HeldBatch:
+    """Leases that share one slot."""
+
+    __slots__ = ("arrived", "id", "running", "tokens")
+
+    def __init__(self, id_: int) -> None:
+        self.id = id_
+        self.tokens: list[int] = []
+        self.arrived = 0.0  # When the newest of them arrived.
+        self.running = 0  # How many of them have started, and have no outcome yet.
+
+
 class HeldLease:
     """A lease, and what has to be reported about its task."""
 
     __slots__ = (
+        "batch",
         "failures",
         "hold",
         "is_progress_sent",
@@ -76,6 +95,7 @@ class HeldLease:
         self.token: int = lease["lease_token"]
         self.task_id: str = lease["id"]
         self.hold = WAITING
+        self.batch: HeldBatch | None = None
         # When the lease arrived. Once the handler runs, this is the handler's start time.
         self.since = now
         # Stays None if the worker gives the task back without running it.
@@ -128,6 +148,8 @@ class HeldLeases:
         self._ahead = ahead
         self._by_token: dict[int, HeldLease] = {}
         self._results: list[tuple[str, int, Any]] = []  # For the next batch.
+        self._results_bytes = 0
+        self._arriving: HeldBatch | None = None  # The batch of which more leases are expected.
         self._batches = 0  # How many batches wait for their response.
 
     def __len__(self) -> int:
@@ -139,6 +161,11 @@ class HeldLeases:
     def with_hold(self, *holds: Hold) -> tuple[int, ...]:
         """The tokens of the leases that are in one of these states."""
         return tuple([token for token, held in self._by_token.items() if held.hold in holds])
+
+    def slots(self, *holds: Hold) -> frozenset[int]:
+        """Like `with_hold`, but the first token of a batch stands for all its leases."""
+        leases = [self._by_token[token] for token in self.with_hold(*holds)]
+        return frozenset([held.batch.tokens[0] if held.batch else held.token for held in leases])
 
     def listed(self) -> tuple[int, ...]:
         """The tokens to list for the cluster: of all leases that are not lost, and of overruns."""
@@ -158,7 +185,9 @@ class HeldLeases:
                 self._calls.ask("release", {"id": held.task_id, "lease_token": held.token})
                 continue
             self._by_token[held.token] = held
-            if self._free_slots:
+            if self._arriving is not None or "batch" in lease:
+                self._assemble(held, now)
+            elif self._free_slots:
                 self._start(held, now)
             else:
                 self.waiting[held.token] = held
@@ -172,8 +201,12 @@ class HeldLeases:
         """
         held = self._by_token[token]
         now = self._clock()
-        self._free_slots += 1
-        self._ahead.measure(held.lease["type"], now - held.since)
+        batch = held.batch
+        if batch is not None:
+            batch.running -= 1
+        if batch is None or not batch.running:
+            self._free_slots += 1
+            self._ahead.measure(held.lease["type"], now - held.since, is_batch=batch is not None)
         is_valid = held.hold is not LOST
         if is_valid:
             held.hold = REPORTING
@@ -185,8 +218,8 @@ class HeldLeases:
                 # The cluster refuses this call, but learns from it that the handler has stopped,
                 # sooner than from the next heartbeat.
                 self._calls.ask("release", {"id": held.task_id, "lease_token": token})
-        if self.waiting and self.return_overdue(now):
-            self._start(self.waiting.popitem(last=False)[1], now)
+        if self.waiting and self._free_slots and self.return_overdue(now):
+            self._start_waiting(now)
         return is_valid
 
     def return_overdue(self, now: float) -> float:
@@ -196,7 +229,14 @@ class HeldLeases:
         """
         if not self.waiting:
             return 0.0
-        seconds = next(iter(self.waiting.values())).since + WAIT_SECONDS_MAX - now
+        oldest = next(iter(self.waiting.values()))
+        batch = oldest.batch
+        if batch is not None and batch is self._arriving:
+            if now >= batch.arrived + ARRIVAL_SECONDS:
+                self._arriving = None
+                self._start_waiting(now)
+            return WAIT_SECONDS_MAX
+        seconds = (oldest.since if batch is None else batch.arrived) + WAIT_SECONDS_MAX - now
         if seconds > 0:
             return seconds
         self._ahead.forget()
@@ -247,6 +287,43 @@ class HeldLeases:
             return "timeout"
         return "lease lost"
 
+    def _assemble(self, held: HeldLease, now: float) -> None:
+        """Add a lease to the batch that is arriving. Any other lease ends that batch."""
+        place, batch = held.lease.get("batch"), self._arriving
+        self._arriving = None
+        self.waiting[held.token] = held
+        if place is not None:
+            if batch is None or batch.id != place["id"]:
+                batch = HeldBatch(place["id"])
+            held.batch, batch.arrived = batch, now
+            batch.tokens.append(held.token)
+            self._arriving = batch if place["more"] else None
+        self._start_waiting(now)
+
+    def _start_waiting(self, now: float) -> None:
+        while self._free_slots and self.waiting:
+            held = self.waiting.popitem(last=False)[1]
+            batch = held.batch
+            if batch is None:
+                self._start(held, now)
+            elif batch is self._arriving:
+                self.waiting[held.token] = held
+                self.waiting.move_to_end(held.token, last=False)
+                return
+            else:
+                others = [
+                    self.waiting.pop(token) for token in batch.tokens if token in self.waiting
+                ]
+                self._start_batch(batch, [held, *others], now)
+
+    def _start_batch(self, batch: HeldBatch, members: list[HeldLease], now: float) -> None:
+        self._free_slots -= 1
+        batch.running = len(members)
+        for held in members:
+            held.hold, held.since = RUNNING, now
+            self.renewed.add(held.token)
+        self._calls.actions.append(StartBatch([held.lease for held in members]))
+
     def _start(self, held: HeldLease, now: float) -> None:
         self._free_slots -= 1
         held.hold = RUNNING
@@ -287,7 +364,7 @@ class HeldLeases:
         """Repeat the unanswered reports on a new connection."""
         self.takes_batches = False
         self._results = []
-        self._batches = 0
+        self._batches = self._results_bytes = 0
         for held in self._by_token.values():
             held.is_reporting = False
             self._report(held)
@@ -303,6 +380,7 @@ class HeldLeases:
     def send_batch(self) -> None:
         """Send the collected results in one call."""
         results, self._results = self._results, []
+        self._results_bytes = 0
         if len(results) == 1 and not self.waiting:
             self._send(self._by_token[results[0][1]])
         elif results:
@@ -374,7 +452,11 @@ class HeldLeases:
             return
         held.is_reporting = True
         outcome = held.outcome
-        if may_batch and isinstance(outcome, Completed) and outcome.size <= BATCHED_BYTES_MAX:
+        bytes_max = BATCHED_BYTES_MAX if held.batch is None else RESULTS_BYTES_MAX
+        if may_batch and isinstance(outcome, Completed) and outcome.size <= bytes_max:
+            if self._results_bytes + outcome.size > RESULTS_BYTES_MAX:
+                self.send_batch()
+            self._results_bytes += outcome.size
             self._results.append((held.task_id, held.token, outcome.result))
             if len(self._results) == BATCH_RESULTS_MAX:
                 self.send_batch()

@@ -22,7 +22,7 @@ from quorate.node.worker.outcomes import Outcome
 from quorate.node.worker.session.actions import NOW, Action, Ask, Calls, Joined, MoveOn, Object
 from quorate.node.worker.session.ahead import Ahead
 from quorate.node.worker.session.description import CHILD_PROCESSES, Description
-from quorate.node.worker.session.held_leases import HeldLeases, Hold
+from quorate.node.worker.session.held_leases import LOST, RUNNING, HeldLeases, Hold
 
 log = logging.getLogger(__name__)
 
@@ -60,6 +60,7 @@ class Session:
         self._offered: int | None = None
         # Whether the cluster has accepted the latest offer of slots.
         self._is_offer_accepted = False
+        self._lacks_batches = False  # Whether the cluster has ignored the `batches` of that offer.
 
     @property
     def is_draining(self) -> bool:
@@ -78,12 +79,12 @@ class Session:
 
     @property
     def blocked(self) -> frozenset[int]:
-        """The tokens of lost leases whose handler has not stopped yet. Each blocks a slot."""
-        return frozenset(self.leases.with_hold(Hold.LOST))
+        """A token for each slot whose leases are lost, but whose handler has not stopped yet."""
+        return self.leases.slots(LOST) - self.leases.slots(RUNNING)
 
     def holds_only(self, tokens: frozenset[int]) -> bool:
-        """Whether the worker still holds leases, and all of them are among *tokens*."""
-        return bool(self.leases) and tokens.issuperset(self.leases)
+        """Whether the worker still holds leases, and all of them are in the slots *tokens*."""
+        return bool(self.leases) and tokens >= self.leases.slots(*Hold)
 
     def take_actions(self) -> list[Action]:
         """Return the pending actions in order, and clear the list."""
@@ -126,10 +127,10 @@ class Session:
             self.leases.cancel(frozenset(orders["cancel"]))
         if orders["drain"]:
             self.drain()
-        if self._ahead.wanted and not self.leases.takes_batches:
+        if self._lacks_batches or (self._ahead.wanted and not self.leases.takes_batches):
             # A cluster that has not enabled the current version's features ignores requests to
-            # prefetch tasks. Send the request again, because the cluster may have been upgraded in
-            # the meantime.
+            # prefetch or batch tasks. Send the request again, because the cluster may have been
+            # upgraded in the meantime.
             self._ahead.has_changed = True
 
     def ended(self, worker_id: str) -> None:
@@ -305,6 +306,8 @@ class Session:
                 body["large"] = True
         if self._ahead.wanted:
             body["ahead"] = dict(self._ahead.wanted)
+        if self._description.batches:
+            body["batches"] = self._description.batches
         self.calls.ask("offer", body, after_seconds=after_seconds)
 
     def _offer_answered(self, ask: Ask, status: int, value: Object) -> None:
@@ -316,6 +319,7 @@ class Session:
         elif ask.name == "offer" and status < 400 and self._is_newest(ask):
             self._is_offer_accepted = True
             self.leases.takes_batches = value.get("complete_batch", False)
+            self._lacks_batches = "batches" in ask.body and "batches" not in value
             self._offer_ahead()
 
     def _is_newest(self, offer: Ask) -> bool:

@@ -9,7 +9,7 @@ import asyncio
 import logging
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from quorate.gateway.client.credentials import Credentials
@@ -18,7 +18,7 @@ from quorate.gateway.wire.frames import Pushed
 from quorate.gateway.wire.ids import new_id
 from quorate.node.local.child_process import announce
 from quorate.node.worker.outcomes import Outcome
-from quorate.node.worker.session.actions import Action, Ask, Joined, MoveOn, Start, Stop
+from quorate.node.worker.session.actions import Action, Ask, Joined, MoveOn, Start, StartBatch, Stop
 from quorate.node.worker.session.connection import WorkerConnection
 from quorate.node.worker.session.description import Description
 from quorate.node.worker.session.heartbeat import Beat, HeartbeatSender
@@ -56,6 +56,10 @@ class SessionDriver(ABC):
     @abstractmethod
     def _start(self, lease: Mapping[str, Any]) -> None:
         """Run a task, and call `_finish` at its end."""
+
+    def _start_batch(self, leases: Sequence[Mapping[str, Any]]) -> None:
+        """Run tasks in one slot. Only a worker whose description has `batches` gets any."""
+        raise NotImplementedError
 
     @abstractmethod
     def _stop(self, token: int) -> None:
@@ -207,6 +211,8 @@ class SessionDriver(ABC):
                 self._start(action.lease)
             case Ask():
                 self._link.ask(action)
+            case StartBatch(leases):
+                self._start_batch(leases)
             case Stop(token):
                 self._stop(token)
             case Joined(worker_id, heartbeat_seconds):

@@ -285,7 +285,7 @@ class Workflow(ABC):
                 " context from its arguments"
             )
         if isinstance(work, Handler):
-            returns = results.of_function(work.function)
+            returns = work.result_type
         elif not isinstance(work, Submission):
             try:
                 return self._child(name, work.submission(*args, **kwargs), (), {})

@@ -51,6 +51,13 @@ class Task:
     is_started: bool = False  # Whether it is a child, or has steps.
     lacks_room: bool = False  # Whether the cluster has no room for its notification.
     avoids: tuple[str, ...] = ()  # The workers that could not start it.
+    # For `reference_batches.py`.
+    waited_ms: int = 0
+    ttl_left_ms: int | None = None
+    data_bytes: int = 0
+    batch_max: int = 1_000  # Half the size of its last batch that has failed.
+    was_in_batch: bool = False
+    has_gathered: bool = False
 
     @property
     def kind(self):
@@ -96,6 +103,7 @@ class Cluster:
     queue_turns: dict = field(default_factory=dict)  # Empty unless a queue has a weight.
     round_robin: dict = field(default_factory=dict)  # The turns of the queues that are served so.
     suspects: list[Task] = field(default_factory=list)  # They are leased by rules of their own.
+    gathering: list = field(default_factory=list)  # Items, each with the tenant that it waits for.
 
 
 def next_lease(cluster):

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from quorate.cluster.state_machine.records.limit_registry import FlowControl
 from quorate.cluster.state_machine.records.queues import Queue
+from quorate.cluster.state_machine.records.ready.gathering import Gathering, is_gathering
 from quorate.cluster.state_machine.records.ready.sub_queues import (
     Lane,
     LimitedSubQueue,
@@ -39,7 +40,7 @@ def _suspects_key(task: Task) -> SuspectsKey:
 class Ready:
     """Holds each pending task in exactly one sub-queue, unless another task has locked its key."""
 
-    __slots__ = ("by_queue", "flow", "partitions", "started", "suspects", "version")
+    __slots__ = ("by_queue", "flow", "gathering", "partitions", "started", "suspects", "version")
 
     def __init__(self, flow: FlowControl) -> None:
         self.flow = flow
@@ -49,6 +50,7 @@ class Ready:
         self.started = 0  # How many task lists hold started work.
         # All sub-queues that hold suspects, across all queue partitions.
         self.suspects: dict[SubQueue, None] = {}
+        self.gathering = Gathering()  # These tasks are in no sub-queue.
 
     def partition_of(self, task: Task) -> QueuePartition | None:
         """The queue partition for *task*, if it exists."""
@@ -109,6 +111,9 @@ class Ready:
         run = task.run
         if run is not None and run.is_suspect:
             self._remove_suspect(task)
+            return
+        if run is not None and run.item is not None and is_gathering(task):
+            self.gathering.remove(task)
             return
         task_list = task.spec.task_list
         assert task_list is not None, "a pending task must have a sub-queue or lane"

@@ -236,7 +236,7 @@ class WorkerGroups:
             group.available.remove(worker)
             worker.load_key = None
         if free_slots > 0 and not worker.is_silent and not worker.is_reserved:
-            load = len(worker.leases) * 1_000 // worker.slots
+            load = (len(worker.leases) - worker.riders) * 1_000 // worker.slots
             worker.load_key = (load, worker.newest_token, worker.number)
             group.available.add(worker)
         if group.sorted_in:

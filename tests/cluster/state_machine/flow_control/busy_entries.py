@@ -198,3 +198,23 @@ class CrowdedWork(Work):
         (command,) = super().queue()
         weights = self.rng.choice(((), (("a", 3),), (("a", 2), ("b", 5))))
         return [SetQueue(command.queue, command.settings._replace(tenant_weights=weights))]
+
+
+class BatchWork(CrowdedWork):
+    """Most workers run one type in batches, each in its own way."""
+
+    def __init__(self, seed):
+        super().__init__(seed)
+        self.steps += [self.submit, self.end_batch] * 5
+
+    def join(self):
+        register, offer = super().join()
+        choice = self.rng.choice
+        batching = ("t", choice((2, 4, 9)), choice((0, 300, 2_000)), choice((False, True)))
+        return [register, replace(offer, batching=choice(((), *[(batching,)] * 4)))]
+
+    def end_batch(self):
+        leases = [(task, token) for each in self.workers() for token, task in each.leases.items()]
+        if self.rng.random() < 0.6:
+            return [Complete(*lease, b"") for lease in leases]
+        return [Fail(*lease, "down", retry_after_ms=100, is_of_batch=True) for lease in leases]

@@ -7,12 +7,15 @@ index, and the units in use are counted anew from the running tasks.
 from collections import Counter
 from math import ceil, inf
 
+from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.memory import notification_room
+from quorate.cluster.state_machine.model import ARRIVALS_PER_MS, arrival_of
 from quorate.cluster.state_machine.records import keys
-from quorate.cluster.state_machine.records.tasks import key_of
+from quorate.cluster.state_machine.records.tasks import item_of, key_of
 from quorate.cluster.state_machine.records.workers import ability_tags
 from quorate.cluster.state_machine.rule_versions import ONE_ORDER_FROM
 from quorate.cluster.state_machine.scheduling import assignments, scheduler
+from tests.cluster.state_machine import reference_batches
 from tests.cluster.state_machine import reference_scheduler as model
 
 STEPS_PER_MS = 1 << 20  # Rates count in these steps, for which floats are exact.
@@ -76,10 +79,17 @@ def cluster_of(state):
     for task in namespace.tasks.values():
         if task.has_key:
             cluster.key_holders[task.spec.queue, key_of(task)] = task.id
-        if task.status == "pending" and not keys.is_held_back(task):
+        if (
+            task.status == "pending"
+            and not keys.is_held_back(task)
+            and item_of(task).until_ms is None
+        ):
             is_suspect = task.run is not None and task.run.is_suspect
             found = cluster.suspects if is_suspect else cluster.tasks
             found.append(task_of(state, task, limits, ids))
+        elif item_of(task).until_ms is not None:
+            tenant = task.spec.tenant if item_of(task).is_per_tenant else None
+            cluster.gathering.append((task_of(state, task, limits, ids), tenant))
     cluster.paused_queues = [queue.name for queue in namespace.queues if queue.is_paused]
     has_weights = any(queue.settings.weight != 1 for queue in namespace.queues)
     asking = [w for w in namespace.workers.values() if w.is_round_robin and w.status == "active"]
@@ -109,6 +119,13 @@ def task_of(state, task, limits, worker_ids):
         is_started=spec.is_child or spec.has_steps,
         lacks_room=notification_room.holds_back(state, task),
         avoids=tuple(worker_ids.get(each) for each in task.run.unstarted_by) if task.run else (),
+        waited_ms=state.now.cluster_ms
+        - arrival_of(task.sort_key, spec.priority) // ARRIVALS_PER_MS,
+        ttl_left_ms=task.expires_at_ms and task.expires_at_ms - state.now.wall_ms,
+        data_bytes=payloads.size_of(task.payload),
+        batch_max=item_of(task).size_max,
+        was_in_batch=item_of(task).size > 1,
+        has_gathered=item_of(task).has_gathered,
     )
 
 
@@ -120,7 +137,7 @@ def worker_of(worker):
         types=worker.types,
         tags=worker.tags + able,
         has_free_slot=worker.free_slots > 0 and not (worker.is_silent or worker.is_reserved),
-        load=(len(worker.leases) * 1_000 // worker.slots, worker.newest_token, worker.number),
+        load=(worker.slots_used * 1_000 // worker.slots, worker.newest_token, worker.number),
     )
 
 
@@ -145,13 +162,25 @@ class Judge:
         if state.newest_token > token:
             assert state.newest_token in state.namespace("default").workers[its_worker.id].leases
             self.note(cluster, expected)
+        chosen = state.namespace("default").workers[its_worker.id]
+        leased = [each for at, each in chosen.leases.items() if at > token]
+        is_replaced = task.status == "expired" or leased[:1] not in ([], [task.id])
+        if is_done and not is_replaced and (batching := chosen.batching.get(expected.type)):
+            wait_ms = reference_batches.wait_ms(cluster, expected, batching)
+            is_later = wait_ms or reference_batches.ends_gathering(cluster, expected, batching)
+            batch = [] if is_later else reference_batches.batch_of(cluster, expected, batching)
+            assert leased == [each.id for each in batch]
+            assert item_of(task).until_ms in (None, state.now.wall_ms + wait_ms)
+            self.seen["gathering"] += wait_ms > 0
+            self.seen["batch"] += len(batch) > 1
         return is_done
 
     def prefetch(self, state, worker, wanted):
         expected = model.next_prefetch(cluster_of(state), worker_of(worker))
+        token = state.newest_token + 1
         is_leased = self._prefetch(state, worker, wanted)
         if is_leased and state.machine_version >= ONE_ORDER_FROM:
-            assert worker.leases[state.newest_token] == expected.id
+            assert worker.leases[token] == expected.id
             self.seen["prefetch"] += 1
         return is_leased
 

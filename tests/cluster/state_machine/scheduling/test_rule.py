@@ -15,11 +15,11 @@ from quorate.cluster.state_machine.flow_control import lines, savers
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.records.ready import bundles
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
-from quorate.cluster.state_machine.scheduling import scheduler
+from quorate.cluster.state_machine.scheduling import batches, scheduler
 from quorate.cluster.state_machine.snapshot.writer import dump
 from tests.cluster.state_machine import workload
 from tests.cluster.state_machine.copying import copy_of, load
-from tests.cluster.state_machine.flow_control.busy_entries import CrowdedWork, Work
+from tests.cluster.state_machine.flow_control.busy_entries import BatchWork, CrowdedWork, Work
 from tests.cluster.state_machine.flow_control.conftest import FlowDriver
 from tests.cluster.state_machine.scheduling.judging import Judge
 
@@ -68,9 +68,9 @@ def judged_log(work, seen):
     return log
 
 
-def compare(seed, seen):
+def compare(seed, seen, kind=None):
     """The other thresholds must give the same leases and snapshots, also after a restart."""
-    work = (CrowdedWork if seed % 2 else Work)(seed)
+    work = (kind or (CrowdedWork if seed % 2 else Work))(seed)
     start = list(dump(work.driver.machine))
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(scheduler, "LEASES_MAX", 1_000 if seed % 5 else 2)
@@ -89,6 +89,18 @@ def compare(seed, seen):
             assert list(dump(machine)) == end, threshold
 
 
+def compare_all(seeds, kind=None):
+    """Return the parts of the rule that had a say."""
+    seen = Counter()
+    for seed in seeds:
+        try:
+            compare(seed, seen, kind)
+        except AssertionError as error:
+            error.add_note(f"seed {seed}")
+            raise
+    return set(+seen)
+
+
 @pytest.mark.parametrize(
     "seeds",
     [
@@ -99,16 +111,38 @@ def compare(seed, seen):
 )
 @pytest.mark.timeout(3 * WORKLOADS)
 def test_the_indexes_agree_with_the_rule(seeds):
-    seen = Counter()
+    assert compare_all(seeds) >= ({"lease"} if len(seeds) < 10 else PARTS)
 
-    for seed in seeds:
-        try:
-            compare(seed, seen)
-        except AssertionError as error:
-            error.add_note(f"seed {seed}")
-            raise
 
-    assert set(+seen) >= ({"lease"} if len(seeds) < 10 else PARTS)
+@pytest.mark.parametrize(
+    "seeds",
+    [
+        pytest.param(range(12), id="some", marks=pytest.mark.slow),
+        pytest.param(range(SEED, SEED + WORKLOADS), id="new", marks=pytest.mark.search),
+    ],
+)
+@pytest.mark.timeout(3 * WORKLOADS)
+def test_batches_agree_with_the_rule(seeds):
+    assert compare_all(seeds, BatchWork) >= {"batch", "gathering"}
+
+
+@pytest.mark.search
+@pytest.mark.parametrize(
+    ("name", "wrong"),
+    [
+        ("_wait_ms", lambda *_: 0),
+        ("REGATHER_MS", 0),
+        ("is_full", lambda *_: False),
+        ("_may_ride", lambda *_: True),
+        ("_size_for", lambda _task, batching: batching.size),
+        ("_order", lambda each: -each.tasks.first.sort_key),
+    ],
+)
+def test_the_judge_finds_a_planted_bug_in_batches(name, wrong, monkeypatch):
+    monkeypatch.setattr(batches, name, wrong)
+
+    with pytest.raises(AssertionError):
+        [judged_log(BatchWork(seed), Counter()) for seed in range(50)]
 
 
 @pytest.mark.slow

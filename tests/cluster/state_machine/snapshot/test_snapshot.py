@@ -9,12 +9,20 @@ from quorate.cluster.state_machine.commands import RaiseVersion, Tick
 from quorate.cluster.state_machine.event_history import Ring
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus, WorkerStatus
-from quorate.cluster.state_machine.new_task import Backoff, Extras, Idempotency, Policy, TaskSpec
+from quorate.cluster.state_machine.new_task import (
+    Backoff,
+    Batching,
+    Extras,
+    Idempotency,
+    Policy,
+    TaskSpec,
+)
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue, RetryDead
 from quorate.cluster.state_machine.operations.records import OperationKind, Operations
 from quorate.cluster.state_machine.parts import BYTES_MAX, RECORDS_MAX
 from quorate.cluster.state_machine.records.dead_letters import DeadLetters
 from quorate.cluster.state_machine.records.idempotency import Keys
+from quorate.cluster.state_machine.records.items import Item
 from quorate.cluster.state_machine.records.keys import KeyLine
 from quorate.cluster.state_machine.records.limit_registry import FlowControl, Limit
 from quorate.cluster.state_machine.records.limiters import Limiter, Waiter
@@ -91,7 +99,7 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
         "types", "pool_key",
     }  # fmt: skip
     assert set(Ready.__slots__) == {
-        "partitions", "by_queue", "flow", "version", "started", "suspects",
+        "partitions", "by_queue", "flow", "version", "started", "suspects", "gathering",
     }  # fmt: skip
     assert set(QueuePartition.__slots__) == {
         "bundles", "outdated", "pools",
@@ -128,7 +136,7 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
     assert set(Queues.__slots__) == {"_listing", "by_name", "paused", "turns", "with_settings"}
     assert set(Queue.__slots__) == {
         "by_status", "limiter", "is_paused", "keys", "name", "pending", "served", "settings",
-        "size", "tenant_limiters", "tenant_weights", "tenants", "turns",
+        "size", "tenant_limiters", "tenant_weights", "tenants", "turns", "riders",
         "overruns", "overrun_keys", "overrun_tasks", "owners", "workflows_waiting", "held_keys",
     }  # fmt: skip
     assert set(Workflows.__slots__) == {
@@ -147,6 +155,7 @@ def test_every_field_of_a_task_is_kept():
     run.exceptions = ((1, 7, b"exception", "v1"),)
     run.output, run.logs = Stream(7), Stream(6)
     run.steps = Steps(3)
+    run.item = Item(*Item._fields)
     run.timeout = None  # The task is no longer running.
     run.timeline = (9, 1, 1, 0, "leased", "worker_id", 7, 1, "error")
     task = Task(**{field.name: field.name for field in fields(Task)})
@@ -176,6 +185,7 @@ def test_every_field_of_a_worker_is_kept():
     worker.leases = {}
     worker.status = WorkerStatus.LOST
     worker.load_key = None
+    worker.batching, worker.batches, worker.riders = {"t": Batching(3, 5, True)}, {}, 0
     machine = StateMachine()
     machine.state.machine_version = NEWEST_VERSION
     namespace = machine.state.namespaces["s"] = Namespace()

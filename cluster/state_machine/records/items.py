@@ -1,0 +1,31 @@
+"""What the cluster knows about an *item*: a task that runs in a batch. Plain data."""
+
+from __future__ import annotations
+
+from typing import Any, Final, NamedTuple
+
+from quorate.cluster.constants import BATCH_SIZE_MAX
+
+# A worker with this many `Worker.riders` gets no more tasks, so that heartbeats can list them all.
+RIDERS_MAX: Final = 3_000
+
+
+class Item(NamedTuple):
+    """An unfinished task's newest batch, and the conditions for its next one."""
+
+    # The leases of a batch have consecutive tokens. The first of them identifies the batch.
+    first_token: int = 0
+    size: int = 0
+    failures: int = 0  # How many of the task's batches have failed as a whole.
+    size_max: int = BATCH_SIZE_MAX  # Half the size of the last of these.
+    has_gathered: bool = False  # Whether it has begun to wait for others since its last batch.
+    until_ms: int | None = None  # While it waits for them: the wall time at which that ends.
+    is_per_tenant: bool = False  # Whether it waits for items of its own tenant.
+
+
+NEW_ITEM: Final = Item()
+
+
+def item_of_values(values: tuple[Any, ...] | None) -> Item | None:
+    """Build the record from unpacked *values*."""
+    return None if values is None else Item(*values)

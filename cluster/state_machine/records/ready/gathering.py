@@ -1,0 +1,56 @@
+"""The pending items that wait for their batch to fill. The scheduler does not see them.
+
+This is only an index of `Item.until_ms`. `scheduling/batches.py` decides which items wait.
+"""
+
+from __future__ import annotations
+
+from quorate.cluster.state_machine.records.ready.sub_queues import PartitionKey
+from quorate.cluster.state_machine.records.tasks import Task, item_of
+from quorate.cluster.state_machine.sorted_records import Ordered
+
+GroupKey = tuple[PartitionKey, str, str | None]  # With the type and the tenant.
+
+
+def is_gathering(task: Task) -> bool:
+    """Whether a pending task waits for more items."""
+    return item_of(task).until_ms is not None
+
+
+class Gathering:
+    """The items in groups, each of which is to become one batch."""
+
+    __slots__ = ("by_deadline", "groups")
+
+    def __init__(self) -> None:
+        self.groups: dict[GroupKey, dict[Task, None]] = {}
+        self.by_deadline: Ordered[Task] = Ordered(_deadline)
+
+    def group_of(self, task: Task, *, is_per_tenant: bool) -> dict[Task, None]:
+        """The waiting items that could share a batch with *task*."""
+        return self.groups.get(_key(task, is_per_tenant=is_per_tenant), {})
+
+    def add(self, task: Task) -> None:
+        """Add a task whose `Item.until_ms` is set."""
+        key = _key(task, is_per_tenant=item_of(task).is_per_tenant)
+        self.groups.setdefault(key, {})[task] = None
+        self.by_deadline.add(task)
+
+    def remove(self, task: Task) -> None:
+        """Remove a task, and clear its `Item.until_ms`."""
+        assert task.run is not None, "an item that gathers must have a Run record"
+        key = _key(task, is_per_tenant=item_of(task).is_per_tenant)
+        del self.groups[key][task]
+        if not self.groups[key]:
+            del self.groups[key]
+        self.by_deadline.remove(task)
+        task.run.item = item_of(task)._replace(until_ms=None)
+
+
+def _key(task: Task, *, is_per_tenant: bool) -> GroupKey:
+    spec = task.spec
+    return spec.partition_key, spec.type, spec.tenant if is_per_tenant else None
+
+
+def _deadline(task: Task) -> tuple[int | None, int]:
+    return item_of(task).until_ms, task.number

@@ -1,0 +1,172 @@
+"""Batches: several ordinary leases of one type, which share one slot of a worker.
+
+This module chooses neither the next task nor its worker. When the scheduler has chosen an *item*
+(a task that the worker runs in batches), further items ride along in the same slot. If there are
+too few, the item first steps aside and *gathers*. It is still pending then, so it uses no slot, no
+limit and no part of its timeout. `docs/internals/scheduler.md` has the rule.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from quorate.cluster.state_machine import payloads
+from quorate.cluster.state_machine.flow_control import savings
+from quorate.cluster.state_machine.memory import notification_room
+from quorate.cluster.state_machine.model import ARRIVALS_PER_MS, arrival_of, by_sort_key
+from quorate.cluster.state_machine.new_task import Batching
+from quorate.cluster.state_machine.records.items import Item
+from quorate.cluster.state_machine.records.ready.sub_queues import TaskList
+from quorate.cluster.state_machine.records.tasks import Task, item_of
+from quorate.cluster.state_machine.records.workers import Worker
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.tasks import leases, transitions
+
+BYTES_MAX = 16 << 20  # Of the data of a batch with several items.
+# The items of a batch return one by one, so each waits at least this long for the others.
+REGATHER_MS: Final = 100
+
+Suits = Callable[[State, Task], bool]
+
+
+def serve(state: State, task: Task, worker: Worker, batching: Batching) -> bool:
+    """Lease the batch that begins with *task*, or let the task gather.
+
+    Gathering costs one unit of the log entry's work budget. Returns False if none is left.
+    """
+    wait_ms = _wait_ms(state, task, batching)
+    if wait_ms <= 0 or is_full(task, batching):
+        if group := gathered(state, task, batching):
+            _end_gathering(state, group)  # They may be earlier, so the scheduler chooses again.
+        else:
+            lease(state, task, worker, batching, None)
+        return True
+    if not state.units_left:
+        return False
+    state.units_left -= 1
+    state.ready.remove(task)
+    transitions.run_of(state, task).item = item_of(task)._replace(
+        has_gathered=True,
+        until_ms=state.now.wall_ms + wait_ms,
+        is_per_tenant=batching.is_per_tenant,
+    )
+    state.ready.gathering.add(task)
+    group = gathered(state, task, batching)
+    if len(group) >= _size_for(task, batching):
+        _end_gathering(state, group)
+    return True
+
+
+def gathered(state: State, task: Task, batching: Batching) -> dict[Task, None]:
+    """The items that are gathering, and could share a batch with *task*."""
+    return state.ready.gathering.group_of(task, is_per_tenant=batching.is_per_tenant)
+
+
+def is_full(task: Task, batching: Batching) -> bool:
+    """Whether the tasks of the same kind and tenant as *task* would fill its batch."""
+    return len(savings.list_of(task).tasks) >= _size_for(task, batching)
+
+
+def lease(
+    state: State, first: Task, worker: Worker, batching: Batching, suits: Suits | None
+) -> None:
+    """Lease *first*, and the items that can ride along and that *suits* accepts."""
+    own = savings.list_of(first)
+    leases.grant(state, first, worker)
+    token, tasks = state.newest_token, [first]
+    size, bytes_left = _size_for(first, batching), BYTES_MAX - payloads.size_of(first.payload)
+    for task_list in _lists(state, first, own, batching):
+        while (task := task_list.tasks.first) is not None:
+            smaller = min(size, item_of(task).size_max)
+            if len(tasks) >= smaller or payloads.size_of(task.payload) > bytes_left:
+                break
+            if not _may_ride(state, task, batching) or not (suits is None or suits(state, task)):
+                break
+            leases.grant(state, task, worker, is_rider=True)
+            tasks.append(task)
+            size, bytes_left = smaller, bytes_left - payloads.size_of(task.payload)
+        if len(tasks) == size:
+            break
+    usual = Item(token, len(tasks))
+    for member in tasks:
+        item = item_of(member)
+        transitions.run_of(state, member).item = (
+            Item(token, len(tasks), item.failures, item.size_max) if item.failures else usual
+        )
+        leases.count_item(member, worker, 1)
+    leases.update_free_slots(state, worker)
+
+
+def next_ms(state: State) -> int | None:
+    """The wall time at which the next item has gathered long enough."""
+    task = state.ready.gathering.by_deadline.first
+    return None if task is None else item_of(task).until_ms
+
+
+def end_due(state: State) -> bool:
+    """End the gathering of a group in which an item has waited long enough."""
+    task = state.ready.gathering.by_deadline.first
+    if task is None or (item_of(task).until_ms or 0) > state.now.wall_ms:
+        return False
+    group = state.ready.gathering.group_of(task, is_per_tenant=item_of(task).is_per_tenant)
+    # Each item costs a unit. The caller counts the last one.
+    state.units_left -= min(state.units_left, len(group)) - 1
+    _end_gathering(state, group)
+    return True
+
+
+def _wait_ms(state: State, task: Task, batching: Batching) -> int:
+    """How much longer *task* may wait for other items."""
+    item = item_of(task)
+    if item.has_gathered:
+        return 0
+    since_ms = arrival_of(task.sort_key, task.spec.priority) // ARRIVALS_PER_MS
+    wait_ms = batching.wait_ms - max(0, state.now.cluster_ms - since_ms)
+    if item.size > 1:
+        wait_ms = max(wait_ms, REGATHER_MS)
+    if task.expires_at_ms is not None:  # It must not expire beside an idle worker.
+        wait_ms = min(wait_ms, (task.expires_at_ms - state.now.wall_ms) // 2)
+    return wait_ms
+
+
+def _size_for(task: Task, batching: Batching) -> int:
+    return min(batching.size, item_of(task).size_max)
+
+
+def _end_gathering(state: State, group: dict[Task, None]) -> None:
+    """Return a group to the scheduler. Each item has kept its place."""
+    for member in sorted(group, key=by_sort_key):
+        state.ready.gathering.remove(member)
+        transitions.show(state, member)
+
+
+def _lists(state: State, first: Task, own: TaskList, batching: Batching) -> Iterator[TaskList]:
+    """The lists that fill the batch of *first*: its *own*, its tenant's, and the others in turn."""
+    yield own
+    spec, partition = first.spec, state.ready.partitions[first.spec.partition_key]
+    found: list[TaskList] = []
+    if spec.type in partition.sub_queues and (spec.tenant is None or not batching.is_per_tenant):
+        found.append(partition.sub_queues[spec.type])
+    for sub_queue in partition.limited.get(spec.type, {}).values():
+        if not batching.is_per_tenant:
+            found.extend(sub_queue.lanes.values())
+        elif spec.tenant in sub_queue.lanes:
+            found.append(sub_queue.lanes[spec.tenant])
+    found.sort(key=_order)
+    yield from [each for each in found if each.tenant == spec.tenant]
+    yield from [each for each in found if each.tenant != spec.tenant]
+
+
+def _order(task_list: TaskList) -> int:
+    return task_list.order_of(savings.first_of(task_list).sort_key)
+
+
+def _may_ride(state: State, task: Task, batching: Batching) -> bool:
+    if transitions.is_expired(state, task) or notification_room.holds_back(state, task):
+        return False
+    # A rate allows one start at a time, so a batch takes those of its wait in advance.
+    until_ms = state.flow.now_ms + batching.wait_ms
+    return not task.spec.has_limiters or all(
+        limiter.admits(units, until_ms) for limiter, units in state.flow.limiters_of(task.spec)
+    )

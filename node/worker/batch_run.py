@@ -1,0 +1,144 @@
+"""Runs a batch handler on several leases, as one `HandlerRun`, and gives each lease its outcome.
+
+It does not choose the leases, and does not report the outcomes: the worker's session does both.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from typing import Any
+
+from quorate.cluster.constants import PAYLOAD_BYTES_MAX
+from quorate.gateway.client.submissions import ALL_ARGUMENTS
+from quorate.node.worker.batches import Rows
+from quorate.node.worker.context import NotStarted, StopReason
+from quorate.node.worker.executor import HandlerRun, RunListener, judge_start
+from quorate.node.worker.outcomes import STOPPED, Completed, Failed, Outcome, failure
+from quorate.node.worker.runs.large_values import LargeValues
+from quorate.node.worker.runs.traces import span_of_item
+from quorate.node.worker.session.actions import Object
+
+# The fields of a lease that make one of `Rows`.
+_ROW = ("data", "argument", "id", "attempt", "lease_token", "tenant", "key", "parent", "meta")
+
+
+class BatchRun:
+    """One call of a batch handler. *new_run* makes the run for a lease that stands for all."""
+
+    def __init__(
+        self,
+        leases: Sequence[Object],
+        new_run: Callable[[Object, RunListener], HandlerRun],
+        listener: RunListener,
+        large: LargeValues,
+    ) -> None:
+        self._leases = {lease["lease_token"]: lease for lease in leases}  # Those without outcome.
+        self._wanted = set(self._leases)  # Those of them that were not stopped.
+        self._new_run = new_run
+        self._listener = listener
+        self._large = large
+        self._run: HandlerRun | None = None
+        self._ended: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
+        self._work = asyncio.create_task(self._serve())
+        self._work.add_done_callback(self._on_end)
+
+    def stop(self, token: int, reason: StopReason) -> None:
+        """Note that an item should stop. The handler is stopped only with the last one."""
+        self._wanted.discard(token)
+        if self._wanted:
+            return
+        if self._run is None:
+            self._work.cancel()
+        else:
+            self._run.stop(reason)
+
+    async def abandon(self) -> None:
+        """Stop the handler, and wait as `HandlerRun.abandon` does."""
+        if self._run is not None:
+            await self._run.abandon()
+        self._work.cancel()
+        await asyncio.wait([self._work])
+
+    def on_progress(self, token: int, value: Any) -> None:
+        """Ignore what middleware reports, because it belongs to no item."""
+
+    def on_outcome(self, token: int, outcome: Outcome) -> None:  # noqa: ARG002 - There is one run.
+        """The handler has ended."""
+        self._run = None
+        if not self._ended.done():
+            self._ended.set_result(outcome)
+
+    async def _serve(self) -> None:
+        await self._fetch_data()
+        leases = list(self._leases.values())
+        if not leases:
+            return
+        # The run itself is recorded in the trace of the first item.
+        spans = [None, *map(span_of_item, leases[1:])]
+        self._run = self._new_run(_lease_for_all(leases), self)
+        self._run.start()
+        outcomes = _split(await self._ended, leases)
+        for lease, outcome, span in zip(leases, outcomes, spans, strict=True):
+            if span is not None:
+                failed = outcome if isinstance(outcome, Failed) and not outcome.is_snooze else None
+                span.end(failed.error if failed else None, failed.exception if failed else None)
+            if isinstance(outcome, Completed) and outcome.size > PAYLOAD_BYTES_MAX:
+                self._finish(lease["lease_token"], await self._uploaded(lease, outcome))
+            else:
+                self._finish(lease["lease_token"], outcome)
+
+    async def _fetch_data(self) -> None:
+        for token, lease in list(self._leases.items()):
+            if "data_bytes" not in lease:
+                continue
+            try:
+                self._leases[token] = {**lease, "data": await self._large.fetch_data(lease["id"])}
+            except Exception as error:  # noqa: BLE001 - The other items go on.
+                self._finish(token, failure(NotStarted(f"the data could not be fetched: {error}")))
+
+    async def _uploaded(self, lease: Object, completed: Completed) -> Outcome:
+        try:
+            return await self._large.upload_result(lease["id"], completed.result)
+        except Exception as error:  # noqa: BLE001 - The other items go on.
+            return failure(error)
+
+    def _finish(self, token: int, outcome: Outcome) -> None:
+        del self._leases[token]
+        self._wanted.discard(token)
+        self._listener.on_outcome(token, outcome)
+
+    def _on_end(self, work: asyncio.Task[None]) -> None:
+        for token in list(self._leases):
+            self._finish(token, STOPPED)
+        if not work.cancelled():
+            work.result()
+
+
+def _lease_for_all(leases: Sequence[Object]) -> Object:
+    """The lease of the first item, with the data of all, and without what they do not share."""
+    first = leases[0]
+    rows = Rows([list(map(lease.get, _ROW)) for lease in leases])
+    whole = {**first, "data": rows, "argument": ALL_ARGUMENTS}
+    whole["parent"] = whole["steps"] = whole["progress"] = None
+    if len(leases) > 1:
+        whole["key"] = whole["scheduled_for"] = None
+        whole["max_attempts"] = max(first["max_attempts"], first["attempt"] + 1)
+        if any(lease["tenant"] != first["tenant"] for lease in leases):
+            whole["tenant"] = None
+        if any(lease["meta"] != first["meta"] for lease in leases):
+            whole["meta"] = {}
+    return whole
+
+
+def _split(outcome: Outcome, leases: Sequence[Object]) -> list[Outcome]:
+    """The outcome of each item, from that of the run."""
+    if isinstance(outcome, Completed):
+        return [
+            Completed(*each) if isinstance(each, list) else judge_start(lease, Failed(**each))
+            for lease, each in zip(leases, outcome.result, strict=True)
+        ]
+    if isinstance(outcome, Failed) and len(leases) > 1:
+        outcome = replace(outcome, cause={"batch": True})
+    return [outcome] * len(leases)

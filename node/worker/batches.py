@@ -1,0 +1,333 @@
+"""The `@batch_task` decorator and the handlers that it makes.
+
+To callers, such a handler takes one item and gives one result. Only `call` deals with lists. This
+module does no I/O: `batch_run.py` runs the handler in a worker.
+"""
+
+from __future__ import annotations
+
+import inspect
+import logging
+from collections.abc import Callable, Collection, Coroutine, Iterable, Sequence
+from dataclasses import asdict
+from functools import cached_property, partial
+from types import CoroutineType, NoneType, UnionType
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    Generic,
+    NoReturn,
+    Protocol,
+    TypeVar,
+    Union,
+    Unpack,
+    cast,
+    get_args,
+    get_origin,
+    overload,
+)
+
+from quorate.cluster.constants import BATCH_SIZE_MAX, BATCH_WAIT_SECONDS_MAX, LARGE_BYTES_MAX
+from quorate.gateway.client.submissions import SubmitOptions, TaskOptions
+from quorate.gateway.conversion.annotations import Annotation, annotations_of, signature_of
+from quorate.gateway.conversion.results import ResultType, of_annotation
+from quorate.gateway.wire.timestamps import Duration, in_seconds
+from quorate.node.worker.context import BatchItem, Context, GiveUp
+from quorate.node.worker.outcomes import UnreportableError, failure
+from quorate.node.worker.signatures import default_name, takes_context
+from quorate.node.worker.tasks import Handler, check_options, kept_with_size
+
+T = TypeVar("T")
+R = TypeVar("R")
+Called = TypeVar("Called")
+
+# The outcome of an item in plain values, which can leave a handler's process: the fields of
+# `Completed` as a list, or those of `Failed` as a dict.
+PlainOutcome = list[Any] | dict[str, Any]
+
+_ROWS = "*rows"  # The only argument of a batch. No parameter can have this name.
+_LISTS = (list, Sequence, Collection, Iterable)
+_OPEN = (Any, object, inspect.Parameter.empty)
+
+log = logging.getLogger(__name__)
+
+
+class Rows(list[Any]):
+    """The data of a batch. A row has an item's data, its `argument`, and its `BatchItem` fields."""
+
+
+class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
+    """A function that runs several tasks of one type at once. `submit` takes a single item."""
+
+    batching: dict[str, Any]
+
+    if TYPE_CHECKING:
+
+        @property
+        def __call__(self) -> Called: ...  # type: ignore[override]
+
+    @cached_property
+    def annotations(self) -> dict[str, Annotation]:
+        """The annotated types of one item, and of its result as `return`."""
+        if not self._evaluated:
+            name = self.parameters[0].name
+            whole = annotations_of(self.name, self.function, self.parameters)
+            item = self._element(whole[name].declared, name)
+            result = _without_exceptions(self._element(whole["return"].declared, "its result"))
+            self._evaluated.update(
+                {
+                    name: Annotation(item, owner=f"an item of {self.name!r}"),
+                    "return": Annotation(
+                        result, owner=f"a result of {self.name!r}", is_result=True
+                    ),
+                }
+            )
+        return self._evaluated
+
+    @property
+    def result_type(self) -> ResultType:
+        return of_annotation(self.returns)
+
+    def _written(self, name: str, value: Any) -> Any:
+        # `Annotation` lets any value pass for one of JSON's types.
+        hint = self.annotations[name].hint
+        if isinstance(value, list) and (get_origin(hint) or hint) in (str, int, float, bool, dict):
+            raise TypeError(f"a task of {self.name} takes one item, not a list: submit each item")
+        return super()._written(name, value)
+
+    def bind(self, payload: Any, argument: str | None = None) -> dict[str, Any]:
+        if isinstance(payload, Rows):
+            return {_ROWS: payload}
+        return super().bind(payload, argument)
+
+    def check(self, arguments: dict[str, Any]) -> None:
+        if _ROWS not in arguments:
+            super().check(arguments)
+
+    def call(self, context: Context, arguments: dict[str, Any]) -> Any:
+        """Call the function with those of `Rows` that fit, and give a `PlainOutcome` for each row.
+
+        Replays and tests of workflows pass a single item instead, and get its result.
+        """
+        name = self.parameters[0].name
+        if _ROWS not in arguments:
+            context.items = (BatchItem(*[getattr(context, each) for each in BatchItem._fields]),)
+            return self._call_with(context, [self.read(arguments)[name]], self._only)
+        refused: list[PlainOutcome | None] = []
+        values, items = [], []
+        for data, argument, *fields in arguments[_ROWS]:
+            item = BatchItem(*fields)
+            try:
+                values.append(self.read(self.bind(data, argument))[name])
+            except Exception as error:  # noqa: BLE001 - The user's class may raise any error.
+                refused.append(self._failed(item, error))
+            else:
+                refused.append(None)
+                items.append(item)
+        context.items, context._source = tuple(items), _NO_STEPS
+        context.on_emit = context.on_progress = context.on_checkpoint = _refuse
+        return self._call_with(context, values, partial(self._outcomes, items, refused))
+
+    def _call_with(
+        self, context: Context, values: list[Any], finish: Callable[[Sequence[Any]], Any]
+    ) -> Any:
+        """Call the function, and pass its results to *finish*. If it is async, so is this."""
+        if self.returns.is_encrypted:
+            self._prepare_encryption()
+        count, given = len(values), (context,) if self.has_context else ()
+        returned: Any = self.function(*given, **{self.parameters[0].name: values}) if count else []
+
+        async def later() -> Any:
+            return finish(self._results(await returned if count else returned, count))
+
+        is_later = self.is_async or isinstance(returned, CoroutineType)
+        return later() if is_later else finish(self._results(returned, count))
+
+    def _results(self, returned: object, count: int) -> Sequence[Any]:
+        if returned is None and self.returns.hint in (None, NoneType, inspect.Parameter.empty):
+            return [None] * count
+        rule = f"{self.name} must return a list with one result or exception for each item"
+        if not isinstance(returned, list | tuple):
+            raise GiveUp(f"{rule}, not {type(returned).__name__}")
+        if len(returned) != count:
+            raise GiveUp(f"{rule}: it got {count}, and returned {len(returned)}")
+        return returned
+
+    def _only(self, results: Sequence[Any]) -> Any:
+        if isinstance(results[0], BaseException):
+            raise results[0]
+        return self._encrypted(results[0]) if self.returns.is_encrypted else results[0]
+
+    def _outcomes(
+        self, items: list[BatchItem], refused: list[PlainOutcome | None], results: Sequence[Any]
+    ) -> list[PlainOutcome]:
+        outcomes = map(self._outcome, items, results)
+        return [each or next(outcomes) for each in refused]
+
+    def _outcome(self, item: BatchItem, result: Any) -> PlainOutcome:
+        if isinstance(result, BaseException):
+            return self._failed(item, result)
+        try:
+            if self.returns.is_encrypted:
+                result = self.returns.encrypted(result)
+            result, size = kept_with_size(result, LARGE_BYTES_MAX)
+            if item.parent is not None:  # No replay could get past a result that does not fit.
+                self.result_type.read(result)
+        except Exception as error:  # noqa: BLE001 - The user's class may raise any error.
+            return self._failed(item, UnreportableError(error))
+        return [result, size]
+
+    def _failed(self, item: BatchItem, error: BaseException) -> PlainOutcome:
+        failed = failure(error)
+        task = f"task {item.task_id} of type {self.name}"
+        if not failed.started:
+            log.warning("%s could not be started: %s", task, failed.error)
+        elif not failed.is_snooze:
+            log.error("%s failed in attempt %d: %s", task, item.attempt, failed.error)
+        return asdict(failed)
+
+    def _element(self, hint: Any, what: str) -> Any:
+        """The type of the elements of a list of the type *hint*."""
+        if hint in (*_OPEN, None, NoneType) or isinstance(hint, str):
+            return hint
+        if (get_origin(hint) or hint) not in _LISTS:
+            raise TypeError(
+                f"{self.name} is a batch handler, so {what} must be annotated as a list, such as"
+                f" list[str] or list[Encrypted[str]], not as {inspect.formatannotation(hint)}"
+            )
+        return next(iter(get_args(hint)), Any)
+
+
+def _without_exceptions(hint: Any) -> Any:
+    kinds = get_args(hint) if get_origin(hint) in (Union, UnionType) else (hint,)
+    left = [
+        each for each in kinds if not (inspect.isclass(each) and issubclass(each, BaseException))
+    ]
+    return hint if len(left) == len(kinds) else Union[tuple(left) or None]  # noqa: UP007 - A value.
+
+
+def _refuse(_value: object) -> NoReturn:
+    raise GiveUp("a batch handler runs many tasks: it has no steps, progress, checkpoint or output")
+
+
+class _NoSteps:
+    is_resumed = sorts_sets = False
+
+    def open_workflow(self, context: Context) -> NoReturn:
+        _refuse(context)
+
+
+_NO_STEPS = _NoSteps()
+
+_Results = Sequence[R | BaseException]
+_Later = Coroutine[Any, Any, R]
+
+
+class BatchDecorator(Protocol):
+    """The type of the decorator that `batch_task` returns."""
+
+    @overload
+    def __call__(
+        self, function: Callable[[list[T]], _Results[R]], /
+    ) -> BatchHandler[T, R, Callable[[list[T]], _Results[R]]]: ...
+    @overload
+    def __call__(
+        self, function: Callable[[Context, list[T]], _Results[R]], /
+    ) -> BatchHandler[T, R, Callable[[Context, list[T]], _Results[R]]]: ...
+    @overload
+    def __call__(
+        self, function: Callable[[list[T]], _Later[_Results[R]]], /
+    ) -> BatchHandler[T, R, Callable[[list[T]], _Later[_Results[R]]]]: ...
+    @overload
+    def __call__(
+        self, function: Callable[[Context, list[T]], _Later[_Results[R]]], /
+    ) -> BatchHandler[T, R, Callable[[Context, list[T]], _Later[_Results[R]]]]: ...
+    @overload
+    def __call__(
+        self, function: Callable[[list[T]], None], /
+    ) -> BatchHandler[T, None, Callable[[list[T]], None]]: ...
+    @overload
+    def __call__(
+        self, function: Callable[[Context, list[T]], None], /
+    ) -> BatchHandler[T, None, Callable[[Context, list[T]], None]]: ...
+    @overload
+    def __call__(
+        self, function: Callable[[list[T]], _Later[None]], /
+    ) -> BatchHandler[T, None, Callable[[list[T]], _Later[None]]]: ...
+    @overload
+    def __call__(
+        self, function: Callable[[Context, list[T]], _Later[None]], /
+    ) -> BatchHandler[T, None, Callable[[Context, list[T]], _Later[None]]]: ...
+
+
+def batch_task(
+    name: str | None = None,
+    *,
+    size: int = 100,
+    wait: Duration = 0.1,
+    per_tenant: bool = False,
+    process: bool = False,
+    former_names: Sequence[str] = (),
+    **options: Unpack[TaskOptions],
+) -> BatchDecorator:
+    """Make a function the handler for lists of tasks of type *name*, by default `module.function`.
+
+    Callers submit single items. The function takes a list of them, optionally after a `Context`,
+    and uses one slot. It returns a list with a result or an exception for each item, or None. If it
+    raises, the items are retried in batches of half the size, and lose no attempt.
+
+    Args:
+        name: the task type.
+        size: the most items in one call, up to 1,000.
+        wait: how many seconds an item waits for its batch to fill.
+        per_tenant: whether all items of a call must have the same `tenant`.
+        process: whether a plain function runs in a separate process.
+        former_names: earlier names of the type, whose tasks the handler also runs.
+        **options: as in `task`. They apply to each item.
+
+    Raises:
+        TypeError, ValueError: the function or the options do not suit a batch.
+    """
+    if not isinstance(name, str | None):
+        raise TypeError("@batch_task needs parentheses: write @batch_task(size=100)")
+    check_options("@batch_task", options, ("size", "wait", "per_tenant", "process", "former_names"))
+    batching = _batching(size, in_seconds(wait), per_tenant, in_seconds(options.get("ttl")))
+
+    def decorate(function: Callable[..., Any]) -> Any:
+        type_ = default_name(function) if name is None else name
+        signature = signature_of(function)
+        handler: BatchHandler[Any, Any, Any] = BatchHandler(
+            type_,
+            function,
+            cast("SubmitOptions", options),
+            in_process=process,
+            has_context=len(signature.parameters) > 1 and takes_context(signature),
+            former_names=former_names,
+        )
+        if [each.default for each in handler.parameters] != [inspect.Parameter.empty]:
+            raise TypeError(
+                f"the batch handler of {type_!r} must take one list without a default, optionally"
+                " after the context: put the values of an item into a dataclass"
+            )
+        for hint, what in (
+            (handler.parameters[0].annotation, handler.parameters[0].name),
+            (signature.return_annotation, "its result"),
+        ):
+            if inspect.isclass(hint):  # Other annotations are checked when they are evaluated.
+                handler._element(hint, what)
+        handler.batching = batching
+        return handler
+
+    return decorate
+
+
+def _batching(size: object, wait: object, per_tenant: object, ttl: object) -> dict[str, Any]:
+    if type(size) is not int or not 1 <= size <= BATCH_SIZE_MAX:
+        raise ValueError(f"size must be an integer from 1 to {BATCH_SIZE_MAX:,}, not {size!r}")
+    if not isinstance(wait, int | float) or not 0 <= wait <= BATCH_WAIT_SECONDS_MAX:
+        raise ValueError(f"wait must be 0 to {BATCH_WAIT_SECONDS_MAX:,} seconds, not {wait!r}")
+    if not isinstance(per_tenant, bool):
+        raise TypeError(f"per_tenant must be True or False, not {per_tenant!r}")
+    if isinstance(ttl, int | float) and ttl <= wait:
+        raise ValueError(f"wait={wait:g} must be less than ttl={ttl:g}, after which items expire")
+    return {"size": size, "wait": round(float(wait), 3), "per_tenant": per_tenant}

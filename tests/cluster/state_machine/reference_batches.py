@@ -1,0 +1,69 @@
+"""The rule for batches, as plain functions over the records of `reference_scheduler.py`.
+
+`docs/internals/scheduler.md` says the same in words. This file imports nothing of Quorate.
+"""
+
+from tests.cluster.state_machine.reference_scheduler import in_line, within_queue
+
+BYTES_MAX = 16 << 20
+
+
+def wait_ms(cluster, task, batching):
+    """How long the chosen task gathers; 0 if its batch starts now."""
+    alike = [each for each in in_line(cluster) if lane_of(each) == lane_of(task)]
+    if task.has_gathered or len(alike) >= min(batching.size, task.batch_max):
+        return 0
+    left_ms = max(batching.wait_ms - task.waited_ms, 100 if task.was_in_batch else 0)
+    return left_ms if task.ttl_left_ms is None else min(left_ms, task.ttl_left_ms // 2)
+
+
+def ends_gathering(cluster, first, batching):
+    """Whether items return to their places before the batch of *first* can start."""
+    wanted = first.tenant if batching.is_per_tenant else None
+    mixed = batching._replace(is_per_tenant=False)
+    return any(
+        may_share(first, task, mixed) and tenant == wanted for task, tenant in cluster.gathering
+    )
+
+
+def batch_of(cluster, first, batching):
+    """The tasks of the batch that begins with *first*, in order. This uses up their limits."""
+    lanes = {lane_of(first): []}
+    others = [each for each in in_line(cluster) if may_share(first, each, batching)]
+    others.sort(key=lambda task: (task.tenant != first.tenant, within_queue(cluster, task)))
+    for task in others:
+        lanes.setdefault(lane_of(task), []).append(task)
+    batch = []
+    for lane in lanes.values():
+        for task in lane:
+            if batch and not may_ride(cluster, [*batch, task], batching):
+                break
+            batch.append(task)
+            for limit, units in task.needs.items():
+                limit.free -= units
+                busy_until_ms = max(limit.busy_until_ms, cluster.now_ms)
+                limit.busy_until_ms = busy_until_ms + units * limit.interval_ms
+    return batch
+
+
+def lane_of(task):
+    return task.kind, task.tenant
+
+
+def may_share(first, task, batching):
+    def sort_of(each):
+        queue, type_, tags, _limits, started = each.kind
+        return queue, type_, tags, started, batching.is_per_tenant and each.tenant
+
+    return sort_of(task) == sort_of(first)
+
+
+def may_ride(cluster, batch, batching):
+    task, until_ms = batch[-1], cluster.now_ms + batching.wait_ms
+    return (
+        len(batch) <= min(batching.size, *[each.batch_max for each in batch])
+        and sum(each.data_bytes for each in batch) <= BYTES_MAX
+        and (task.ttl_left_ms is None or task.ttl_left_ms > 0)
+        and not task.lacks_room
+        and all(limit.admits(units, until_ms) for limit, units in task.needs.items())
+    )

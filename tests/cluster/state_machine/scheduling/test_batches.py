@@ -1,0 +1,307 @@
+"""Batches: how they gather, fill, use slots, and fail."""
+
+import pytest
+
+from quorate.cluster.state_machine import timers
+from quorate.cluster.state_machine.invariants import check
+from quorate.cluster.state_machine.new_task import Backoff, Batching, TypeOptions
+from quorate.cluster.state_machine.records.settings import Rate
+from quorate.cluster.state_machine.scheduling.commands import Offer, SetTypeOptions
+from quorate.cluster.state_machine.scheduling.queries import GetTypeOptions
+from quorate.cluster.state_machine.tasks.commands import Cancel, Complete, Fail, Release, Retry
+from tests.cluster.state_machine.copying import copy_of
+from tests.cluster.state_machine.flow_control.conftest import FlowDriver
+
+
+class BatchDriver(FlowDriver):
+    def batcher(self, name="w", slots=1, size=3, wait_ms=1_000, per_tenant=False, ahead=()):
+        self.register(name, slots)
+        batching = (("t", size, wait_ms, per_tenant),)
+        self.do(Offer(name, 1, slots, True, ahead=ahead, batching=batching))
+
+    def groups(self, name="w"):
+        found = {}
+        for lease in self.leases(name):
+            found.setdefault(lease.batch[0] if lease.batch else lease.token, []).append(
+                lease.task_id
+            )
+        return list(found.values())
+
+    def batches(self, name="w"):
+        return ["".join(each) for each in self.groups(name)]
+
+    def finish(self, ids):
+        self.entry(*[Complete(each, self.token(each), b"") for each in ids])
+
+    def raises(self, ids):
+        self.entry(*[Fail(each, self.token(each), "down", is_of_batch=True) for each in ids])
+
+    def skip(self):
+        self.wall_ms = self.machine.next_deadline().wall_ms
+        self.after(0)
+
+
+@pytest.fixture
+def driver():
+    return BatchDriver()
+
+
+def test_single_submissions_make_one_batch_among_many_idle_workers(driver):
+    driver.batcher("v", slots=4)
+    driver.batcher("w", slots=4)
+
+    for each in "abcd":
+        driver.submit(each)
+
+    assert (driver.batches("v"), driver.batches("w")) == (["abc"], [])
+    assert [lease.batch for lease in driver.leases("v")] == [(1, True), (1, True), (1, False)]
+    assert driver.waits_for("d") == "batch"
+
+
+def test_the_wait_counts_from_the_first_item_and_outlasts_a_restart(driver):
+    driver.submit("a", timeout_ms=50)
+    driver.after(400)
+    driver.batcher()
+    driver.submit("b")
+    driver.machine = copy_of(driver.machine)
+
+    driver.after(599)
+    assert driver.batches() == []
+    driver.after(1)
+    assert driver.batches() == ["ab"]
+
+
+def test_an_item_that_gathers_leaves_the_slot_to_others_and_keeps_its_place(driver):
+    driver.batcher()
+    driver.submit("a")
+    driver.submit("x", "y", type="plain")
+    driver.after(1_000)
+
+    assert driver.work_off() == ["x", "a", "y"]
+
+
+def test_a_burst_does_not_overtake_an_item_that_gathers(driver):
+    driver.batcher()
+    driver.submit("a")
+
+    driver.submit(*"bcd")
+
+    assert driver.batches() == ["abc"]
+
+
+def test_an_item_that_gathers_can_be_cancelled(driver):
+    driver.batcher()
+    driver.submit("a", "b")
+
+    driver.do(Cancel("a"))
+    driver.after(1_000)
+
+    assert driver.batches() == ["b"]
+
+
+def test_an_item_does_not_gather_until_it_expires(driver):
+    driver.batcher()
+    driver.submit("a", ttl_ms=400)
+
+    driver.after(200)
+
+    assert driver.batches() == ["a"]
+
+
+def test_gathering_goes_on_in_the_next_entry_if_the_budget_is_used(driver, monkeypatch):
+    driver.batcher()
+    monkeypatch.setattr(timers, "UNITS_MAX", 1)
+    driver.submit("a", "b")
+
+    driver.after(0)
+
+    assert driver.waits_for("b") == "batch"
+
+
+def test_a_batch_keeps_its_slot_until_its_last_item_ends(driver):
+    driver.submit(*"abcdef")
+    driver.batcher()
+    driver.machine = copy_of(driver.machine)
+
+    driver.finish("ac")
+    assert (driver.batches(), driver.session().slots_used) == (["b"], 1)
+    driver.finish("b")
+    assert driver.batches() == ["def"]
+
+
+def test_a_worker_that_asks_for_no_batches_gets_single_tasks(driver):
+    options = (TypeOptions("t", batch=Batching(3, 1_000)),)
+    driver.do(SetTypeOptions((), options))
+    driver.submit(*"abc")
+
+    driver.worker(slots=2)
+
+    assert driver.batches() == ["a", "b"]
+    assert copy_of(driver.machine).answer(GetTypeOptions(("t",)))[0].batch.size == 3
+
+
+def test_earlier_rules_make_no_batches():
+    driver = BatchDriver(version=4)
+    driver.submit(*"abc")
+
+    driver.batcher()
+
+    assert driver.batches() == ["a"]
+
+
+@pytest.mark.parametrize(
+    ("per_tenant", "expected"), [(True, ["ac", "b", "d"]), (False, ["acb", "d"])]
+)
+def test_a_batch_can_be_kept_to_one_tenant(driver, per_tenant, expected):
+    for each, tenant in zip("abcd", ("x", "y", "x", None), strict=True):
+        driver.submit(each, tenant=tenant)
+
+    driver.batcher(slots=4, wait_ms=0, per_tenant=per_tenant)
+
+    assert driver.batches() == expected
+
+
+def test_a_batch_is_one_turn_of_its_tenant(driver):
+    driver.queue(tenant_weights=(("x", 3),))
+    driver.submit(*"abcdef", tenant="x")
+    driver.submit(*"uvw", tenant="y")
+
+    driver.batcher(slots=2)
+
+    assert driver.batches() == ["abc", "def"]
+
+
+def test_keys_and_limits_count_for_each_item(driver):
+    driver.limit("api", concurrency=3)
+    driver.submit("a", "b", key="k", limits=(("api", 1),))
+    driver.submit("c", "d", limits=(("api", 2),))
+
+    driver.batcher(slots=2, wait_ms=0)
+
+    assert driver.batches() == ["ac"]
+
+
+def test_a_batch_takes_the_starts_that_a_rate_allows_during_its_wait(driver):
+    driver.queue(rate=Rate(2, 1_000))
+    driver.submit(*"abcdefghij")
+    driver.batcher(slots=4, size=5)
+
+    driver.after(1_499)
+    assert driver.batches() == ["abc"]
+    driver.after(1)
+    assert driver.batches() == ["abc", "def"]
+
+
+def test_the_data_of_a_batch_is_limited(driver):
+    driver.submit(*map(str, range(17)), payload=bytes(1 << 20))
+
+    driver.batcher(size=17)
+
+    assert len(driver.running()) == 16
+
+
+def test_a_worker_holds_a_limited_number_of_items(driver):
+    for block in "abcde":
+        driver.submit(*[f"{block}{n}" for n in range(1_000)])
+
+    driver.batcher(slots=8, size=1_000)
+    driver.after(0)
+
+    assert (len(driver.running()), driver.session().slots_used) == (4_000, 4)
+
+
+def test_only_full_batches_are_prefetched_and_they_are_not_blamed(driver):
+    driver.submit(*"abcdefghij")
+    driver.batcher(ahead=(("t", 2),))
+
+    driver.finish("abc")
+    assert (driver.batches(), driver.session().leased_ahead) == (["def", "ghi"], 3)
+
+    driver.after(15_000)
+    assert [each for each in "defghi" if driver.task(each).error] == [*"def"]
+
+
+def test_items_that_return_one_by_one_make_a_batch_again(driver):
+    driver.submit(*"abc")
+    driver.batcher(slots=3, wait_ms=0)
+
+    for each in "abc":
+        driver.do(Release(each, driver.token(each)))
+
+    assert driver.batches() == ["abc"]
+
+
+def run_with_failures(driver, fails, max_attempts):
+    """Run 100 items. Return the ids of the dead letters, and the second of each call."""
+    ids, seconds, began_ms = [str(n) for n in range(100)], [], driver.wall_ms
+    driver.submit(*ids, max_attempts=max_attempts, backoff=Backoff(jitter_thousandths=0))
+    driver.batcher(slots=100, size=100)
+    while not all(driver.task(each).status.is_final for each in ids):
+        groups = driver.groups()
+        seconds += [(driver.wall_ms - began_ms) / 1_000] * len(groups)
+        driver.raises([each for group in groups if fails(group) for each in group])
+        driver.finish([each for group in groups if not fails(group) for each in group])
+        if not groups:
+            driver.skip()
+    return [each for each in ids if driver.status(each) == "failed"], seconds
+
+
+@pytest.mark.parametrize("max_attempts", [1, 4])
+def test_only_the_item_that_breaks_its_batches_dies(driver, max_attempts):
+    dead, calls = run_with_failures(driver, lambda group: "37" in group, max_attempts)
+
+    assert (dead, driver.task("37").attempts) == (["37"], max_attempts)
+    assert len(calls) <= 14 + max_attempts
+
+
+def test_an_outage_causes_few_calls_and_ends(driver):
+    dead, calls = run_with_failures(driver, lambda _group: True, 1)
+
+    assert len(dead) == 100
+    assert sum(second < 60 for second in calls) == 15
+    assert len(calls) < 250
+
+
+def test_retried_dead_letters_run_in_whole_batches(driver):
+    driver.submit(*"ab", max_attempts=1)
+    driver.batcher(slots=2, size=2)
+    driver.raises("ab")
+    driver.skip()
+    driver.raises("ab")
+
+    driver.entry(Retry("a"), Retry("b"))
+
+    assert driver.batches() == ["ab"]
+
+
+def test_a_timeout_of_a_batch_uses_no_attempt(driver):
+    driver.submit(*"abc", timeout_ms=500, max_attempts=1)
+    driver.batcher()
+    driver.do(Cancel("c"))
+
+    driver.after(500)
+
+    assert [driver.status(each) for each in "abc"] == ["retrying", "retrying", "cancelled"]
+    assert driver.task("a").error == "its batch of 3 failed: timeout"
+
+
+def test_items_that_have_lost_two_workers_run_singly(driver):
+    driver.submit(*"abc", max_attempts=1)
+    for name in "uv":
+        driver.batcher(name)
+        assert driver.batches(name) == ["abc"]
+        driver.after(15_000)
+
+    driver.batcher(slots=2)
+    assert driver.batches() == ["a", "b"]
+
+    driver.raises("a")
+    assert driver.status("a") == "failed"
+
+
+def test_a_wrong_count_of_riders_is_found(driver):
+    driver.submit("a")
+
+    driver.machine.state.task("default", "a").spec.queue_record.riders = 1
+
+    assert "default: the counts of riders do not match the running batches" in check(driver.machine)
