@@ -110,6 +110,7 @@ class Plan:
     page_postings: int = 4
     range_bits: int = RANGE_BITS
     key_seconds: float = 86_400.0
+    batchers: int = 0  # Workers that run batches. There is one submitter for their items.
     # Whether there are idle workers, workers have tags of their own, and tasks name many limits.
     is_crowded: bool = False
     maximizers: int = 0  # Clients that draw all sizes up to their limits.

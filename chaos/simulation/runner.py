@@ -25,6 +25,7 @@ from quorate.chaos.simulation.bugs.catalogue import plant
 from quorate.chaos.simulation.clients.archivist import Archivist
 from quorate.chaos.simulation.clients.attempt_worker import AttemptWorker
 from quorate.chaos.simulation.clients.auditor import Auditor
+from quorate.chaos.simulation.clients.batches import BatchWorker, ItemSubmitter
 from quorate.chaos.simulation.clients.clients import Client, Reader, Submitter
 from quorate.chaos.simulation.clients.customer import Customer
 from quorate.chaos.simulation.clients.deployer import Deployer
@@ -370,6 +371,8 @@ class Simulation:
             (Uploader, plan.uploaders),
             (LargeWorker, plan.uploaders),
             (StoreUser, plan.store_users),
+            (BatchWorker, plan.batchers),
+            (ItemSubmitter, int(plan.batchers > 0)),
             (IdleFleet, int(plan.is_crowded)),
             (TaggedFleet, int(plan.is_crowded)),
             (RoundRobinFleet, int(plan.is_crowded)),

@@ -149,6 +149,7 @@ UNSEEN = {
     "dates-not-corrected": _UNTIMED,
     "handled-moments-missed": _UNSCHEDULED,
     "past-dates-are-delays": _UNSCHEDULED,
+    **{name: "no worker runs batches" for name, bug in bugs().items() if bug.profile == "batches"},
     "alone-for-ever": _UNTOLD,
     "child-processes-ignored": _UNTOLD,
     "late-crashes-forgiven": _UNTOLD,

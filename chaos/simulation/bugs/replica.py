@@ -144,10 +144,10 @@ def _clock_read_in_apply(stack: ExitStack) -> None:
 @planted("lease-token-reused", removes="lease tokens only increase")
 def _lease_token_reused(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
-        def grant(state: State, task: Any, worker: Any) -> None:
+        def grant(state: State, task: Any, worker: Any, **how: bool) -> None:
             if state.newest_token % 4 == 3:
                 state.newest_token -= 1
-            original(state, task, worker)
+            original(state, task, worker, **how)
 
         return grant
 

@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 
 from quorate.chaos.checkers.events import KEEPS_STATUS, shows_steps
 from quorate.chaos.simulation.invariants.audit import AuditPromises
+from quorate.chaos.simulation.invariants.batches import BatchPromises
 from quorate.chaos.simulation.invariants.debounce import DebouncePromises
 from quorate.chaos.simulation.invariants.disk_quota import DiskPromises
 from quorate.chaos.simulation.invariants.duplicates import DuplicatePromises
@@ -168,6 +169,7 @@ class Promises:
         self._tenants = TenantTurns(machine)
         self._queue_turns = QueueTurns(machine)
         self._tagged = TaggedTurns(machine)
+        self._batches = BatchPromises(machine)
         self._owners = OwnerPromises(machine)
         self._uploads = UploadPromises(machine)
         self._maintenance = MaintenancePromises(machine)
@@ -197,10 +199,12 @@ class Promises:
         yield from self._duplicates.after(answered, events)
         yield from self._debounce.after(answered, events)
         yield from self._types.after(answered, events)
+        yield from self._batches.after(answered, events)
         yield from self._schedules.after(answered, events)
         yield from self._flow.after(answered, events)
         yield from self._retries.after(answered, events)
-        yield from self._tenants.after(events)
+        if not self._batches.batching:  # This check takes each lease for a turn.
+            yield from self._tenants.after(events)
         yield from self._queue_turns.after(events)
         yield from self._tagged.after_entry(len(answered), events)
         yield from self._owners.after(answered)

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from math import ceil, inf
 
 from quorate.chaos.checkers.events import ENDS_LEASE
+from quorate.chaos.simulation.invariants.batches import slot_of
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import SLOTS_MAX
@@ -58,6 +59,7 @@ class Suspicions:
         self._workers: dict[str, Register] = {}
         # For each worker, when it last got a task, or else when it joined.
         self._served_ms: dict[str, int] = {}
+        self._slots: dict[str, int | str] = {}  # By task. The items of a batch have the same.
         self._on_trial: set[str] = set()  # The tasks that ran on trial before this entry.
         self._returned: list[str] = []  # The tasks of the workers that this entry has lost.
         self._added: set[tuple[str, str | None]] = set()  # This entry's new steps, by task.
@@ -90,6 +92,7 @@ class Suspicions:
         """Check one event. *held* are the tasks that its worker had before, the oldest first."""
         worker, task = event.worker_id or "", event.task_id or ""
         if event.kind == "leased":
+            self._slots[task] = slot_of(self._machine, task)
             yield from self._leased(worker, task, held)
         elif event.kind == "worker_lost":
             self._lost(worker, held)
@@ -157,7 +160,9 @@ class Suspicions:
 
     def _lost(self, worker: str, held: list[str]) -> None:
         session = self._workers[worker]
-        running = held[: session.slots]  # The others were prefetched.
+        slots = {task: self._slots.get(task, task) for task in held}
+        used = list(dict.fromkeys(slots.values()))[: session.slots]  # The others were prefetched.
+        running = [task for task in held if slots[task] in used]
         self._returned += held
         for task in running:
             losses = self._losses[task]

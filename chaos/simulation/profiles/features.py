@@ -275,6 +275,24 @@ PROFILES: dict[str, WorkloadProfile] = {
             "lease_seconds": (1.5,),
         },
     ),
+    "batches": WorkloadProfile(
+        "workers run batches, of which some raise or kill their worker, while nodes fail",
+        (generators.kill, generators.change_leader, generators.cut_clients),
+        (5.0, 9.0),
+        {
+            "batchers": (2, 3),
+            "seconds": (25.0,),
+            "submitters": (0,),
+            "workers": (0,),  # They would take the items behind those that gather.
+            "is_upgraded": (False,),
+            "readers": (0,),
+            "pause_seconds": (0.3,),
+            "burst": (1, 3),
+            "payload_bytes": (16,),
+            "lease_seconds": (1.5,),
+        },
+        is_drawn=False,
+    ),
     "deadly-tasks": WorkloadProfile(
         "some tasks kill every worker that runs them, and the other tasks are harmless",
         (generators.kill, generators.change_leader, generators.cut_clients),

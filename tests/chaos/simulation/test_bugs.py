@@ -51,7 +51,7 @@ PROFILED = (
     *(name for name, bug in bugs().items() if bug.profile in ("crowded", "flooded", "held")),
     *(name for name, bug in bugs().items() if bug.profile in ("corrupted", "erased", "audited")),
     *(name for name, bug in bugs().items() if bug.profile in ("small-quotas", "uploads")),
-    *(name for name, bug in bugs().items() if bug.profile == "debounced"),
+    *(name for name, bug in bugs().items() if bug.profile in ("debounced", "batches")),
     *(name for name, bug in bugs().items() if bug.profile in ("store", "full-store", "sagas")),
     *(name for name, bug in bugs().items() if bug.profile in ("snoozed", "streamed", "workflows")),
 )

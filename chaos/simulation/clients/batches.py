@@ -1,0 +1,51 @@
+"""A simulated worker that runs its tasks in batches, and a submitter of their items."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+from functools import partial
+from itertools import groupby
+
+from quorate.chaos.simulation.clients.clients import TENANTS, TYPES, Submitter
+from quorate.chaos.simulation.clients.worker import Worker
+from quorate.cluster.state_machine.model import Lease
+from quorate.cluster.state_machine.new_task import NewTask
+from quorate.cluster.state_machine.rule_versions import BATCH_HANDLERS_FROM
+from quorate.cluster.state_machine.scheduling.commands import Offer
+from quorate.cluster.state_machine.tasks.commands import Fail
+
+BATCHING = ((TYPES[0], 4, 1_500, False), (TYPES[1], 3, 600, True))
+POISON = "7"  # An item whose id ends in this makes its batch raise.
+CRASHES = 0.02  # The share of batches that kill their worker.
+
+
+class ItemSubmitter(Submitter):
+    """Submits tasks of several tenants."""
+
+    def _new_task(self) -> NewTask:
+        new = super()._new_task()
+        if not self.knows(BATCH_HANDLERS_FROM):
+            return new
+        return new._replace(spec=new.spec._replace(tenant=self.dice.choice(TENANTS)))
+
+
+class BatchWorker(Worker):
+    """Runs each batch in one step, and reports its items side by side."""
+
+    def _offer(self, worker_id: str, epoch: int, _tag: str) -> Offer:
+        offer = super()._offer(worker_id, epoch, _tag)
+        return replace(offer, batching=BATCHING) if self.knows(BATCH_HANDLERS_FROM) else offer
+
+    async def _work(self, leases: tuple[Lease, ...]) -> bool:
+        for _, group in groupby(leases, lambda each: each.batch[0] if each.batch else each.token):
+            items = list(group)
+            if self.dice.random() < CRASHES:
+                return False
+            raises = any(each.task_id.endswith(POISON) for each in items)
+            await asyncio.gather(*map(self._fail if raises else self._complete, items))
+        return True
+
+    async def _fail(self, lease: Lease) -> None:
+        fail = partial(Fail, lease.task_id, lease.token, is_of_batch=lease.batch is not None)
+        await self.write_until_known(fail)
