@@ -82,7 +82,7 @@ def check_sequence(text):
 
 
 def checked_on_a_node(_text):
-    """`test_running.py` compares these samples with real responses."""
+    """`test_running.py` and `test_prometheus.py` compare these samples with real responses."""
 
 
 # The first entry that matches a block's language and beginning checks it.

@@ -19,6 +19,7 @@ from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.limit_registry import Limiters
 from quorate.cluster.state_machine.records.limiters import Limiter, LimiterKey, Waiter
 from quorate.cluster.state_machine.records.queues import Queue
+from quorate.cluster.state_machine.records.ready.gathering import GroupKey
 from quorate.cluster.state_machine.records.ready.sub_queues import (
     Bundle,
     LimitedSubQueue,
@@ -26,6 +27,7 @@ from quorate.cluster.state_machine.records.ready.sub_queues import (
     TaskList,
     TenantGroup,
 )
+from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.scheduling.hidden_lists import with_room
 from quorate.cluster.state_machine.scope import Hides, all_queues
@@ -70,9 +72,10 @@ class _Count:
         self._partitions = state.ready.by_queue.get((query.namespace, queue.name), [])
         self._now_ms = max(query.now_ms, state.flow.now_ms)
         self._taken: dict[LimiterKey, int] = {}
+        self._room: dict[GroupKey, int] = {}  # How many more items fit into each last batch.
 
     def wanted_slots(self) -> int:
-        slots = self._queue.by_status[PROCESSING]
+        slots = self._queue.by_status[PROCESSING] - self._queue.riders
         is_stopped = self._queue.is_paused or self._state.maintenance.mode is not None
         if is_stopped or not self._queue.by_status[PENDING]:
             return slots
@@ -112,7 +115,19 @@ class _Count:
         count = self._admitted(count, limiters)
         for limiter, units in limiters:
             self._taken[limiter.key] = self._taken.get(limiter.key, 0) + count * units
-        return count
+        return self._slots_for(count, first)
+
+    def _slots_for(self, count: int, like: Task) -> int:
+        """The further slots that *count* such tasks need. The items of a batch share one."""
+        spec = like.spec
+        options = self._state.type_options.get(spec.namespace, spec.type)
+        if options is None or options.batch is None or is_suspect(like):
+            return count
+        key = spec.partition_key, spec.type, spec.tenant if options.batch.is_per_tenant else None
+        left_over = count - self._room.get(key, 0)
+        batches = -(-left_over // options.batch.size)
+        self._room[key] = batches * options.batch.size - left_over
+        return batches
 
     def _admitted(self, count: int, limiters: Limiters) -> int:
         for limiter, units in limiters:

@@ -2,8 +2,9 @@
 
 import aiohttp
 
-from quorate import BlockingClient, Client, task
+from quorate import BlockingClient, Client, batch_task, task
 from quorate.node.testing.cluster import MemoryCluster
+from tests.manual.pages import ROOT
 from tests.tokens import write_tokens
 
 
@@ -53,3 +54,21 @@ def test_a_sleep_and_a_schedule_want_slots_after_the_last_worker_has_left(quorat
 
         client.submit("nap")  # The cluster has kept the options of the type, with its queue.
         assert client.queue("flows")["wanted_slots"] == 3
+
+
+@batch_task("index", size=3)
+def index(_pages: list[int]) -> None: ...
+
+
+def test_debounced_items_want_a_slot_for_each_batch_before_any_worker_has_run(
+    quorate_cluster, command_line
+):
+    variables = {"QUORATE_URL": quorate_cluster.url, "PYTHONPATH": str(ROOT)}
+    assert command_line.run("apply", __name__, **variables).returncode == 0
+    for page in [*range(7)] * 3:
+        index.using(debounce=600, unique_key=str(page)).submit(page)
+
+    with BlockingClient(quorate_cluster.url) as client:
+        assert client.queue("default")["wanted_slots"] == 0
+        quorate_cluster.advance(600)
+        assert client.queue("default")["wanted_slots"] == 3

@@ -1,14 +1,22 @@
 """A queue wants a slot for each task that runs, or that lacks nothing but a worker."""
 
+import random
+
 import pytest
 
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance
+from quorate.cluster.state_machine.new_task import Batching, TypeOptions
 from quorate.cluster.state_machine.records.settings import Rate
 from quorate.cluster.state_machine.scheduling import wanted_slots
-from quorate.cluster.state_machine.scheduling.commands import Leave, Offer, PauseQueue
+from quorate.cluster.state_machine.scheduling.commands import (
+    Leave,
+    Offer,
+    PauseQueue,
+    SetTypeOptions,
+)
 from quorate.cluster.state_machine.scheduling.wanted_slots import CountWantedSlots
 from quorate.cluster.state_machine.tasks.commands import Fail
-from tests.cluster.state_machine.flow_control.conftest import FlowDriver
+from tests.cluster.state_machine.scheduling.test_batches import BatchDriver
 
 API = (("api", 1),)
 HOURLY = Rate(1, 3_600_000)
@@ -16,7 +24,7 @@ HOURLY = Rate(1, 3_600_000)
 
 @pytest.fixture
 def driver():
-    return FlowDriver()
+    return BatchDriver()
 
 
 def wanted(driver, queue="default", now_ms=0):
@@ -146,3 +154,36 @@ def test_blocked_tenants_do_not_hide_other_tasks(driver, monkeypatch):
         driver.submit(f"d{n}", type="u", tenant=f"sharing{n}", limits=API)
     driver.submit("x", "y", type="u", tenant="last")
     assert wanted(driver) == 3
+
+
+def declare_batches(driver, *batching):
+    driver.do(SetTypeOptions(("t",), (TypeOptions("t", batch=Batching(*batching)),)))
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_a_queue_wants_as_many_slots_as_its_batches_then_fill(driver, seed):
+    choice, size, per_tenant = random.Random(seed).choice, 2 + seed % 5, seed % 2 == 0
+    declare_batches(driver, size, 0, per_tenant)
+    driver.limit("api", concurrency=choice((1, 3)), per_tenant=True)
+    driver.submit("single", "another", type="u")
+    for n in range(25):
+        key, limits = choice((None, None, "k")), choice(((), API))
+        driver.submit(str(n), tenant=choice((None, "a", "b")), key=key, limits=limits)
+    counts = [wanted(driver)]
+
+    for name, slots in (("v", 3), ("w", 99)):
+        driver.batcher(name, slots, size, 0, per_tenant)
+        counts.append(wanted(driver))
+
+    assert counts == [len(driver.groups("v") + driver.groups("w"))] * 3
+
+
+def test_items_that_gather_want_a_slot_after_their_wait_although_the_worker_has_left(driver):
+    declare_batches(driver, 3, 1_000, False)
+    driver.batcher()
+    driver.submit("a", "b")
+    driver.do(Leave("w"))
+    assert wanted(driver) == 0
+
+    driver.skip()
+    assert wanted(driver) == 1
