@@ -66,7 +66,8 @@ def _items_per_second(processes: Processes, name: str, count: int) -> float:
         return calls if sum(size for _, size in calls) >= count else None
 
     calls = processes.wait_for(name, all_calls)
-    first, *measured = calls[int(len(calls) * WARM_UP) :]
+    # The last call may have waited for more items.
+    first, *measured = calls[int(len(calls) * WARM_UP) : -1]
     rate = sum(size for _, size in measured) / (measured[-1][0] - first[0])
     say(f"{name}: {rate:,.0f} items a second, {count / len(calls):.0f} in a call")
     return rate

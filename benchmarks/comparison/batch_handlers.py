@@ -13,7 +13,7 @@ from celery_batches import Batches
 from quorate import batch_task, task
 
 SIZE = 100
-WAIT_SECONDS = 0.1
+WAIT_SECONDS = 1.0  # With less, the timer of celery-batches cuts its batches short.
 CALL_SECONDS = 0.02
 CALLS = "calls.txt"  # In the worker's directory. Each line has a time and a number of items.
 

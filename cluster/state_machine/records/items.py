@@ -18,7 +18,7 @@ class Item(NamedTuple):
     size: int = 0
     failures: int = 0  # How many of the task's batches have failed as a whole.
     size_max: int = BATCH_SIZE_MAX  # Half the size of the last of these.
-    has_gathered: bool = False  # Whether it has begun to wait for others since its last batch.
+    has_gathered: bool = False  # Whether it has waited for others since its last batch.
     until_ms: int | None = None  # While it waits for them: the wall time at which that ends.
     is_per_tenant: bool = False  # Whether it waits for items of its own tenant.
 

@@ -47,7 +47,6 @@ def serve(state: State, task: Task, worker: Worker, batching: Batching) -> bool:
     state.units_left -= 1
     state.ready.remove(task)
     transitions.run_of(state, task).item = item_of(task)._replace(
-        has_gathered=True,
         until_ms=state.now.wall_ms + wait_ms,
         is_per_tenant=batching.is_per_tenant,
     )
@@ -138,6 +137,7 @@ def _end_gathering(state: State, group: dict[Task, None]) -> None:
     """Return a group to the scheduler. Each item has kept its place."""
     for member in sorted(group, key=by_sort_key):
         state.ready.gathering.remove(member)
+        transitions.run_of(state, member).item = item_of(member)._replace(has_gathered=True)
         transitions.show(state, member)
 
 

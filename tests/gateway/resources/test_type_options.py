@@ -10,9 +10,12 @@ from typing import Any
 import aiohttp
 import pytest
 
+from quorate import batch_task
 from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
+from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit
+from quorate.cluster.state_machine.scheduling.queries import GetTypeOptions
 from quorate.gateway import Client
 from quorate.gateway.client.errors import RequestRefused
 from quorate.gateway.schema.problems import Problem
@@ -23,6 +26,7 @@ from quorate.node.worker.context import Context
 from quorate.node.worker.tasks import task
 from tests.gateway.conftest import serve_replica
 from tests.gateway.strangers import stranger
+from tests.node.working import working
 
 NOTIFY = {"notify": {"type": "hook"}}
 SNOOZE = {"lease_token": 1, "error": "later", "counts": False}
@@ -147,6 +151,7 @@ async def test_what_former_nodes_cannot_read_is_kept_out_of_the_log(
         ("POST", "/tasks/cancel", {"parent": new_id()}),
         ("POST", "/tasks/cancel", {"signal": "go"}),
         ("POST", "/types/options", {"options": {"pay": NOTIFY}}),
+        ("POST", "/types/options", {"options": {"pay": {"batch": {"size": 2}}}}),
         ("PUT", "/schedules/a", {"every": 60, "task": {"type": "pay", "data": 5, **NOTIFY}}),
     ],
 )
@@ -155,6 +160,22 @@ async def test_newer_filters_and_options_wait_for_their_rules(http, method, path
         problem = await response.json()
 
     assert (response.status, problem["code"]) == (409, "upgrade_pending")
+
+
+@pytest.mark.parametrize(
+    ("replica", "size", "kept"), [(4, 1, None), (5, 2, (2, 600_000, False))], indirect=["replica"]
+)
+async def test_batches_wait_for_their_rules(replica, http, size, kept):
+    count = batch_task("count", size=2, wait=600)(lambda items: [len(items)] * len(items))
+    await replica.propose(RaiseVersion(replica.settings.newest_version))
+    async with http.get("/readyz") as response:
+        url = str(response.url.origin())
+
+    async with Client(url) as client, working(url, count):
+        handles = [await client.submit(count, each) for each in "ab"]
+        assert [await each.result(timeout=30) for each in handles] == [size] * 2
+
+    assert replica.machine.answer(GetTypeOptions(("count",)))[0].batch == kept
 
 
 async def test_a_command_is_refused_before_its_version_whatever_its_handler_checks(replica):

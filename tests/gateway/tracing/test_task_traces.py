@@ -15,7 +15,7 @@ from opentelemetry.sdk.trace import ReadableSpan, TracerProvider
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 from opentelemetry.trace import StatusCode
 
-from quorate import Worker, WorkerSettings
+from quorate import Worker, WorkerSettings, batch_task
 from quorate.gateway import BlockingClient, Client, InvalidRequest, Submission
 from quorate.gateway.tracing.active import attached, current_ids
 from quorate.node import Context, task
@@ -83,6 +83,17 @@ def test_a_task_has_one_trace(
     (run,) = (span for span in spans if span.name == f"run {name}")
     assert run.context is not None
     assert [int(each, 16) for each in ids] == [run.context.trace_id, run.context.span_id]
+
+
+def test_each_item_of_a_batch_has_its_run_in_its_own_trace(quorate_cluster, recorded):
+    both = batch_task("both", size=2, wait=600)(lambda items: items)
+    quorate_cluster.serve(both)
+
+    for handle in [both.submit(1), both.submit(2)]:
+        handle.result(timeout=30)
+
+    runs = [span for span in recorded.get_finished_spans() if span.name == "run both"]
+    assert len(runs) == len(traces(runs)) == 2
 
 
 def test_a_workflow_and_its_child_have_one_trace_without_errors(quorate_cluster, recorded):

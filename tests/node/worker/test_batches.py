@@ -128,6 +128,17 @@ def test_the_children_of_workflows_share_a_batch(quorate_cluster):
     assert [each.result(timeout=30) for each in handles] == [-3, -6, -9]
 
 
+def test_debounced_items_share_a_batch_with_their_newest_data(quorate_cluster):
+    quorate_cluster.serve(mirror)
+    mirror.using(debounce=30, unique_key="a").submit(Point(1))
+    quorate_cluster.advance(60)  # It gathers by now.
+
+    handles = [mirror.using(debounce=30, unique_key=key).submit(Point(5)) for key in "ab"]
+    quorate_cluster.advance(700)
+
+    assert [each.result(timeout=30) for each in handles] == [Point(-10)] * 2
+
+
 async def test_a_workflow_without_a_cluster_runs_its_items_singly():
     context = Context()
 
