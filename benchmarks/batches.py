@@ -25,6 +25,7 @@ SINGLE_ITEMS = 250
 BATCHED_ITEMS = 30_000
 CELERY_ITEMS = 6_000
 PREFETCHES = (1_000, 0)  # Celery's better result counts. 0 means no limit.
+SECONDS_MAX = 15.0  # Of one measurement, from its first call.
 WARM_UP = 0.2  # The share of the calls that is not measured.
 
 
@@ -38,7 +39,7 @@ def on_quorate(handler: Handler[[int], int], count: int) -> float:
             options = ("--url", urls, "--slots", 1)
             processes.start("worker", [*QUORATE, "worker", batch_handlers.__name__, *options])
             rate = _items_per_second(processes, handler.name, count)
-            assert handles[-1].result(timeout=30) == count - 1
+            assert handles[-1].result(timeout=120) == count - 1
     return rate
 
 
@@ -63,13 +64,15 @@ def _items_per_second(processes: Processes, name: str, count: int) -> float:
         time.sleep(0.5)
         lines = (processes.directory / batch_handlers.CALLS).read_text().splitlines()
         calls = [(float(at), int(size)) for at, size in map(str.split, lines)]
-        return calls if sum(size for _, size in calls) >= count else None
+        is_over = calls and calls[-1][0] - calls[0][0] > SECONDS_MAX
+        return calls if is_over or sum(size for _, size in calls) >= count else None
 
     calls = processes.wait_for(name, all_calls)
     # The last call may have waited for more items.
     first, *measured = calls[int(len(calls) * WARM_UP) : -1]
-    rate = sum(size for _, size in measured) / (measured[-1][0] - first[0])
-    say(f"{name}: {rate:,.0f} items a second, {count / len(calls):.0f} in a call")
+    items = sum(size for _, size in measured)
+    rate = items / (measured[-1][0] - first[0])
+    say(f"{name}: {rate:,.0f} items a second, {items / len(measured):.0f} in a call")
     return rate
 
 

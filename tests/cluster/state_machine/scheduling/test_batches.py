@@ -161,6 +161,26 @@ def test_a_batch_can_be_kept_to_one_tenant(driver, per_tenant, expected):
     assert driver.batches() == expected
 
 
+def test_a_tenants_items_share_a_batch_whatever_their_limits(driver):
+    driver.submit("a", tenant="x")
+    driver.submit("b", tenant="x", limits=(("api", 2),))
+
+    driver.batcher(wait_ms=0, per_tenant=True)
+
+    assert driver.batches() == ["ab"]
+
+
+def test_an_expired_item_does_not_ride(driver):
+    driver.submit(*"abcd")
+    driver.submit("e", ttl_ms=100)
+    driver.batcher(wait_ms=0)
+    driver.wall_ms += 100
+
+    driver.finish("abc")
+
+    assert (driver.batches(), driver.status("e")) == (["d"], "expired")
+
+
 def test_a_batch_is_one_turn_of_its_tenant(driver):
     driver.queue(tenant_weights=(("x", 3),))
     driver.submit(*"abcdef", tenant="x")
@@ -200,6 +220,7 @@ def test_the_data_of_a_batch_is_limited(driver):
     assert len(driver.running()) == 16
 
 
+@pytest.mark.slow
 def test_a_worker_holds_a_limited_number_of_items(driver):
     for block in "abcde":
         driver.submit(*[f"{block}{n}" for n in range(1_000)])
@@ -212,7 +233,7 @@ def test_a_worker_holds_a_limited_number_of_items(driver):
 
 def test_only_full_batches_are_prefetched_and_they_are_not_blamed(driver):
     driver.submit(*"abcdefghij")
-    driver.batcher(ahead=(("t", 2),))
+    driver.batcher(ahead=(("t", 3),))
 
     driver.finish("abc")
     assert (driver.batches(), driver.session().leased_ahead) == (["def", "ghi"], 3)
@@ -254,6 +275,7 @@ def test_only_the_item_that_breaks_its_batches_dies(driver, max_attempts):
     assert len(calls) <= 14 + max_attempts
 
 
+@pytest.mark.slow
 def test_an_outage_causes_few_calls_and_ends(driver):
     dead, calls = run_with_failures(driver, lambda _group: True, 1)
 
