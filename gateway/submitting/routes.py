@@ -17,6 +17,7 @@ from quorate.cluster.state_machine.tasks.commands import (
     Submitted,
     SubmittedTask,
 )
+from quorate.cluster.state_machine.tasks.debounce_part import GetMerged
 from quorate.gateway import types
 from quorate.gateway.access.roles import SUBMIT
 from quorate.gateway.responses.tasks import (
@@ -158,7 +159,12 @@ async def submit(call: Call, new: NewTask) -> Reply[types.SubmittedTask]:
 )
 async def submit_batch(call: Call, tasks: tuple[NewTask, ...]) -> Reply[types.TaskIds]:
     """Submit up to 1,000 tasks; either all are accepted or none."""
-    committed = await _submitted(call.service, tasks)
+    try:
+        committed = await _submitted(call.service, tasks)
+    except Problem as problem:
+        if (resolved := await _without_aliases(call.service, tasks, problem)) == tasks:
+            raise
+        committed = await _submitted(call.service, resolved)
     task_ids = [submitted.task_id for submitted in committed.reply.tasks]
     answer: types.TaskIds = {"task_ids": task_ids, "count": len(task_ids)}
     if places := [place for place, each in enumerate(committed.reply.tasks) if each.is_duplicate]:
@@ -204,6 +210,23 @@ async def _submitted(service: Service, tasks: tuple[NewTask, ...]) -> Committed[
         if as_known == tasks:
             raise
     return await service.propose(Submit(as_known))
+
+
+async def _without_aliases(
+    service: Service, tasks: tuple[NewTask, ...], problem: Problem
+) -> tuple[NewTask, ...]:
+    """Let a row of an outbox depend on the tasks that debounced rows have joined.
+
+    A relay sends a refused row on its own, and with a key, by which a repetition is still known.
+    """
+    new, *others = tasks
+    if problem.code != "invalid" or others or new.idempotency is None or new.extras is None:
+        return tasks
+    ids = []
+    for given in new.extras.depends_on:
+        merged = (await service.read(GetMerged(given), STALE)).value
+        ids.append(given if merged is None else merged.task_id)
+    return (new._replace(extras=new.extras._replace(depends_on=tuple(ids))),)
 
 
 class _Data(NamedTuple):

@@ -359,6 +359,7 @@ OF_TYPE = tuple(option for option in _TABLE if option.bit)
 OF_USERS = tuple(option for option in _TABLE if option.name != "argument")
 # The first state machine version that refuses no option.
 ALL_OPTIONS_FROM = max(option.since for option in _TABLE if not option.is_hint)
+_LATER_THAN = [[each for each in STORED if each.since > rules] for rules in range(ALL_OPTIONS_FROM)]
 
 TYPE = Field("type", check_type, "Type of the task; it selects the handler.", is_required=True)
 DATA = Field(
@@ -464,11 +465,10 @@ def rules_needed(tasks: Iterable[StoredOptions], rules: int) -> tuple[int, str] 
     """
     if rules >= ALL_OPTIONS_FROM:
         return None
-    later = [option for option in STORED if option.since > rules]
     used = [
         (option.since, option.name)
         for task in tasks
-        for option in later
+        for option in _LATER_THAN[rules]
         if option.stored_in(task.spec, task.extras or NO_EXTRAS) != option.unset
     ]
     if not used:

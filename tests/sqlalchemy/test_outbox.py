@@ -471,3 +471,15 @@ def test_the_id_of_each_debounced_row_leads_to_the_task_with_the_last_data(outbo
     assert (found["data"], {client.task(each)["id"] for each in ids}) == (4, {found["id"]})
     client.cancel(ids[3])
     assert client.handle(ids[2]).ended()["status"] == "cancelled"
+
+
+def test_a_row_can_depend_on_a_debounced_row_that_has_joined_a_task(outbox, engine, client):
+    debounced = confirm.using(debounce=30, unique_key="cart")
+    first = client.submit(debounced, 1)
+    joined = commit(outbox, engine, debounced.submission(2))
+    assert outbox.flush()
+
+    (dependant,) = commit(outbox, engine, confirm.using(depends_on=joined).submission(3))
+
+    assert outbox.flush()
+    assert client.task(dependant)["depends_on"] == [first.id]

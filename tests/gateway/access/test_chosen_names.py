@@ -8,7 +8,7 @@ from quorate.cluster.state_machine.new_task import TypeOptions
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.gateway.client.client import Client
-from quorate.gateway.wire.ids import new_id
+from quorate.gateway.wire.ids import new_alias, new_id
 from tests.gateway.access.conftest import bearer
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -41,6 +41,7 @@ def names():
     return {
         "unique_key": {"unique": "unfinished", "unique_key": new_id()},
         "unique_key for a period": {"unique": 3_600, "unique_key": new_id()},
+        "debounce": {"debounce": 3_600, "unique_key": new_id()},
         "idempotency_key": {"idempotency_key": new_id()},
     }
 
@@ -54,6 +55,18 @@ async def test_two_teams_can_choose_the_same_name(teams, which):
 
     assert [status for status, _ in firsts + repeats] == [201, 201, 200, 200]
     assert [task["id"] for _, task in repeats] == [task["id"] for _, task in firsts]
+
+
+async def test_the_id_of_a_debounced_row_leads_only_its_own_team_to_the_task(teams):
+    name = names()["debounce"]
+    _, first = await teams[0].submit(**name)
+    alias = new_alias(first["key"])
+    await teams[0].submit(id=alias, **name)
+
+    (_, own), (status, other) = [await team.ask("GET", f"/tasks/{alias}") for team in teams]
+
+    assert (own["id"], status) == (first["id"], 404)
+    assert first["id"] not in str(other)
 
 
 async def test_a_unique_key_matches_in_all_queues_of_the_token(teams):

@@ -11,7 +11,7 @@ from quorate.gateway.responses.options import given_options, returned_options
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.submitting import submissions
-from quorate.gateway.validation.task_options import OF_TYPE, OF_USERS, OPTIONS, STORED
+from quorate.gateway.validation.task_options import OF_TYPE, OF_USERS, OPTIONS, STORED, rules_needed
 from quorate.gateway.wire.encoding import Format
 
 VALUES = {
@@ -125,3 +125,8 @@ def test_the_response_of_a_task_declares_the_returned_options():
     returned = [name for name, option in OPTIONS.items() if option.is_returned]
 
     assert sorted(types.ReturnedOptions.__annotations__) == sorted(returned)
+
+
+def test_only_debounced_tasks_need_the_rules_with_debounce():
+    assert rules_needed([new_task(debounce=1)], 4) == (5, "tasks with debounce")
+    assert rules_needed([new_task(**VALUES)], 4) is None
