@@ -61,7 +61,7 @@ KEY_BYTES: Final = 500
 KEYED_BYTES: Final = 500
 UNIQUE_BYTES: Final = 500  # Additional size of a unique task.
 DEBOUNCED_BYTES: Final = 150  # Additional size of a debounced task.
-DEBOUNCE_KEY_BYTES: Final = 900  # The record of a debounced key, with its index entries.
+DEBOUNCE_KEY_BYTES: Final = 700  # The record of a debounced key, with its index entries.
 LIMITED_BYTES: Final = 2_000  # Additional size of a `TaskSpec` that has a tenant or limits.
 # Size of one entry in `Worker.leases`. The other data of a lease is included in `RUN_BYTES`.
 LEASE_BYTES: Final = 65
