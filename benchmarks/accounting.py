@@ -24,7 +24,7 @@ from quorate.cluster.state_machine.bodies import Bodies
 from quorate.cluster.state_machine.commands import Command, RaiseVersion
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import SLOTS_MAX
-from quorate.cluster.state_machine.new_task import NewTask
+from quorate.cluster.state_machine.new_task import Debounce, Extras, NewTask
 from quorate.cluster.state_machine.output.commands import KeepLogs
 from quorate.cluster.state_machine.payloads import JSON, Stored
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
@@ -145,6 +145,18 @@ def scheduled(log: Log) -> None:
         log.submit(BATCH_TASKS, delay_ms=1_000_000 + number, meta=meta)
 
 
+def debounced(log: Log) -> None:
+    """Waiting tasks, each with a debounced key of its own."""
+    options = Debounce(DAY_MS, made_us=WALL_MS * 1_000)
+    for _ in range(100_000 // BATCH_TASKS):
+        extras = [
+            Extras(key=f"debounce:{log.uuid()}", debounce=options) for _ in range(BATCH_TASKS)
+        ]
+        log.entry(
+            Submit(tuple([log.task(delay_ms=DAY_MS)._replace(extras=each) for each in extras]))
+        )
+
+
 def finished(log: Log) -> None:
     """Tasks that have ended: most with a result of up to 2,000 bytes, some with an error."""
     worker_id = log.worker()
@@ -250,6 +262,7 @@ MIXES: Mapping[str, Callable[[Log], None]] = {
         large,
         logged,
         scheduled,
+        debounced,
         finished,
         busy,
         sleepers,
