@@ -124,7 +124,8 @@ class QuorateBackend(BaseTaskBackend):
         body = prepared(submission).body()
         stored = {**UNREAD, "data": submission.data, **self.client.call("submit", body)}
         if "data_bytes" in stored:  # A duplicate has the data of the earlier task.
-            is_new = stored["id"] == body["id"]
+            # That of a debounced task could be replaced during the download.
+            is_new = stored["id"] == body["id"] or "debounce" in body
             stored["data"] = submission.data if is_new else self.client.data(stored["id"])
         result = result_of(stored, task, self._runs(stored))
         task_enqueued.send_robust(type(self), task_result=result)

@@ -6,7 +6,15 @@ from datetime import UTC, datetime, timedelta
 import httpx
 import pytest
 
-from quorate import BlockingClient, Context, InvalidRequest, Submission, TaskUnknown, task
+from quorate import (
+    BlockingClient,
+    Context,
+    InvalidRequest,
+    Submission,
+    TaskUnknown,
+    batch_task,
+    task,
+)
 from quorate.gateway.client.outbox.rows import new_row
 from quorate.gateway.wire.debounce import ordering_key
 from quorate.gateway.wire.ids import Sequence
@@ -65,6 +73,19 @@ def test_a_blocked_workflow_keeps_its_data_and_the_next_task_waits_for_it(quorat
     assert [each.status() for each in handles] == ["blocked", "pending"]
     quorate_cluster.advance(300)
     assert [each.result() for each in handles] == ["a", "b"]
+
+
+def test_a_batch_gets_the_last_data_of_each_key(quorate_cluster):
+    @batch_task("embed", size=2)
+    def embed(texts: list[str]) -> list[str]:
+        return texts
+
+    quorate_cluster.serve(embed)
+    texts = ("a1", "b1", "a2", "b2")
+    handles = [embed.using(debounce=5, unique_key=text[0]).submit(text) for text in texts]
+    quorate_cluster.advance(10)
+
+    assert [each.result() for each in handles] == ["a2", "b2"] * 2
 
 
 def test_large_and_small_data_replace_each_other(client):
