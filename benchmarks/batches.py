@@ -24,7 +24,7 @@ QUORATE = (sys.executable, "-m", "quorate")
 SINGLE_ITEMS = 250
 BATCHED_ITEMS = 30_000
 CELERY_ITEMS = 6_000
-PREFETCHES = (1_000, 0)  # Celery's better result counts. 0 means no limit.
+PREFETCHES = (1_000, CELERY_ITEMS)  # Celery's better result counts.
 SECONDS_MAX = 15.0  # Of one measurement, from its first call.
 WARM_UP = 0.2  # The share of the calls that is not measured.
 
@@ -82,7 +82,7 @@ def main() -> int:
         "single": on_quorate(batch_handlers.single, SINGLE_ITEMS),
         "batched": on_quorate(batch_handlers.batched, BATCHED_ITEMS),
         "celery": max(on_celery(each, keeps_results=True) for each in PREFETCHES),
-        "celery_without_results": on_celery(0, keeps_results=False),
+        "celery_without_results": on_celery(CELERY_ITEMS, keeps_results=False),
     }
     ratios = {
         f"batched_to_{name}": Result(
