@@ -78,6 +78,7 @@ if _typing.TYPE_CHECKING:
     from quorate.node.worker.context import BatchItem as BatchItem
     from quorate.node.worker.context import Context as Context
     from quorate.node.worker.context import GiveUp as GiveUp
+    from quorate.node.worker.handler import Handler as Handler
     from quorate.node.worker.middleware import middleware as middleware
     from quorate.node.worker.middleware import scrubber as scrubber
     from quorate.node.worker.resources import Resource as Resource
@@ -86,7 +87,6 @@ if _typing.TYPE_CHECKING:
     from quorate.node.worker.schedules import schedule as schedule
     from quorate.node.worker.steps.errors import StepFailed as StepFailed
     from quorate.node.worker.steps.step import Step as Step
-    from quorate.node.worker.tasks import Handler as Handler
     from quorate.node.worker.tasks import task as task
     from quorate.node.worker.webhooks import webhook as webhook
     from quorate.node.worker.worker import Worker as Worker

@@ -50,8 +50,8 @@ UPWARD = {
 WORKER_LAYERS = {
     "what handlers import": (
         "steps.errors", "steps.compensation", "steps.step", "resources", "retry", "context",
-        "signatures", "former_names", "tasks", "schedules", "middleware", "webhooks",
-        "builtin_tasks",
+        "signatures", "former_names", "kept_values", "handler", "tasks", "schedules",
+        "middleware", "webhooks", "builtin_tasks",
     ),
     "finding handlers": ("loading",),
     "outcomes": ("exceptions", "outcomes", "batches"),
@@ -63,7 +63,7 @@ WORKER_LAYERS = {
 WORKER_UPWARD = {
     ("context", "steps.workflow"): "a context passes its steps to the run's workflow",
     ("steps.step", "steps.workflow"): "a step belongs to a workflow",
-    ("tasks", "schedules"): "a handler holds its schedules",
+    ("handler", "schedules"): "a handler holds its schedules",
 }
 
 # The files and folders of the gateway. Each may import only those before it, even for typing.

@@ -21,6 +21,7 @@ from quorate.gateway.conversion.results import ResultType
 from quorate.node.checking.saved_tasks import SavedTask
 from quorate.node.worker.context import Context, GiveUp
 from quorate.node.worker.executor import HandlerRun
+from quorate.node.worker.handler import Handler
 from quorate.node.worker.loading.handlers import on_thread
 from quorate.node.worker.middleware import RunMiddleware
 from quorate.node.worker.outcomes import Outcome
@@ -33,7 +34,6 @@ from quorate.node.worker.steps.kinds import Single, Wait
 from quorate.node.worker.steps.link import WorkerSteps
 from quorate.node.worker.steps.replay import Replay
 from quorate.node.worker.steps.saving import Pending, Shared
-from quorate.node.worker.tasks import Handler
 
 
 class Program(NamedTuple):

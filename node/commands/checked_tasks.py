@@ -12,8 +12,8 @@ from quorate.node.commands.cells import Notation
 from quorate.node.commands.records import Record, Unreadable
 from quorate.node.commands.rows import Rows
 from quorate.node.worker.context import NotStarted
+from quorate.node.worker.handler import Handler
 from quorate.node.worker.loading.handlers import load_handlers
-from quorate.node.worker.tasks import Handler
 
 MISTAKES_MAX = 10  # How many mistakes of a file are shown.
 

@@ -38,10 +38,10 @@ from quorate.node.commands.output import as_json
 from quorate.node.logs import configure_logging
 from quorate.node.terminal import echo
 from quorate.node.worker.exceptions import frames_of_handler
+from quorate.node.worker.handler import Handler
 from quorate.node.worker.loading.handlers import load_handlers
 from quorate.node.worker.outcomes import CANCELLED, Completed, Failed, Suspended
 from quorate.node.worker.steps.errors import StepFailed
-from quorate.node.worker.tasks import Handler
 
 _ID = re.compile(r"[0-9a-fA-F-]{32,36}")
 _REAL = "for real? The effects are real, and the task in the cluster may repeat them."

@@ -21,7 +21,7 @@ from quorate.gateway.conversion.values import Ambiguous, plain
 from quorate.gateway.wire.encoding import INTEGER_MAX, INTEGER_MIN, Format, decode
 from quorate.node.commands import cells
 from quorate.node.commands.cells import Notation
-from quorate.node.worker.tasks import Handler, may_be_object
+from quorate.node.worker.handler import Handler, may_be_object
 
 _NOT_IN_NAMES = re.compile(r"[\s_-]+")
 

@@ -26,6 +26,7 @@ from quorate.node.commands.options import (
 )
 from quorate.node.logs import configure_logging
 from quorate.node.runtime import collect_less_often, run
+from quorate.node.worker.handler import Handler
 from quorate.node.worker.loading.declared import limits_in
 from quorate.node.worker.loading.handlers import Surroundings, load_handlers, surroundings_in
 from quorate.node.worker.processes.process_exit import (
@@ -35,7 +36,6 @@ from quorate.node.worker.processes.process_exit import (
     limit_wait_for_threads,
 )
 from quorate.node.worker.runs.run_logs import log_thread, mark_records
-from quorate.node.worker.tasks import Handler
 from quorate.node.worker.worker import Worker, WorkerSettings, default_name
 
 RUNS_MAX = 1_000_000_000

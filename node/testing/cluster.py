@@ -37,11 +37,11 @@ from quorate.node.testing.history import History, SubmittedTask
 from quorate.node.testing.idleness import Idleness
 from quorate.node.testing.memory_host import MemoryHost
 from quorate.node.testing.raised import keep_exception, raised
+from quorate.node.worker.handler import Handler
 from quorate.node.worker.loading.declared import declarations_in, limits_in
 from quorate.node.worker.loading.handlers import by_type, handlers_in, on_thread, surroundings_in
 from quorate.node.worker.middleware import RunMiddleware
 from quorate.node.worker.runs.open_resources import Resources
-from quorate.node.worker.tasks import Handler
 from quorate.node.worker.worker import Worker, WorkerSettings
 
 R = TypeVar("R")

@@ -10,7 +10,7 @@ from typing import Any
 
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.declarations import Declaration, Queue
-from quorate.node.worker.tasks import Handler
+from quorate.node.worker.handler import Handler
 
 
 async def create_queues(url: str, declarations: Iterable[Declaration]) -> None:

@@ -25,7 +25,7 @@ from quorate.gateway.client.errors import TaskFailed
 from quorate.gateway.responses.tasks import shown_task
 from quorate.gateway.wire.encoding import Format, written
 from quorate.node.testing.raised import Raised
-from quorate.node.worker.tasks import Handler
+from quorate.node.worker.handler import Handler
 
 R = TypeVar("R")
 

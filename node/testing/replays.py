@@ -19,10 +19,10 @@ from quorate.node.checking.exports import read_export
 from quorate.node.checking.findings import LEVELS, is_accepted
 from quorate.node.checking.judging import can_start, judge_data, judge_steps
 from quorate.node.checking.local_run import LocalRun, Program
+from quorate.node.worker.handler import Handler
 from quorate.node.worker.loading.handlers import by_type, handlers_in
 from quorate.node.worker.outcomes import Completed, Failed
 from quorate.node.worker.resources import Resource
-from quorate.node.worker.tasks import Handler
 
 T = TypeVar("T")
 

@@ -33,9 +33,11 @@ from quorate.gateway.conversion.annotations import Annotation, annotations_of, s
 from quorate.gateway.conversion.results import ResultType, of_annotation
 from quorate.gateway.wire.timestamps import Duration, in_seconds
 from quorate.node.worker.context import BatchItem, Context, GiveUp
+from quorate.node.worker.handler import Handler
+from quorate.node.worker.kept_values import kept_with_size
 from quorate.node.worker.outcomes import UnreportableError, failure
 from quorate.node.worker.signatures import default_name, takes_context
-from quorate.node.worker.tasks import Handler, check_options, kept_with_size
+from quorate.node.worker.tasks import check_options
 
 T = TypeVar("T")
 R = TypeVar("R")

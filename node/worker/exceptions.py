@@ -32,8 +32,8 @@ _LEVELS = 8  # In the message to the cluster, an attribute is nested at most thi
 _CALLERS = frozenset(
     f"quorate.node.worker.{name}"
     for name in (
-        "executor", "middleware", "processes.handler_process", "processes.process_pool",
-        "runs.calling", "runs.open_resources", "steps.functions", "steps.leased", "tasks",
+        "executor", "handler", "middleware", "processes.handler_process", "processes.process_pool",
+        "runs.calling", "runs.open_resources", "steps.functions", "steps.leased",
     )
 ) | {
     "contextlib", "quorate.django.handlers", "quorate.django.runs",

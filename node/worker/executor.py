@@ -32,6 +32,8 @@ from quorate.node.worker.context import (
     ignore,
 )
 from quorate.node.worker.exceptions import RaisedInProcess, frames_of_handler
+from quorate.node.worker.handler import Handler
+from quorate.node.worker.kept_values import kept
 from quorate.node.worker.outcomes import (
     CANCELLED,
     STOPPED,
@@ -57,7 +59,6 @@ from quorate.node.worker.steps.journal import is_resumed
 from quorate.node.worker.steps.leased import LeasedWorkflow
 from quorate.node.worker.steps.link import RunLink, WorkerSteps
 from quorate.node.worker.steps.ordered import OrderedWorkflow
-from quorate.node.worker.tasks import Handler, kept
 
 END_SECONDS = 3.0  # How long an async handler may clean up when its worker stops.
 KILL_SECONDS = 3.0  # How long a cancelled workflow in a process may take to react.

@@ -14,7 +14,7 @@ from quorate.gateway.client.mistakes import suggestion
 from quorate.gateway.client.schedules import ScheduleOptions
 from quorate.gateway.client.submissions import Submission
 from quorate.node.worker.context import NotStarted
-from quorate.node.worker.tasks import Handler
+from quorate.node.worker.handler import Handler
 
 H = TypeVar("H", bound=Handler[..., Any])
 

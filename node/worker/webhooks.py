@@ -27,8 +27,9 @@ from quorate.gateway.wire import timestamps
 from quorate.gateway.wire.encoding import Format, encode
 from quorate.gateway.wire.ids import new_id, normalized, unix_ms_of, wall_ms
 from quorate.node.worker.context import Context, GiveUp
+from quorate.node.worker.handler import AsyncHandler, Handler
 from quorate.node.worker.retry import Retry
-from quorate.node.worker.tasks import AsyncHandler, Handler, task
+from quorate.node.worker.tasks import task
 
 ANSWER_SECONDS = 15
 RETRY_AFTER_SECONDS_MAX = 86_400

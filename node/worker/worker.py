@@ -30,6 +30,7 @@ from quorate.node.signals import stop_signal
 from quorate.node.worker.batch_run import BatchRun
 from quorate.node.worker.context import Context
 from quorate.node.worker.executor import HandlerRun, RunListener
+from quorate.node.worker.handler import Handler
 from quorate.node.worker.loading.declared import limits_in
 from quorate.node.worker.loading.handlers import by_type, on_thread
 from quorate.node.worker.loading.missing_limits import create_missing
@@ -49,7 +50,7 @@ from quorate.node.worker.session.session_driver import SessionDriver
 from quorate.node.worker.steps import compensation
 from quorate.node.worker.steps.link import WorkerSteps
 from quorate.node.worker.steps.saving import Shared
-from quorate.node.worker.tasks import Handler, options_of, queues_of
+from quorate.node.worker.tasks import options_of, queues_of
 
 # If a signal ends a handler's process, the worker waits this long before it reports the task as
 # failed. If the worker itself gets a stop signal in that time, it returns the task to its queue

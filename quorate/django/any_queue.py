@@ -16,9 +16,9 @@ from quorate.cluster.errors import QuorateError
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import Forbidden
 from quorate.gateway.validation.task_options import SECONDS_MAX
+from quorate.node.worker.handler import Handler
 from quorate.node.worker.loading.handlers import Surroundings
 from quorate.node.worker.resources import Resource
-from quorate.node.worker.tasks import Handler
 from quorate.node.worker.worker import Worker, WorkerSettings
 
 LOOK_SECONDS = 1.0

@@ -13,7 +13,7 @@ from quorate.django.backend import check_arguments
 from quorate.django.interface import Task
 from quorate.django.task import OPTIONS, QuorateTask, as_stored
 from quorate.gateway.client.mistakes import suggestion
-from quorate.node.worker.tasks import MatchSteps
+from quorate.node.worker.handler import MatchSteps
 
 if TYPE_CHECKING:
     from quorate.gateway.client.schedules import ScheduleOptions

@@ -24,10 +24,10 @@ from quorate.django.runs import Run
 from quorate.django.task import options_of
 from quorate.gateway.client.submissions import ALL_ARGUMENTS
 from quorate.node.worker.context import Context
+from quorate.node.worker.handler import Handler
 from quorate.node.worker.loading.handlers import handlers_in
 from quorate.node.worker.middleware import middleware
 from quorate.node.worker.steps.functions import around_thread
-from quorate.node.worker.tasks import Handler
 from quorate.node.worker.webhooks import is_webhook
 
 PROCESSES = "quorate.django.processes"  # The module in which a handler's process finds it.

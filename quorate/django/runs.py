@@ -31,8 +31,8 @@ from quorate.django.interface import (
 from quorate.gateway.client.blocking import BlockingClient
 from quorate.gateway.client.errors import Forbidden
 from quorate.node.worker.context import Context, GiveUp, NotStarted
+from quorate.node.worker.kept_values import kept
 from quorate.node.worker.retry import Retry
-from quorate.node.worker.tasks import kept
 
 # The clients whose tokens may not read tasks. The role `work` does not include that.
 _without_reading: weakref.WeakSet[BlockingClient] = weakref.WeakSet()

@@ -9,9 +9,10 @@ from typing import Any, Literal, NamedTuple
 
 from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.client.declarations import Declaration, Limit
+from quorate.node.worker.handler import Handler
 from quorate.node.worker.loading.handlers import by_type, load_handlers, load_modules
 from quorate.node.worker.schedules import Stated, schedules_of
-from quorate.node.worker.tasks import Handler, options_of
+from quorate.node.worker.tasks import options_of
 
 Kind = Literal["limit", "queue", "schedule"]
 

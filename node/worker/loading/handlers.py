@@ -14,10 +14,10 @@ from typing import Any, NamedTuple
 from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.client.declarations import Declaration, Limit
 from quorate.node.logs import enable_loggers
+from quorate.node.worker.handler import Handler
 from quorate.node.worker.loading.imports import with_imported
 from quorate.node.worker.middleware import RunMiddleware
 from quorate.node.worker.resources import Resource, offers_resource
-from quorate.node.worker.tasks import Handler
 
 
 class Surroundings(NamedTuple):

@@ -33,6 +33,7 @@ from quorate.node.logs import configure_logging
 from quorate.node.signals import ignore_sigterm
 from quorate.node.worker.context import Context, NotStarted
 from quorate.node.worker.exceptions import message_of
+from quorate.node.worker.handler import Handler
 from quorate.node.worker.loading.handlers import import_module
 from quorate.node.worker.outcomes import (
     CANCELLED,
@@ -54,7 +55,6 @@ from quorate.node.worker.runs.sentry_scopes import in_own_scopes
 from quorate.node.worker.runs.traces import continued
 from quorate.node.worker.session.output import emitted, step_and_value
 from quorate.node.worker.steps.process_link import Answers, ProcessLink
-from quorate.node.worker.tasks import Handler
 
 MESSAGE_BYTES_MAX = 256 << 20  # The largest JSON grows to 144 MiB as msgpack.
 _CHUNK_BYTES = 256 * 1024

@@ -26,13 +26,13 @@ from quorate.gateway.tracing.active import carried
 from quorate.node.local.child_process import PARENT_VARIABLE
 from quorate.node.worker.context import Context, GiveUp, NotStarted
 from quorate.node.worker.exceptions import RaisedInProcess
+from quorate.node.worker.handler import Handler
 from quorate.node.worker.outcomes import ProcessFailedError, ProcessNotReady, Suspended, is_stopped
 from quorate.node.worker.retry import Retry
 from quorate.node.worker.runs.run_variables import adopt
 from quorate.node.worker.session.output import OfStep, RunOutput
 from quorate.node.worker.steps.link import RunLink
 from quorate.node.worker.steps.process_link import Relay
-from quorate.node.worker.tasks import Handler
 
 MESSAGE_BYTES_MAX = 256 << 20  # The largest JSON grows to 144 MiB as msgpack.
 END_SECONDS = 2.0  # How long an idle process may take to exit, including its modules' cleanup.

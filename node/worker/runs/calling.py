@@ -18,6 +18,7 @@ from typing import Any, cast
 
 from quorate.cluster.constants import LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
 from quorate.node.worker.context import Context
+from quorate.node.worker.kept_values import kept_with_size
 from quorate.node.worker.outcomes import (
     Completed,
     HandlerCancelledError,
@@ -26,7 +27,6 @@ from quorate.node.worker.outcomes import (
     exited,
 )
 from quorate.node.worker.steps.leased import LeasedWorkflow
-from quorate.node.worker.tasks import kept_with_size
 
 Enter = Callable[[], AbstractContextManager[Any, None]]  # Enters the middleware of a run.
 Returned = Completed | Suspended

@@ -28,7 +28,7 @@ from quorate.gateway.client.errors import LeaseLost, RequestRefused, TaskUnknown
 from quorate.gateway.client.failover import PATIENCE_SECONDS, Caller
 from quorate.gateway.client.rotation import Rotation
 from quorate.node.logs import Rarely
-from quorate.node.worker.tasks import kept_with_size
+from quorate.node.worker.kept_values import kept_with_size
 
 BATCH_BYTES_MAX = 256 << 10  # A larger value is sent alone.
 # While more than this is unsent, a handler that is not on the worker's event loop waits in `emit`.

@@ -13,13 +13,14 @@ from typing import Any, NoReturn
 from quorate.cluster.state_machine.step_values import signal_step
 from quorate.gateway.client.signals import as_sent
 from quorate.node.worker.context import Context, GiveUp
+from quorate.node.worker.handler import Handler
+from quorate.node.worker.kept_values import kept
 from quorate.node.worker.outcomes import Completed
 from quorate.node.worker.steps.functions import Ended, awaited, called, failure_fields, running_step
 from quorate.node.worker.steps.journal import Journal, Saved
 from quorate.node.worker.steps.kinds import Part, Signal, Single
 from quorate.node.worker.steps.replay import Replay
 from quorate.node.worker.steps.workflow import Workflow
-from quorate.node.worker.tasks import Handler, kept
 
 
 class BareWorkflow(Workflow):

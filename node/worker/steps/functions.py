@@ -13,10 +13,10 @@ from typing import Any
 
 from quorate.cluster.constants import LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
 from quorate.node.worker.context import Cancellation, StopReason
+from quorate.node.worker.kept_values import kept_with_size
 from quorate.node.worker.outcomes import Completed, UnreportableError, exited, failure
 from quorate.node.worker.session.actions import Object
 from quorate.node.worker.steps.kinds import Single
-from quorate.node.worker.tasks import kept_with_size
 
 # The step whose function is calling, also on its thread and in a handler's process.
 running_step: ContextVar[Single | None] = ContextVar("quorate.running_step", default=None)

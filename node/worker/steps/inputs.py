@@ -27,8 +27,8 @@ from uuid import UUID
 
 from quorate.gateway.client.submissions import Submission
 from quorate.node.worker.context import Context
+from quorate.node.worker.handler import Handler
 from quorate.node.worker.steps.kinds import Call
-from quorate.node.worker.tasks import Handler
 
 VALUES_MAX = 128  # For each argument.
 CHARACTERS_MAX = 16_384  # From each end of a text.

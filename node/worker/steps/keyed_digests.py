@@ -14,9 +14,9 @@ from quorate.gateway.conversion.encryption.envelopes import decrypt, is_marked, 
 from quorate.gateway.conversion.encryption.keys import Key, first_key
 from quorate.gateway.conversion.results import encrypted_parameters
 from quorate.gateway.conversion.scrubbing import RunSecrets, remember
+from quorate.node.worker.handler import Handler
 from quorate.node.worker.steps.journal import KEY_SEPARATOR
 from quorate.node.worker.steps.kinds import Single
-from quorate.node.worker.tasks import Handler
 
 
 def prepare(step: Single, secrets: RunSecrets) -> None:

@@ -17,6 +17,7 @@ from typing import Any, Literal, NoReturn, cast
 
 from quorate.cluster.state_machine.step_values import CANCEL, FIRST_REPLAY, NEWEST_REPLAY
 from quorate.node.worker.context import Context, GiveUp
+from quorate.node.worker.kept_values import kept
 from quorate.node.worker.outcomes import Suspended
 from quorate.node.worker.session.actions import Object
 from quorate.node.worker.session.output import OfStep
@@ -36,7 +37,6 @@ from quorate.node.worker.steps.step import Step
 from quorate.node.worker.steps.step_context import StepContext
 from quorate.node.worker.steps.waiters import TaskWaiter, ThreadWaiter, Waiter
 from quorate.node.worker.steps.workflow import Workflow
-from quorate.node.worker.tasks import kept
 
 # If a branch waits for something else than a step, such as `gather`, it gets this long to go on.
 QUIET_SECONDS = 0.05

@@ -21,11 +21,11 @@ from quorate.cluster.state_machine.step_values import (
 )
 from quorate.gateway.conversion.encryption.keys import Key, key_of
 from quorate.node.worker.context import GiveUp
+from quorate.node.worker.handler import Handler
 from quorate.node.worker.steps import inputs
 from quorate.node.worker.steps.journal import Journal, is_asked_for
 from quorate.node.worker.steps.keyed_digests import keyed
 from quorate.node.worker.steps.kinds import Call, Single, StepsChanged
-from quorate.node.worker.tasks import Handler
 
 REMEDIES = (
     "Loop over sorted(…), give each item a step name of its own, or pass the item as an argument"

@@ -33,6 +33,8 @@ from quorate.gateway.validation.task_options import OPTIONS
 from quorate.gateway.wire import timestamps
 from quorate.node.worker.context import Context, GiveUp, NotStarted
 from quorate.node.worker.former_names import check_step_name
+from quorate.node.worker.handler import Handler
+from quorate.node.worker.kept_values import kept_with_size
 from quorate.node.worker.retry import SECONDS_MAX
 from quorate.node.worker.session.actions import Object
 from quorate.node.worker.steps import compensation, keyed_digests
@@ -42,7 +44,6 @@ from quorate.node.worker.steps.functions import running_step
 from quorate.node.worker.steps.kinds import All, First, Part, Patch, Signal, Single
 from quorate.node.worker.steps.replay import Replay
 from quorate.node.worker.steps.step import Step, StepOptions
-from quorate.node.worker.tasks import Handler, kept_with_size
 
 G = TypeVar("G", All, First)
 

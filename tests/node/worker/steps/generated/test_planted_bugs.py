@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from quorate.node.worker import tasks
+from quorate.node.worker import handler
 from quorate.node.worker.steps import kinds
 from quorate.node.worker.steps.attempts import Attempts
 from quorate.node.worker.steps.matching import Matching
@@ -67,7 +67,7 @@ RULES = {
         (kinds, "with_sorted_sets", leave_unsorted), "set sleep", "wrong result",
     ),
     "fixed sets in data": (
-        (tasks, "with_sorted_sets", leave_unsorted), "set sleep", "wrong result",
+        (handler, "with_sorted_sets", leave_unsorted), "set sleep", "wrong result",
     ),
     "proof of a mix-up": (
         (Matching, "mix_up", returning(None)), "shuffle", "wrong result",
