@@ -209,6 +209,8 @@ class Handle(Generic[R]):
     ) -> AsyncGenerator[Any, None]:
         """Yield the values that the handler emits, from the first, in order, until the task ends.
 
+        For a workflow, they include those of the children that have `forward_output=True`.
+
         If the task runs again, the new run's values replace the old ones. The functions that tell
         you so may be plain or async.
 

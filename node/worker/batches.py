@@ -289,6 +289,15 @@ def batch_task(
 
     Raises:
         TypeError, ValueError: the function or the options do not suit a batch.
+
+    Examples:
+        ```python
+        @batch_task(size=100, wait=0.5)
+        def count_words(texts: list[str]) -> list[int]:
+            return [len(text.split()) for text in texts]
+
+        handle = count_words.submit("one item")
+        ```
     """
     if not isinstance(name, str | None):
         raise TypeError("@batch_task needs parentheses: write @batch_task(size=100)")

@@ -470,16 +470,6 @@ class Context:
         Raises:
             TimeoutError: from the wait, if no signal has arrived in time.
             ValueError: from the wait, if the data do not fit the type.
-
-        Examples:
-            ```python
-            @task
-            async def review(context: Context) -> bool:
-                try:
-                    return await context.signal("approved", bool, timeout=timedelta(hours=8))
-                except TimeoutError:
-                    return False
-            ```
         """
         if isinstance(name, Signal):
             if annotation is not Any:

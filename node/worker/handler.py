@@ -130,6 +130,14 @@ class Handler(Generic[P, R]):
 
         Args:
             **options: the `SubmitOptions` that replace those of `@task`.
+
+        Examples:
+            ```python
+            greet.using(delay=60, tenant="acme").submit("Ann")
+
+            for name in ("B", "Bo", "Bob"):  # One task runs, with the last name.
+                greet.using(debounce=30, unique_key="visitor-7").submit(name)
+            ```
         """
         warn_of_unknown(self.name, options)
         other = copy(self)

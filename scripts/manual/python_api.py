@@ -86,13 +86,14 @@ def _line(entry: Entry) -> str:
         parameters = inspect.signature(value).parameters.values()
         bare = [each.replace(annotation=each.empty) for each in parameters if each.name != "self"]
         shown += str(inspect.Signature(bare)).replace("'", '"').replace("typing.", "")
+        shown = shown.replace("<factory>", "…").replace("mappingproxy({})", "{}")
     if inspect.iscoroutinefunction(value):
         shown = f"await {shown}"
     file = value.__module__.removeprefix("quorate.").replace(".", "/")
     summary = entry.docstring.partition("\n")[0]
     if entry.fields and not entry.is_called:
         summary += f" It has {', '.join(f'`{name}`' for name in entry.fields)}."
-    return f"- [`{shown.replace('<factory>', '…')}`](../../{file}.py): {summary}"
+    return f"- [`{shown}`](../../{file}.py): {summary}"
 
 
 def _section(entry: Entry) -> str:

@@ -116,6 +116,6 @@ async def test_an_example_runs_and_the_handlers_that_it_defines_complete(
     handlers = [each for each in names.values() if isinstance(each, quorate.Handler)]
     quorate_cluster.serve(*handlers)
     handles = [await each.asubmit(*["Ann"] * len(each.parameters)) for each in handlers]
-    quorate_cluster.advance(timedelta(hours=9))  # Longer than any example waits.
+    quorate_cluster.advance(timedelta(hours=2))  # Longer than any example waits.
 
     assert {await handle.status() for handle in handles} == {"completed"}
