@@ -104,7 +104,7 @@ class NotStarted(GiveUp):
 class BatchItem(NamedTuple):
     """One task of a batch, in `Context.items`. A test can make one.
 
-    Args:
+    Attributes:
         task_id: the task's id.
         attempt: counts from 1. A batch that fails as a whole uses none.
         lease_token: increases with each lease, so your storage can use it as a fencing token.

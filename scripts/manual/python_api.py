@@ -86,7 +86,7 @@ def _line(entry: Entry) -> str:
         parameters = inspect.signature(value).parameters.values()
         bare = [each.replace(annotation=each.empty) for each in parameters if each.name != "self"]
         shown += str(inspect.Signature(bare)).replace("'", '"').replace("typing.", "")
-        shown = shown.replace("<factory>", "…").replace("mappingproxy({})", "{}")
+        shown = shown.replace("<factory>", "…")
     if inspect.iscoroutinefunction(value):
         shown = f"await {shown}"
     file = value.__module__.removeprefix("quorate.").replace(".", "/")
