@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from quorate.node.worker import handler
-from quorate.node.worker.steps import kinds
+from quorate.node.worker.steps import replay
 from quorate.node.worker.steps.attempts import Attempts
 from quorate.node.worker.steps.matching import Matching
 from quorate.node.worker.steps.order import Order
@@ -64,7 +64,7 @@ RULES = {
         (OrderedWorkflow, "_end_next", start_early), "background wait sleep", "revived",
     ),
     "fixed sets in results": (
-        (kinds, "with_sorted_sets", leave_unsorted), "set sleep", "wrong result",
+        (replay, "with_sorted_sets", leave_unsorted), "set sleep", "wrong result",
     ),
     "fixed sets in data": (
         (handler, "with_sorted_sets", leave_unsorted), "set sleep", "wrong result",
