@@ -183,12 +183,10 @@ class Handle(Generic[R]):
         """
         known_index, self._known_index = self._known_index, None
         if known_index is None or not wait:
-            task = await self._client.call(
+            task: types.Task = await self._client.call(
                 "task", {"id": self.id}, wait=wait, patience_seconds=patience_seconds
             )
-            if task.get("debounce"):  # An id from an outbox would move on to the key's next task.
-                self.id = task["id"]
-            return task
+            return self._stay_with(task)
         task = await self._client.call(
             "task",
             {"id": self.id},
@@ -198,6 +196,11 @@ class Handle(Generic[R]):
         )
         if task["status"] in NO_RESULTS:
             return await self._client.task(self.id)
+        return task
+
+    def _stay_with(self, task: types.Task) -> types.Task:
+        if task.get("debounce"):  # An id from an outbox would move on to the key's next task.
+            self.id = task["id"]
         return task
 
     async def output(
@@ -243,6 +246,8 @@ class Handle(Generic[R]):
                     yield value
 
     async def _output_pages(self, *, rewinds: bool) -> AsyncGenerator[Page, None]:
+        if self._known_index is None:  # The id may be from an outbox, and a page names no task.
+            self._stay_with(await self.task())
         with waits.get()(self.id):
             async with aclosing(output_pages(self._poll, self.id, rewinds=rewinds)) as pages:
                 async for page in pages:
@@ -259,7 +264,7 @@ class Handle(Generic[R]):
         with waits.get()(self.id):
             async with aclosing(changes(self._poll)) as tasks:
                 async for task in tasks:
-                    yield task
+                    yield self._stay_with(task)
 
     async def _poll(self, name: str, parameters: Object, wait: float) -> Any:
         return await self._client.call(name, {"id": self.id, **parameters}, wait=wait)

@@ -54,11 +54,11 @@ if TYPE_CHECKING:
     pass
 
 
-async def _merged_into(service: Service, alias: str, problem: Problem) -> str | None:
-    """The task that a debounced submission from an outbox has joined."""
+async def _merged_into(service: Service, alias: str, problem: Problem, method: str) -> str | None:
+    """The task that a debounced row of an outbox has joined. A read may get a later one."""
     if problem.code != "task_unknown":
         return None
-    merged = (await service.read(GetMerged(alias), STALE)).value
+    merged = (await service.read(GetMerged(alias, must_have_joined=method != "GET"), STALE)).value
     return None if merged is None else merged.task_id
 
 

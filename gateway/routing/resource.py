@@ -84,7 +84,8 @@ class PathParameter(NamedTuple):
     schema: Schema
     read: Callable[[str], str]
     # Finds the id for which a value stands, after the handler has raised this problem for it.
-    resolve: Callable[[Service, str, Problem], Awaitable[str | None]] | None = None
+    # Its last argument is the route's method.
+    resolve: Callable[[Service, str, Problem, str], Awaitable[str | None]] | None = None
 
 
 def path_id(code: str) -> PathParameter:
@@ -196,6 +197,7 @@ class Route:
         needs_all_queues = self.scope is ALL_QUEUES
         passes_query, passes_body = self._passes_query, self._passes_body
         feature, first_version = self.since
+        method = self.method
 
         async def answer(call: Call) -> Reply[Any]:
             arguments: tuple[object, ...] = ()
@@ -218,7 +220,7 @@ class Route:
             try:
                 return await function(call, *arguments)
             except Problem as problem:
-                meant = resolve and await resolve(call.service, str(arguments[0]), problem)
+                meant = resolve and await resolve(call.service, str(arguments[0]), problem, method)
                 if not meant:
                     raise
             return await function(call, meant, *arguments[1:])

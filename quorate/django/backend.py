@@ -149,7 +149,10 @@ class QuorateBackend(BaseTaskBackend):
         """
         outbox = self.outbox
         try:
-            return self.read(result_id)
+            result = self.read(result_id)
+            # A debounced row leads to another task even if it still waits, or was refused.
+            if outbox is None or result.id == result_id:
+                return result
         except TaskResultDoesNotExist:
             if outbox is None:
                 raise
@@ -167,9 +170,9 @@ class QuorateBackend(BaseTaskBackend):
         try:
             stored = self.client.task(result_id)
             if "data_bytes" in stored or "content_hidden" in stored:
-                stored["data"] = self.client.data(result_id)
+                stored["data"] = self.client.data(stored["id"])
             if "result_bytes" in stored:
-                stored["result"] = self.client.result(result_id)
+                stored["result"] = self.client.result(stored["id"])
             runs = self._runs(stored)
         except TaskUnknown as error:
             raise TaskResultDoesNotExist(error.detail) from None

@@ -122,7 +122,20 @@ def test_all_results_of_a_burst_show_the_last_arguments(client, has_outbox):
             results = [debounced.enqueue(item) for item in ("tea", "jam", "oil")]
 
         assert items(client) == ["oil"]
+        until(lambda: not OutboxRow.objects.exists())
         assert [debounced.get_result(each.id).args for each in results] == [["oil"]] * 3
+
+
+def test_a_refused_row_does_not_get_the_result_of_a_later_one(client):
+    debounced = tasks.pack.using(debounce=60, unique_key="box")
+    named = debounced.using(idempotency_key="once")
+    named.enqueue("tea")
+    flush_relays()
+    refused = named.enqueue("jam")
+    debounced.enqueue("oil")
+
+    assert items(client) == ["oil"]
+    assert debounced.get_result(refused.id).status == "FAILED"
 
 
 @pytest.mark.usefixtures("client")

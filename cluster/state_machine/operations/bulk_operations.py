@@ -35,6 +35,7 @@ from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import (
+    DEBOUNCE_FROM,
     ERASING_FROM,
     FILTERS_FROM,
     MAINTENANCE_FROM,
@@ -72,7 +73,7 @@ def purge_queue(state: State, command: PurgeQueue) -> Started | Refused:
             queue=command.queue,
             type=None,
             cursor=state.newest_number + 1,
-            end=0,
+            end=state.newest_arrival if state.machine_version >= DEBOUNCE_FROM else 0,
             total=total,
         ),
     )
@@ -279,7 +280,8 @@ class _Scan(NamedTuple):
 def _waiting(state: State, operation: Operation) -> Iterator[tuple[int, Task | None]]:
     listing = state.namespace(operation.namespace).listing
     for number, task in listing.before(operation.cursor, TaskFilter(queue=operation.queue)):
-        waits = task is not None and task.status in WAITING
+        is_later = task is not None and state.debounce_keys.is_replaced_after(task, operation.end)
+        waits = task is not None and task.status in WAITING and not is_later
         has_steps = task is not None and task.spec.has_steps
         if waits and has_steps and state.machine_version >= ERASING_FROM:
             operation.skipped += 1

@@ -1,7 +1,7 @@
 """Actions on the tasks that match a filter: retry, cancel, delete, wake and erase.
 
 An action checks each task against the filter when it reaches that task. It skips the tasks that
-were submitted or ended after the action was requested.
+were submitted, replaced by debounce or ended after the action was requested.
 
 Each task is changed as if it had been named in a request of its own. If that
 individual request would be refused, the task is skipped.
@@ -106,6 +106,8 @@ def _searched(state: State, operation: Operation, look: Look, text: str | None) 
 
 def is_meant(state: State, action: Action, task: Task, end: int) -> bool:
     """Whether the action changes *task*, which matches the filter. *end* is `Operation.end`."""
+    if state.debounce_keys.is_replaced_after(task, end):
+        return False
     return action.applies(state, task) and not (task.status.is_final and task.sort_key > end)
 
 
@@ -118,7 +120,7 @@ def concerns(state: State, operation: Operation, task: Task) -> bool:
     wanted, is_deletion = operation.filter, operation.kind is OperationKind.DELETE
     reports = is_deletion and wanted is not None and wanted.status is None
     if reports and state.machine_version >= ERASING_FROM:
-        return True
+        return not state.debounce_keys.is_replaced_after(task, operation.end)
     return is_meant(state, action_of(operation), task, operation.end)
 
 

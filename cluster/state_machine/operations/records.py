@@ -46,7 +46,7 @@ class Operation:
     # `number`.
     cursor: int
     # The value of `State.newest_arrival` when the operation started. A task that ends later gets a
-    # higher `Task.sort_key`, and the operation skips it. A purge does not use this field.
+    # higher `Task.sort_key`, and the operation skips it. So it does a task that is replaced later.
     end: int
     # How many tasks matched at the start. It is raised to `done` whenever `done` exceeds it. An
     # operation with a filter does not count its tasks in advance and starts at 0.

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from quorate.cluster.constants import DEBOUNCE_TAIL
-from quorate.cluster.state_machine.model import FAILED
+from quorate.cluster.state_machine.model import COMPLETED, FAILED
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.sorted_records import Ordered
@@ -28,6 +28,8 @@ class Rank(NamedTuple):
     version: int | None
     made_us: int  # Calendar time.
     submission_id: str
+    seen_us: int = 0  # The latest time of a submission with this version, even a dropped one.
+    is_abandoned: bool = False  # Whether its task was cancelled, expired or was removed unfinished.
 
 
 class DebounceKey(NamedTuple):
@@ -39,6 +41,8 @@ class DebounceKey(NamedTuple):
     task_number: int  # A later task may reuse the id.
     last_alias: str = ""  # The highest id of a submission that ends like the key.
     until_ms: int | None = None  # None while the task is unfinished.
+    first_alias: str = ""  # The first `last_alias` since the task was added.
+    replaced_arrival: int = 0  # `State.newest_arrival` when the task last got new data.
 
 
 def slot_of(task: Task | NewTask) -> Slot:
@@ -89,6 +93,13 @@ class DebounceKeys:
         record = self.find(slot_of(task))
         return record if record is not None and record.task_number == task.number else None
 
+    def is_replaced_after(self, task: Task, arrival: int) -> bool:
+        """Whether *task* has its key's newest data, and got that in place of older data since."""
+        if task.extras is None or task.extras.debounce is None:
+            return False
+        record = self.of_newest(task)
+        return record is not None and record.replaced_arrival > arrival
+
     def put(self, record: DebounceKey) -> None:
         """Add a record, or replace that of the same key."""
         former = self.find(record.slot)
@@ -121,4 +132,6 @@ class DebounceKeys:
     def _keep_until(self, task: Task, until_ms: int | None) -> None:
         record = self.of_newest(task)
         if record is not None:
-            self.put(record._replace(until_ms=until_ms))
+            is_abandoned = until_ms is not None and task.status not in (COMPLETED, FAILED)
+            rank = record.rank._replace(is_abandoned=is_abandoned)
+            self.put(record._replace(rank=rank, until_ms=until_ms))

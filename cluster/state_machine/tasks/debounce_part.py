@@ -41,6 +41,7 @@ class GetMerged(Query[Merged | None]):
     """
 
     alias: str
+    must_have_joined: bool = False  # If true, a later task of the key does not count.
 
 
 @answers(GetMerged, scope=no_queue, hides=Hides.ANSWER)
@@ -48,7 +49,14 @@ def get_merged(state: State, query: GetMerged) -> Merged | None:
     """None until this or a later submission has arrived, and if several queues may have it."""
     records = state.debounce_keys.ending_like(query.alias).values()
     found = [each for each in records if each.last_alias >= query.alias]
-    return Merged(found[0].task_id, found[0].slot[1]) if len(found) == 1 else None
+    if len(found) != 1:
+        return None
+    record = found[0]
+    task = state.task(record.slot[0], record.task_id)
+    is_id_reused = task is not None and task.number != record.task_number
+    has_joined = "" < record.first_alias <= query.alias
+    is_meant = not is_id_reused and (has_joined or not query.must_have_joined)
+    return Merged(record.task_id, record.slot[1]) if is_meant else None
 
 
 def _dump(state: State) -> Contents:

@@ -13,7 +13,13 @@ from quorate.cluster.constants import DEBOUNCE_AHEAD_US
 from quorate.cluster.state_machine import calendar, payloads
 from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 from quorate.cluster.state_machine.memory import quota
-from quorate.cluster.state_machine.model import PENDING, SCHEDULED, arrival_of, sort_key_of
+from quorate.cluster.state_machine.model import (
+    ARRIVAL_STEP,
+    PENDING,
+    SCHEDULED,
+    arrival_of,
+    sort_key_of,
+)
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, Debounce, NewTask
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.debounce_keys import (
@@ -107,9 +113,11 @@ def merge(state: State, new: NewTask) -> str:
         task = _unstarted(state, record)
         assert task is not None, "a newer submission must add a task if none waits"
         _replace(state, task, new)
+        state.newest_arrival += ARRIVAL_STEP
+        record = record._replace(rank=rank, replaced_arrival=state.newest_arrival)
     elif new.id != record.rank.submission_id:
         state.happened_to_cluster("submission_outdated", queue=new.spec.queue)
-    _remember(state, new, record._replace(rank=rank or record.rank))
+    _remember(state, new, record)
     return record.task_id
 
 
@@ -133,7 +141,7 @@ def _refusal(state: State, debounce: Debounce) -> Refused | None:
     """A time in the future is refused, because all submissions until then would seem older."""
     if state.machine_version < DEBOUNCE_FROM:
         return too_early(state.machine_version, "debounce", DEBOUNCE_FROM)
-    if debounce.made_us is None or debounce.version is not None:
+    if debounce.made_us is None:
         return None
     ahead_us = debounce.made_us - _now_us(state)
     if ahead_us <= DEBOUNCE_AHEAD_US:
@@ -141,24 +149,24 @@ def _refusal(state: State, debounce: Debounce) -> Refused | None:
     return Refused(
         Refusal.CLOCK_AHEAD,
         f"debounce_at: is {-(-ahead_us // _US_PER_SECOND):,} s ahead of the cluster's clock, the "
-        f"limit is {DEBOUNCE_AHEAD_US // _US_PER_SECOND} s; correct the clocks, or give a "
-        "debounce_version",
+        f"limit is {DEBOUNCE_AHEAD_US // _US_PER_SECOND} s; correct the clocks",
     )
 
 
 def _rank_after(state: State, new: NewTask, newest: Rank | None) -> Rank | None:
     """The rank of *new*, or None unless it is newer than *newest*."""
     debounce, now_us = _options_of(new), _now_us(state)
-    made_us = debounce.made_us
-    if made_us is None or made_us > now_us + DEBOUNCE_AHEAD_US:
-        made_us = now_us
+    made_us = now_us if debounce.made_us is None else debounce.made_us
     rank = Rank(debounce.version, made_us, new.id)
     if newest is None:
         return rank
-    if new.id == newest.submission_id and rank.version == newest.version:
+    is_same_version = rank.version == newest.version
+    if is_same_version and new.id == newest.submission_id and debounce.made_us is None:
         return None
     if rank.version is not None and newest.version is not None:
-        return rank if rank.version > newest.version else None
+        is_later = debounce.made_us is None or made_us > newest.seen_us
+        is_wanted_again = is_same_version and newest.is_abandoned and is_later
+        return rank if rank.version > newest.version or is_wanted_again else None
     if newest.made_us > now_us + DEBOUNCE_AHEAD_US:  # The clocks have been set back since.
         return rank
     if debounce.made_us is None:
@@ -174,7 +182,11 @@ def _unstarted(state: State, record: DebounceKey) -> Task | None:
 
 def _remember(state: State, new: NewTask, record: DebounceKey) -> None:
     if new.id > record.last_alias and tail_of(new.id) == tail_of(record.slot[2]):
-        record = record._replace(last_alias=new.id)
+        record = record._replace(first_alias=record.first_alias or new.id, last_alias=new.id)
+    debounce, rank = _options_of(new), record.rank
+    # `Forecast` need not follow this: an abandoned version with a later time has added a task.
+    if debounce.version == rank.version and (debounce.made_us or 0) > rank.seen_us:
+        record = record._replace(rank=rank._replace(seen_us=debounce.made_us or 0))
     state.debounce_keys.put(record)
 
 

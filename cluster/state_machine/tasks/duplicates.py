@@ -90,10 +90,13 @@ def find_key(
     return found
 
 
-def remember_key(state: State, spec: TaskSpec, task_id: str, idempotency: Idempotency) -> None:
-    """Store the idempotency key of a submission of *spec* whose answer is the task *task_id*."""
-    queue = None
-    if state.machine_version >= DUPLICATE_SCOPES_FROM:
+def remember_key(state: State, new: NewTask, task_id: str, idempotency: Idempotency) -> None:
+    """Store the idempotency key of the submission *new*, whose answer is the task *task_id*."""
+    spec = new.spec
+    queue: str | None = None
+    if new.extras is not None and new.extras.debounce is not None:
+        queue = spec.queue  # Its task may be gone, and one of a hidden queue may have the id.
+    elif state.machine_version >= DUPLICATE_SCOPES_FROM:
         queue = _queue_of(state, spec.namespace, task_id) or spec.queue
     slot = slot_of(spec.namespace, idempotency.key)
     state.keys.add(Remembered(slot, idempotency.body, task_id, state.now.wall_ms, queue))

@@ -357,7 +357,7 @@ def _known(state: State, new: NewTask, visible: Patterns) -> tuple[str, Task | N
     remembered = None if key is None else duplicates.find_key(state, namespace, key, visible)
     task_id = _join(state, new, visible) if remembered is None else remembered.task_id
     if key is not None and remembered is None:
-        duplicates.remember_key(state, new.spec, task_id, key)
+        duplicates.remember_key(state, new, task_id, key)
     task = lookups.known_task(state, namespace, task_id)
     # If the task was removed, a task in a hidden queue may have reused its id.
     is_shown = task is not None and matches(visible, task.spec.queue)
@@ -370,7 +370,7 @@ def _join(state: State, new: NewTask, visible: Patterns) -> str:
     if extras is None or lookups.known_task(state, new.spec.namespace, new.id) is not None:
         return new.id
     if extras.unique is None:
-        return debouncing.merge(state, new)
+        return new.id if extras.debounce is None else debouncing.merge(state, new)
     return duplicates.find_equal(state, new.spec, extras.unique, visible) or new.id
 
 
@@ -480,7 +480,7 @@ def _new_task(state: State, new: NewTask, spec: SharedSpec) -> Task:
     now = state.now
     task_id, payload, _, delay_ms, run_at_ms, extras, idempotency = new
     if idempotency is not None:
-        duplicates.remember_key(state, new.spec, task_id, idempotency)
+        duplicates.remember_key(state, new, task_id, idempotency)
     is_dated = is_past_date = False
     if delay_ms > 0 and run_at_ms is None:
         run_at_ms = now.wall_ms + delay_ms

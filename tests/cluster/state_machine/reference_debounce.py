@@ -38,13 +38,12 @@ class DebouncedKey:
         self.bursts = []
         self.newest = None  # Version, time and id.
         self.forget_ms = None
+        self.times = []  # Of all submissions with the newest version.
 
     def submit(self, news):
         """The id of each submission's task, or None if all are refused."""
         options = [new.extras.debounce for new in news]
-        if any(
-            o.version is None and (o.made_us or 0) > (self.now_ms + 10_000) * 1_000 for o in options
-        ):
+        if any((o.made_us or 0) > (self.now_ms + 10_000) * 1_000 for o in options):
             return None
         return [self.take(new) for new in news]
 
@@ -54,8 +53,16 @@ class DebouncedKey:
         wait_ms, max_ms, version, made_us = new.extras.debounce
         if self.newest is not None:
             has_versions = None not in (version, self.newest[0])
-            if version <= self.newest[0] if has_versions else (made_us, new.id) <= self.newest[1:]:
+            if not has_versions:
+                is_taken = (made_us, new.id) > self.newest[1:]
+            elif version == self.newest[0]:
+                is_taken = self.bursts[-1].status == "cancelled" and made_us > max(self.times)
+                self.times.append(made_us)
+            else:
+                is_taken = version > self.newest[0]
+            if not is_taken:
                 return self.bursts[-1].id
+        self.times = [made_us]
         self.newest, self.forget_ms = (version, made_us, new.id), None
         if not self.bursts or self.bursts[-1].has_started or self.bursts[-1].status in ENDED:
             self.bursts.append(Burst(new.id, self.now_ms))

@@ -132,6 +132,39 @@ def test_the_id_of_a_row_is_unknown_until_it_or_a_later_one_is_delivered(client)
         client.task(rows[3].id)
 
 
+def deliver(client, text):
+    """Submit as an outbox does, and return the row's id."""
+    _, row = new_row(debounced.submission(text), client._original)
+    client.submit_many([Submission.from_json(row.submission)])
+    return row.id
+
+
+def test_the_id_of_a_row_changes_only_the_task_that_it_has_joined(client):
+    old = [deliver(client, text) for text in "ab"]
+    client.call("delete_task", {"id": old[1]})
+    newest = deliver(client, "c")
+
+    for each in old:
+        for name in ("delete_task", "cancel"):
+            with pytest.raises(TaskUnknown):
+                client.call(name, {"id": each})
+
+    assert client.task(newest)["status"] == "scheduled"
+
+
+@pytest.mark.parametrize("follow", ["watch", "output"])
+def test_a_handle_stays_with_the_task_that_it_has_followed(quorate_cluster, client, follow):
+    quorate_cluster.serve(reindex)
+    first, joined = (deliver(client, text) for text in "ab")
+    quorate_cluster.advance(31)
+    handle = client.handle(joined)
+
+    list(getattr(handle, follow)())
+    deliver(client, "c")
+
+    assert handle.task()["id"] == first
+
+
 def test_contradictory_options_are_refused_by_name(client):
     tomorrow = datetime.now(UTC) + timedelta(days=1)
     debounced.using(debounce_max=30).submit("a")  # The node now has a template for these fields.

@@ -7,17 +7,20 @@ from quorate.cluster.state_machine.commands import Refusal, SetCalendar
 from quorate.cluster.state_machine.disk.part import SetDiskQuota
 from quorate.cluster.state_machine.erasing.erasures import EraseTenant
 from quorate.cluster.state_machine.invariants import check
-from quorate.cluster.state_machine.new_task import Policy
-from quorate.cluster.state_machine.operations.commands import PurgeQueue, RetryDead
+from quorate.cluster.state_machine.new_task import Idempotency, Policy
+from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue, RetryDead
+from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.uploads import Uploads
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
 from quorate.cluster.state_machine.snapshot.writer import dump
-from quorate.cluster.state_machine.tasks.commands import Cancel, Retry, Submit
+from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, Retry, Submit
 from quorate.cluster.state_machine.tasks.debounce_part import DEBOUNCE_KEYS, GetMerged
 from quorate.cluster.state_machine.uploads.changes import AddChunk
 from tests.cluster.state_machine.archive.archiving import Archiving
 from tests.cluster.state_machine.flow_control.conftest import FlowDriver
 from tests.cluster.state_machine.reference_debounce import HOUR_MS, KEY, edit
+from tests.cluster.state_machine.workflows.conftest import LargeDriver
 
 
 @pytest.fixture
@@ -205,3 +208,84 @@ def test_the_records_of_a_replaced_state_are_freed_in_steps(driver):
     steps = list(DEBOUNCE_KEYS.free(driver.machine.state))
 
     assert (len(steps), len(driver.machine.state.debounce_keys)) == (2, 0)
+
+
+def test_an_idempotency_key_is_found_although_a_hidden_task_has_reused_the_id(driver):
+    send(driver, "a", made_us=10)
+    driver.do(DeleteTask("a"))
+    driver.submit("a", queue="hidden")
+    key = Idempotency("k", bytes(16))
+    news = edit("b", made_us=5, idempotency=key), edit("c", made_us=20, idempotency=key)
+
+    assert driver.do(Submit(news, visible=("default",))).tasks == (("a", None, True),) * 2
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        PurgeQueue("all", "default"),
+        ActOnTasks("all", OperationKind.CANCEL, TaskFilter()),
+        ActOnTasks("all", OperationKind.DELETE, TaskFilter()),
+    ],
+)
+def test_an_operation_leaves_a_task_that_was_replaced_after_its_start(command):
+    driver = LargeDriver()
+    send(driver, "kept")
+    send(driver, "other", key="k")
+    for batch in range(3):
+        driver.submit(*[f"{batch}-{number}" for number in range(1_000)])
+    send(driver, "before", key="k")
+
+    driver.do(command)
+    send(driver, "after")
+    driver.settle()
+
+    left = [task for task in driver.machine.state.all_tasks() if not task.status.is_final]
+    assert [(task.id, task.payload) for task in left] == [("kept", b"after")]
+
+
+@pytest.mark.parametrize("command", [Cancel("a"), DeleteTask("a"), PurgeQueue("all", "default")])
+def test_an_abandoned_version_can_be_submitted_again_but_not_delivered_again(driver, command):
+    send(driver, "a", version=1, made_us=1)
+    send(driver, "b", version=1, made_us=2)
+    driver.do(command)
+
+    ids = [send(driver, name, version=1, made_us=us) for us, name in enumerate("abcd", start=1)]
+
+    assert ids == ["a", "a", "c", "c"]
+
+
+def test_a_used_id_is_refused_for_a_later_time(driver):
+    replies = [send(driver, "a", made_us=made_us) for made_us in (1, 1, 2)]
+
+    assert replies == ["a", "a", Refusal.ID_CONFLICT]
+
+
+def test_a_version_does_not_excuse_a_time_in_the_future(driver):
+    made_us = (driver.wall_ms + 10_001) * 1_000
+
+    assert send(driver, "a", version=1, made_us=made_us) is Refusal.CLOCK_AHEAD
+
+
+def test_an_alias_does_not_lead_to_a_task_that_has_reused_the_id(driver):
+    send(driver, "a")
+    send(driver, f"1{KEY}")
+    driver.do(DeleteTask("a"))
+    driver.submit("a")
+
+    assert driver.machine.answer(GetMerged(f"1{KEY}")) is None
+
+
+@pytest.mark.parametrize("tenants", [("acme", "other"), ("other", "acme")])
+def test_a_shared_task_is_erased_with_the_tenant_whose_data_it_has(tenants):
+    driver = Archiving(rules=5)
+    for number, tenant in enumerate(tenants):
+        driver.submit(f"origin{number}", tenant=tenant)
+        new = edit(f"e{number}", tenant.encode())
+        driver.do(Submit((new._replace(extras=new.extras._replace(origin=f"origin{number}")),)))
+
+    driver.do(EraseTenant("erasure", "acme"))
+    driver.after(60_000)
+
+    assert (driver.find("e0") is None) == (tenants[-1] == "acme")
+    assert "acme" not in repr(list(dump(driver.machine)))
