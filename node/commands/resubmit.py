@@ -48,7 +48,9 @@ _DAMAGED = "whose data is damaged in this source"
 _CHILD = "with a parent; only the parent can create its children"
 _BEGUN = "with saved steps; with --repeat-steps, they start again from the first step"
 _DEPENDANT = "with a dependency that the cluster lacks; --finished also submits those that ended"
-_REASONS = (_SCHEDULED, _HIDDEN, _CHILD, _BEGUN, _DAMAGED, _DEPENDANT)
+_DEBOUNCED = "with debounce; --debounced submits them, even if newer data has run since"
+_REPLACED = "with debounce that the cluster has, perhaps with older data; submit the current data"
+_REASONS = (_SCHEDULED, _HIDDEN, _CHILD, _BEGUN, _DEBOUNCED, _REPLACED, _DAMAGED, _DEPENDANT)
 # These are not copied, because only a digest of their key is stored.
 _NOT_COPIED = ("unique", "debounce")
 _COPIED = ("id", "type", "run_at", *(each.name for each in STORED if each.name not in _NOT_COPIED))
@@ -72,6 +74,12 @@ _COPIED = ("id", "type", "run_at", *(each.name for each in STORED if each.name n
     is_flag=True,
     help="Also tasks whose handlers had added steps; all their steps run again.",
 )
+@click.option(
+    "--debounced",
+    "has_debounced",
+    is_flag=True,
+    help="Also debounced tasks; they run at once, even if newer data has run since.",
+)
 @click.option("--dry-run", "is_dry_run", is_flag=True, help="Only list the tasks.")
 @identity_option
 @client_options
@@ -82,6 +90,7 @@ def resubmit(
     queues: tuple[str, ...],
     has_finished: bool,
     repeats_steps: bool,
+    has_debounced: bool,
     is_dry_run: bool,
     identities: list[age.Identity] | None,
     url: str,
@@ -107,7 +116,9 @@ def resubmit(
     )
 
     async def work(client: Client) -> int:
-        selection = _Selection(client, machine, repeats_steps=repeats_steps)
+        selection = _Selection(
+            client, machine, repeats_steps=repeats_steps, has_debounced=has_debounced
+        )
         async for lacked in selection.among(tasks):
             if not is_dry_run:
                 await _submit(client, machine, lacked)
@@ -157,11 +168,14 @@ def _tasks_of(machine: StateMachine, *, has_archived: bool) -> Iterator[Task]:
 class _Selection:
     """Finds the tasks that must be submitted, and counts the others by their reason."""
 
-    def __init__(self, client: Client, machine: StateMachine, *, repeats_steps: bool) -> None:
+    def __init__(
+        self, client: Client, machine: StateMachine, *, repeats_steps: bool, has_debounced: bool
+    ) -> None:
         self.counts: Counter[str] = Counter()
         self._client = client
         self._machine = machine
         self._repeats_steps = repeats_steps
+        self._has_debounced = has_debounced
         self._exists: dict[str, bool] = {}  # By id. The selected tasks count as existing.
 
     async def among(self, tasks: Iterator[Task]) -> AsyncIterator[list[Task]]:
@@ -183,12 +197,16 @@ class _Selection:
         unknown = (each for each in task_ids if each not in self._exists)
         while some := list(islice(unknown, LOOKUPS_MAX)):
             found = await asyncio.gather(*(task_if_known(self._client, each) for each in some))
-            self._exists.update(zip(some, map(bool, found), strict=True))
+            for id_, task in zip(some, found, strict=True):
+                # An id from an outbox may lead to another task.
+                self._exists[id_] = task is not None and task["id"] == id_
 
     def _fate(self, task: Task) -> str:
         """Return "new" if the task must be submitted, "had" if it exists, or why it is left out."""
         if self._exists[task.id]:
-            return "had"
+            return _REPLACED if _is_debounced(task) else "had"
+        if _is_debounced(task) and not self._has_debounced:
+            return _DEBOUNCED
         if task.spec.schedule is not None:
             return _SCHEDULED
         if task.spec.is_child:
@@ -201,6 +219,10 @@ class _Selection:
         except StorageDamaged:
             return _DAMAGED
         return "new" if all(self._exists[each] for each in _dependencies(task)) else _DEPENDANT
+
+
+def _is_debounced(task: Task) -> bool:
+    return (task.extras or NO_EXTRAS).debounce is not None
 
 
 def _dependencies(task: Task) -> list[str]:
@@ -240,6 +262,8 @@ def _submission(machine: StateMachine, task: Task) -> Object:
     assert view is not None
     exact = {"argument": task.spec.argument, "depends_on": _dependencies(task) or None}
     shown = dict(shown_task(view)) | exact
+    if _is_debounced(task):
+        shown["run_at"] = None  # While it waited, a newer task of its key could overtake it.
     options = {name: shown[name] for name in _COPIED if shown.get(name) is not None}
     payload = machine.state.answer(whole, task.payload, {})
     return options | {"data": decode_stored(payload, view.content_type)}

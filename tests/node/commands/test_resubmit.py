@@ -94,3 +94,19 @@ def test_the_intact_tasks_of_a_backup_come_back(command_line, small_cluster, quo
     assert (checked.returncode, "missing bodies" in checked.stderr) == (1, True)
     assert (done.returncode, done.stdout) == (1, f"{small}\n")
     assert "left out: 1 task whose data is damaged" in done.stderr
+
+
+def test_debounced_tasks_are_reported_and_come_back_only_on_request(command_line, small_cluster):
+    queue = new_id()
+    arguments = ("resubmit", "b", "--queue", queue, "--url", small_cluster[0])
+    with BlockingClient(small_cluster[0]) as client:
+        _, lost = (client.submit(queue, data, queue=queue, debounce=600).id for data in "ab")
+        client.backup(command_line.directory / "b")
+        client.call("delete_task", {"id": lost})
+
+        careful = command_line.run(*arguments)
+        asked = command_line.run(*arguments, "--debounced")
+
+        assert (careful.stdout, asked.stdout) == ("", f"{lost}\n")
+        assert careful.stderr.count("left out: 1 task with debounce") == 2
+        assert client.task(lost)["status"] == "pending"
