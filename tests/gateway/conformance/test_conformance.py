@@ -59,6 +59,9 @@ def described(url: str) -> dict[str, Any]:
     # Nor can it say which tasks and steps exist.
     submission = document["components"]["schemas"]["Submission"]["properties"]
     submission["depends_on"] = {"enum": [[]]}
+    # Nor that one number is at least another, or that a time is not in the future.
+    submission["debounce_max"] = {"enum": [submission["debounce"]["maximum"]]}
+    submission["debounce_at"] = {"enum": ["2020-01-31T12:00:00.000001Z"]}
     del document["components"]["schemas"]["Retry"]["properties"]["from"]
     # Nor that two lists have the same length.
     del document["components"]["schemas"]["Emission"]["properties"]["steps"]
@@ -89,9 +92,6 @@ def ask(url: str, directory: Path, options: tuple[str, ...]) -> subprocess.Compl
     return subprocess.run(
         [
             *(str(Path(sys.executable).with_name("schemathesis")), "--no-color"),
-    # Nor that one number is at least another, or that a time is not in the future.
-    submission["debounce_max"] = {"enum": [submission["debounce"]["maximum"]]}
-    submission["debounce_at"] = {"enum": ["2020-01-31T12:00:00.000001Z"]}
             *("--config-file", str(HERE / "schemathesis.toml"), "run"),
             *(str(directory / "openapi.json"), "--url", url),
             *(*options, "--max-examples", str(EXAMPLES)),
