@@ -15,7 +15,7 @@ from quorate.gateway.client.submissions import ALL_ARGUMENTS
 from quorate.node.worker.batches import Rows
 from quorate.node.worker.context import NotStarted, StopReason
 from quorate.node.worker.executor import HandlerRun, RunListener, judge_start
-from quorate.node.worker.outcomes import STOPPED, Completed, Failed, Outcome, failure
+from quorate.node.worker.outcomes import CANCELLED, STOPPED, Completed, Failed, Outcome, failure
 from quorate.node.worker.runs.large_values import LargeValues
 from quorate.node.worker.runs.traces import span_of_item
 from quorate.node.worker.session.actions import Object
@@ -35,7 +35,10 @@ class BatchRun:
         large: LargeValues,
     ) -> None:
         self._leases = {lease["lease_token"]: lease for lease in leases}  # Those without outcome.
-        self._wanted = set(self._leases)  # Those of them that were not stopped.
+        # These outcomes wait for the call, because the cluster takes any outcome for its end.
+        self._left_out: dict[int, Outcome] = {}
+        self._cancelled = {each["lease_token"] for each in leases if each["cancel_requested"]}
+        self._wanted = set(self._leases) - self._cancelled  # Neither stopped nor left out.
         self._new_run = new_run
         self._listener = listener
         self._large = large
@@ -47,6 +50,8 @@ class BatchRun:
     def stop(self, token: int, reason: StopReason) -> None:
         """Note that an item should stop. The handler is stopped only with the last one."""
         self._wanted.discard(token)
+        if reason == "cancelled":
+            self._cancelled.add(token)
         if self._wanted:
             return
         if self._run is None:
@@ -72,12 +77,15 @@ class BatchRun:
 
     async def _serve(self) -> None:
         await self._fetch_data()
-        leases = list(self._leases.values())
+        leases = [lease for token, lease in self._leases.items() if token in self._wanted]
         if not leases:
             return
         # The run itself is recorded in the trace of the first item.
         spans = [None, *map(span_of_item, leases[1:])]
-        self._run = self._new_run(_lease_for_all(leases), self)
+        whole = _lease_for_all(leases)
+        self._run = self._new_run(whole, self)
+        # Otherwise, erasing the first item's tenant would delete what was submitted for others.
+        self._run.context._is_origin = len(leases) == 1 or whole["tenant"] is not None
         self._run.start()
         outcomes = _split(await self._ended, leases)
         for lease, outcome, span in zip(leases, outcomes, spans, strict=True):
@@ -96,7 +104,9 @@ class BatchRun:
             try:
                 self._leases[token] = {**lease, "data": await self._large.fetch_data(lease["id"])}
             except Exception as error:  # noqa: BLE001 - The other items go on.
-                self._finish(token, failure(NotStarted(f"the data could not be fetched: {error}")))
+                reason = NotStarted(f"the data could not be fetched: {error}")
+                self._left_out[token] = failure(reason)
+                self._wanted.discard(token)
 
     async def _uploaded(self, lease: Object, completed: Completed) -> Outcome:
         try:
@@ -105,13 +115,14 @@ class BatchRun:
             return failure(error)
 
     def _finish(self, token: int, outcome: Outcome) -> None:
-        del self._leases[token]
+        if self._leases.pop(token).get("steps") and outcome is STOPPED and token in self._cancelled:
+            outcome = CANCELLED  # It began as a workflow, and this handler has nothing to undo.
         self._wanted.discard(token)
         self._listener.on_outcome(token, outcome)
 
     def _on_end(self, work: asyncio.Task[None]) -> None:
         for token in list(self._leases):
-            self._finish(token, STOPPED)
+            self._finish(token, self._left_out.get(token, STOPPED))
         if not work.cancelled():
             work.result()
 

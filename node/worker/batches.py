@@ -86,6 +86,11 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
             )
         return self._evaluated
 
+    @cached_property
+    def _has_no_results(self) -> bool:
+        whole = annotations_of(self.name, self.function, self.parameters)["return"]
+        return whole.hint in (None, NoneType, inspect.Parameter.empty)
+
     @property
     def result_type(self) -> ResultType:
         return of_annotation(self.returns)
@@ -146,7 +151,7 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
         return later() if is_later else finish(self._results(returned, count))
 
     def _results(self, returned: object, count: int) -> Sequence[Any]:
-        if returned is None and self.returns.hint in (None, NoneType, inspect.Parameter.empty):
+        if returned is None and self._has_no_results:
             return [None] * count
         rule = f"{self.name} must return a list with one result or exception for each item"
         if not isinstance(returned, list | tuple):

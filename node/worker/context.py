@@ -279,7 +279,8 @@ class Context:
     on_checkpoint: Callable[[Any], None] = ignore
     on_emit: Callable[[Any], None] = ignore
     signals: Mapping[Any, Sequence[Any]] = field(default_factory=dict, repr=False)
-    # Only the worker uses these three. They are fields so that `dataclasses.replace` copies them.
+    # Only the worker uses these four. They are fields so that `dataclasses.replace` copies them.
+    _is_origin: bool = field(default=True, repr=False, compare=False)
     _source: WorkflowSource | None = field(default=None, repr=False, compare=False)
     _workflow: Workflow | None = field(default=None, repr=False, compare=False)
     _secrets: RunSecrets | None = field(default=None, repr=False, compare=False)
@@ -558,11 +559,6 @@ class Context:
     def step_key(self) -> str:
         """Inside a step's function: an idempotency key that is equal for each run of that step."""
         return self._open_workflow().step_key()
-
-    @property
-    def _is_origin(self) -> bool:
-        # Otherwise, erasing the first item's tenant would delete what was submitted for others.
-        return len(self.items) < 2 or self.tenant is not None
 
     def _open_workflow(self) -> Workflow:
         with _WORKFLOW_LOCK:

@@ -471,6 +471,7 @@ def _context_of(
     context.on_checkpoint = reporter.on_checkpoint
     context.on_emit = ignore if output is None else output.emit
     context.items = ()
+    context._is_origin = True
     context.signals = _NO_SIGNALS
     context._workflow = None
     # Older nodes do not send the remaining fields.

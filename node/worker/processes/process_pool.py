@@ -439,6 +439,7 @@ def _fields_of(context: Context) -> dict[str, Any]:
         "waited_seconds": context.waited_seconds,
         "scheduled_for": context.scheduled_for and context.scheduled_for.isoformat(),
         "last_checkpoint": context.last_checkpoint,
+        "_is_origin": context._is_origin,
     }
 
 

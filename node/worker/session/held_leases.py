@@ -34,8 +34,7 @@ FAILURES_MAX: Final = 10
 BATCH_RESULTS_MAX: Final = 256
 # A result larger than this is sent in its own call, not in a batch.
 BATCHED_BYTES_MAX: Final = 2 << 10
-# The items of a batch handler are reported together up to this size, so that the keys and limits
-# that they free make one batch again.
+# The items of a batch handler are reported together up to this size.
 RESULTS_BYTES_MAX: Final = 1_000_000
 # The items of a batch may arrive in several messages. If the next takes longer than this, its lease
 # has probably ended, and the others start.
@@ -214,9 +213,13 @@ class HeldLeases:
             self._report(held, may_batch=self.takes_batches)
         else:
             self._remove(token)
-            if held.is_overrun and not self.is_draining:
+            if (
+                held.is_overrun
+                and not self.is_draining
+                and (batch is None or len(batch.tokens) == 1)
+            ):
                 # The cluster refuses this call, but learns from it that the handler has stopped,
-                # sooner than from the next heartbeat.
+                # sooner than from the next heartbeat. That frees the limits of a batch all at once.
                 self._calls.ask("release", {"id": held.task_id, "lease_token": token})
         if self.waiting and self._free_slots and self.return_overdue(now):
             self._start_waiting(now)
@@ -297,6 +300,8 @@ class HeldLeases:
                 batch = HeldBatch(place["id"])
             held.batch, batch.arrived = batch, now
             batch.tokens.append(held.token)
+            if self._free_slots:  # It waits only for the rest of its batch, which may take long.
+                self.renewed.add(held.token)
             self._arriving = batch if place["more"] else None
         self._start_waiting(now)
 

@@ -29,7 +29,7 @@ class LeaseBoard:
 
     def add(self, token: int) -> None:
         """Add a token. If the set already holds `TOKENS_MAX` tokens, do nothing."""
-        if self._free:
+        if self._free and token not in self._places:
             place = self._places[token] = self._free.pop()
             self._tokens[place] = token
 

@@ -81,6 +81,52 @@ def test_a_wrong_list_of_results_gives_no_item_a_result(quorate_cluster, returne
     assert outcomes(quorate_cluster, short, [1, 2]) == [error, error]
 
 
+def test_a_forgotten_list_of_exceptions_completes_no_item(quorate_cluster):
+    @batch_task("forgets")
+    def forgets(_items: list[int]) -> list[Exception | None]: ...
+
+    assert outcomes(quorate_cluster, forgets, [1])[0].endswith("not NoneType")
+
+
+def test_nothing_derives_from_the_unfit_item_of_another_tenant(quorate_cluster):
+    derived = []
+
+    @middleware
+    def before(_context: Context) -> Iterator[None]:
+        derived.append(mirror.submit(Point(1)))
+        yield
+
+    @batch_task("derive", size=2, wait=600)
+    def derive(points: list[Point]) -> None:
+        derived.append(mirror.submit(points[0]))
+
+    quorate_cluster.serve(derive, middleware=[before])
+    with BlockingClient() as client:
+        client.submit("derive", {"y": 1}, tenant="a")
+        derive.using(tenant="b").submit(Point(1)).result(timeout=30)
+
+        assert [client.task(each.id)["origin"] for each in derived[:2]] == [None, None]
+
+
+@pytest.mark.parametrize("count", [1, 2])
+def test_a_cancelled_workflow_whose_type_now_has_batches_is_cancelled(quorate_cluster, count):
+    @task("changed")
+    async def flow(context: Context, x: int) -> None:
+        await context.sleep("nap", 1_000 + x)
+
+    quorate_cluster.serve(flow)
+    handles, calls = [flow.submit(x) for x in range(count)], []
+    quorate_cluster.advance(1)
+    quorate_cluster.stop_workers()
+    for each in handles:
+        each.cancel()
+
+    quorate_cluster.serve(batch_task("changed", wait=0)(lambda x: calls.append(len(x))))
+    quorate_cluster.run_until_idle()
+
+    assert ([each.ended()["status"] for each in handles], calls) == (["cancelled"] * count, [])
+
+
 def test_a_result_that_cannot_be_sent_fails_only_its_item(quorate_cluster):
     handler = batch_task("odd", size=2, wait=600)(lambda _items: [object(), 2])
 

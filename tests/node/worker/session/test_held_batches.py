@@ -19,12 +19,13 @@ class Worker:
         for answer in ({"heartbeat_seconds": 5}, {"complete_batch": True, **offered}):
             self.session.answered(self.session.take_actions()[-1], 200, answer)
 
-    def push(self, *tokens, batch, last=None):
+    def push(self, *tokens, batch, last=None, **fields):
         leases = [
             {"id": str(each), "lease_token": each, "type": "t", "cancel_requested": False}
             for each in tokens
         ]
         for lease in leases:
+            lease.update(fields)
             lease["batch"] = {"id": batch, "more": lease["lease_token"] != last}
         self.session.pushed("leased", leases)
 
@@ -45,6 +46,28 @@ def test_a_batch_starts_when_its_last_lease_has_arrived():
     worker.push(3, batch=1, last=3)
 
     assert worker.started() == [[1, 2, 3]]
+
+
+def test_a_batch_that_is_arriving_is_renewed_unless_it_lacks_a_slot():
+    worker = Worker()
+    worker.push(1, 2, batch=1)
+    assert worker.session.leases.renewed == {1, 2}
+
+    worker.push(3, batch=1, last=3)
+    worker.push(4, batch=4)
+    assert worker.session.leases.renewed == {1, 2, 3}
+
+
+def test_a_batch_that_has_timed_out_frees_its_limits_in_one_heartbeat():
+    worker = Worker()
+    worker.push(1, 2, batch=1, last=2, timeout=1)
+    worker.order(lost=[1, 2])
+
+    worker.session.finished(1, Completed(None))
+    worker.session.finished(2, Completed(None))
+
+    assert "release" not in [getattr(each, "name", "") for each in worker.session.take_actions()]
+    assert not worker.session.leases.renewed
 
 
 def test_a_batch_does_not_wait_for_ever_for_a_lease_that_has_ended():

@@ -15,3 +15,12 @@ def test_tokens_are_shared_on_a_python_without_memory_files(monkeypatch):
         shared = os.pread(board.descriptor, 8 * TOKENS_MAX, 0)
 
     assert set(memoryview(shared).cast(TOKEN_FORMAT)) == {0, 41}
+
+
+def test_a_token_that_was_added_twice_is_discarded_at_once():
+    with closing(LeaseBoard()) as board:
+        board.add(41)
+        board.add(41)
+        board.discard(41)
+
+        assert not any(board.memory[:])
