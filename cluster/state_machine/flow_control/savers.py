@@ -57,6 +57,17 @@ def saving_against(state: State, task: Task, findings: Findings | None = None) -
     return saving
 
 
+def holds_back_rider(state: State, task: Task) -> bool:
+    """Whether *task* would take saved units if it joined a batch."""
+    for limiter, units in state.flow.limiters_of(task.spec):
+        claim = Claim(task, limiter, units, is_rider=True)
+        if limiter.concurrency is not None and (
+            _known(state, None, claim) or _savings_at(state, claim)
+        ):
+            return True
+    return False
+
+
 def still_saves(state: State, saver: Task, claim: Claim) -> bool:
     """Whether a task that is still the first of its lane is a saver against *claim*."""
     lane = savings.list_of(saver)

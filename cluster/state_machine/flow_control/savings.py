@@ -46,6 +46,7 @@ class Claim(NamedTuple):
     limiter: Limiter
     units: int
     is_last: bool = False  # Whether the task counts as being behind all others.
+    is_rider: bool = False  # Whether it joins a batch. No rate is saved against such a task.
 
 
 def saving_by(state: State, saver: Task, claim: Claim) -> Saving | None:
@@ -81,7 +82,9 @@ def units_at_risk(state: State, saver: Task, claim: Claim) -> int:
     units = units_of(limiters, claim.limiter)
     if not claim.limiter.has_room(claim.units + units):
         return units if has_slot or units > 1 else 0
-    return units if has_slot and _is_rate_needed(state, limiters, claim) else 0
+    return (
+        units if has_slot and not claim.is_rider and _is_rate_needed(state, limiters, claim) else 0
+    )
 
 
 def is_ahead(one: Task, other: Task) -> bool:

@@ -21,6 +21,7 @@ class Item(NamedTuple):
     has_gathered: bool = False  # Whether it has waited for others since its last batch.
     until_ms: int | None = None  # While it waits for them: the wall time at which that ends.
     is_per_tenant: bool = False  # Whether it waits for items of its own tenant.
+    is_ending: bool = False  # Whether the worker has begun to report the outcomes of the batch.
 
 
 NEW_ITEM: Final = Item()

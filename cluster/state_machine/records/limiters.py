@@ -176,6 +176,14 @@ class Limiter:
             return False
         return self.has_room(units) and (self.rate is None or self.opens_ms() <= now_ms)
 
+    def admits_early(self, units: int, now_ms: int, early_ms: int) -> bool:
+        """Like `admits`, but lend the starts of the next *early_ms*, up to one period's in all."""
+        if self.rate is not None:
+            ahead = self.free_from - now_ms * _STEPS_PER_MS
+            if ahead <= (self.rate.count - units) * self._interval:
+                return self.admits(units, now_ms + early_ms)
+        return self.admits(units, now_ms)
+
     def admitted(self, count: int, units: int, taken: int, now_ms: int) -> int:
         """How many of *count* such tasks it `admits` in a row, after *taken* more units."""
         if self.paused_until_ms is not None:

@@ -25,6 +25,7 @@ from quorate.cluster.state_machine.records.ready.sub_queues import (
 from quorate.cluster.state_machine.records.ready.worker_groups import WorkerGroup
 from quorate.cluster.state_machine.records.ready.worker_pools import Pool
 from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.scheduling import batches
 from quorate.cluster.state_machine.scheduling.hidden_lists import HiddenLists, with_room
 from quorate.cluster.state_machine.state import State
 
@@ -109,12 +110,15 @@ class Agenda:
         if chosen is None:
             self._hidden.hide_for_notifications(task)
             return True
-        if chosen is not task or not task.spec.has_limiters:
-            return False
-        saving = savers.saving_against(self._state, task, self._hidden.findings)
-        if saving is not None:
-            self._hidden.hide_for(saving, task, with_bundle=_holds_behind(saving, task))
-        return saving is not None
+        if chosen is task and task.spec.has_limiters:
+            saving = savers.saving_against(self._state, task, self._hidden.findings)
+            if saving is not None:
+                self._hidden.hide_for(saving, task, with_bundle=_holds_behind(saving, task))
+                return True
+        if batches.awaits_reports(self._state, task):
+            self._hidden.hide_for_reports(task)
+            return True
+        return False
 
     def _list_group(self, group: WorkerGroup) -> None:
         for partition in group.partitions:

@@ -8,18 +8,24 @@ limit and no part of its timeout. `docs/internals/scheduler.md` has the rule.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
 from quorate.cluster.state_machine import payloads
-from quorate.cluster.state_machine.flow_control import savings
+from quorate.cluster.state_machine.flow_control import savers, savings
 from quorate.cluster.state_machine.memory import notification_room
-from quorate.cluster.state_machine.model import ARRIVALS_PER_MS, arrival_of, by_sort_key
+from quorate.cluster.state_machine.model import (
+    ARRIVALS_PER_MS,
+    WorkerStatus,
+    arrival_of,
+    by_sort_key,
+)
 from quorate.cluster.state_machine.new_task import Batching
 from quorate.cluster.state_machine.records.items import Item
+from quorate.cluster.state_machine.records.ready.gathering import type_of
 from quorate.cluster.state_machine.records.ready.sub_queues import TaskList
 from quorate.cluster.state_machine.records.tasks import Task, item_of
-from quorate.cluster.state_machine.records.workers import Worker
+from quorate.cluster.state_machine.records.workers import Worker, ability_tags
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, transitions
 
@@ -67,6 +73,20 @@ def is_full(task: Task, batching: Batching) -> bool:
     return len(savings.list_of(task).tasks) >= _size_for(task, batching)
 
 
+def awaits_reports(state: State, task: Task) -> bool:
+    """Whether *task* could only begin a smaller batch than one whose outcomes are arriving.
+
+    Each outcome frees units or a key, and would otherwise start a batch of one.
+    """
+    for type_, size in state.ready.gathering.ending.values():
+        if type_ == type_of(task):
+            limiters = state.flow.limiters_of(task.spec)
+            has_room = all(limiter.has_room(size * units) for limiter, units in limiters)
+            if not has_room or len(savings.list_of(task).tasks) < size:
+                return True
+    return False
+
+
 def lease(
     state: State, first: Task, worker: Worker, batching: Batching, suits: Suits | None
 ) -> None:
@@ -93,7 +113,7 @@ def lease(
         transitions.run_of(state, member).item = (
             Item(token, len(tasks), item.failures, item.size_max) if item.failures else usual
         )
-        leases.count_item(member, worker, 1)
+        leases.count_item(state, member, worker, 1)
     leases.update_free_slots(state, worker)
 
 
@@ -115,6 +135,25 @@ def end_due(state: State) -> bool:
     return True
 
 
+def end_unbatched(state: State, workers: Iterable[Worker]) -> None:
+    """End the gathering of the items that one of *workers* asks for as ordinary tasks."""
+    asking = [each for each in workers if each.asked and each.status is WorkerStatus.ACTIVE]
+    found: list[Task] = []
+    for group in state.ready.gathering.groups.values():
+        if any(_runs_singly(worker, next(iter(group))) for worker in asking):
+            found.extend(group)
+    _end_gathering(state, found)
+
+
+def _runs_singly(worker: Worker, task: Task) -> bool:
+    spec = task.spec
+    if spec.type in worker.batching or (worker.types and spec.type not in worker.types):
+        return False
+    able = ability_tags(steps=worker.runs_steps, large=worker.takes_large, replay=worker.replay)
+    has_tags = all(tag in worker.tags or tag in able for tag in spec.requires)
+    return has_tags and spec.namespace == worker.namespace and spec.queue in worker.queues
+
+
 def _wait_ms(state: State, task: Task, batching: Batching) -> int:
     """How much longer *task* may wait for other items."""
     item = item_of(task)
@@ -133,7 +172,7 @@ def _size_for(task: Task, batching: Batching) -> int:
     return min(batching.size, item_of(task).size_max)
 
 
-def _end_gathering(state: State, group: dict[Task, None]) -> None:
+def _end_gathering(state: State, group: Iterable[Task]) -> None:
     """Return a group to the scheduler. Each item has kept its place."""
     for member in sorted(group, key=by_sort_key):
         state.ready.gathering.remove(member)
@@ -165,8 +204,10 @@ def _order(task_list: TaskList) -> int:
 def _may_ride(state: State, task: Task, batching: Batching) -> bool:
     if transitions.is_expired(state, task) or notification_room.holds_back(state, task):
         return False
+    if not task.spec.has_limiters:
+        return True
     # A rate allows one start at a time, so a batch takes those of its wait in advance.
-    until_ms = state.flow.now_ms + batching.wait_ms
-    return not task.spec.has_limiters or all(
-        limiter.admits(units, until_ms) for limiter, units in state.flow.limiters_of(task.spec)
-    )
+    for limiter, units in state.flow.limiters_of(task.spec):
+        if not limiter.admits_early(units, state.flow.now_ms, batching.wait_ms):
+            return False
+    return not savers.holds_back_rider(state, task)

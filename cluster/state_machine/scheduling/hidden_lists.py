@@ -1,7 +1,8 @@
 """Hides task lists whose first task must wait although it has a worker and its limits have room.
 
-Such a task yields to a saving (`flow_control/savings.py`), or waits for room for its notification.
-Almost any command can end that, so lists are hidden only within a scheduler pass.
+Such a task yields to a saving (`flow_control/savings.py`), or waits for room for its notification
+or for the outcomes of a batch. Almost any command can end that, so lists are hidden only within a
+scheduler pass.
 """
 
 from __future__ import annotations
@@ -52,6 +53,11 @@ class HiddenLists:
     def hide_for_notifications(self, task: Task) -> None:
         """Hide the list of a task whose notification has no room."""
         _hide(list_of(task), self._others)
+
+    def hide_for_reports(self, task: Task) -> None:
+        """Hide all tasks of the kind of one that waits for the outcomes of a batch."""
+        task_list = list_of(task)
+        _hide(task_list.sub_queue if isinstance(task_list, Lane) else task_list, self._others)
 
     def hide_for(self, saving: Saving, task: Task, *, with_bundle: bool) -> None:
         """Hide *task*, and the tasks behind it that want the same units for the same work.

@@ -116,7 +116,7 @@ def _load_workers(loading: Loading, *columns: Any) -> None:
         namespace.workers[worker.id] = loading.notes(_WithoutSession)[worker.number] = worker
         namespace.roster.add(worker)
         for task_id in worker.leases.values():
-            count_item(namespace.tasks[task_id], worker, 1)
+            count_item(state, namespace.tasks[task_id], worker, 1)
         if worker.status is not WorkerStatus.LOST:
             _add_suspects(state, namespace, worker)
         if worker.status is WorkerStatus.ACTIVE:

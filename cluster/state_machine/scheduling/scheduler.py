@@ -82,7 +82,12 @@ def _serve_next(state: State, token_max: int) -> bool:
     if sub_queue is None or worker is None:
         fresh.clear()
         return True
-    if flow.sub_queues or flow.postponed or notification_room.is_short(state):
+    if (
+        flow.sub_queues
+        or flow.postponed
+        or state.ready.gathering.ending
+        or notification_room.is_short(state)
+    ):
         return _serve_agenda(state, token_max)
     task = _next_task(state, sub_queue)
     return state.newest_token < token_max and assignments.assign(state, task, sub_queue, worker)

@@ -46,7 +46,12 @@ from quorate.cluster.state_machine.rule_versions import (
     SUSPECTS_FROM,
     WHOLE_LEASES_FROM,
 )
-from quorate.cluster.state_machine.scheduling import former_isolation, round_robin, scheduler
+from quorate.cluster.state_machine.scheduling import (
+    batches,
+    former_isolation,
+    round_robin,
+    scheduler,
+)
 from quorate.cluster.state_machine.scheduling.commands import (
     BeginTerm,
     Drain,
@@ -171,6 +176,7 @@ def offer(state: State, command: Offer) -> Offered | Refused:
             worker.ahead = command.ahead if command.is_standing else ()
             if state.machine_version >= BATCH_HANDLERS_FROM:
                 worker.batching = {each[0]: Batching(*each[1:]) for each in command.batching}
+                batches.end_unbatched(state, (worker,))
             state.bytes_used += sizes.ahead_bytes(worker)
         if command.slots > 0 and state.machine_version >= WHOLE_LEASES_FROM:
             # An offer of 0 slots does not extend the session, because the gateway also makes such
@@ -435,6 +441,8 @@ def _retire(state: State, worker: Worker, status: WorkerStatus) -> None:
         round_robin.count(state, worker, -1)
         worker.is_reserved = False
     worker.status = status
+    if state.ready.gathering.groups:
+        batches.end_unbatched(state, state.sessions.values())
 
 
 def _session(state: State, namespace: str, worker_id: str) -> Worker | Refused:

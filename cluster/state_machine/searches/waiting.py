@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.flow_control import savers
+from quorate.cluster.state_machine.flow_control.savings import is_suspect
 from quorate.cluster.state_machine.memory import notification_room
 from quorate.cluster.state_machine.model import BLOCKED, PENDING, RETRYING, TaskStatus, due_ms
 from quorate.cluster.state_machine.records import keys
@@ -16,7 +17,7 @@ from quorate.cluster.state_machine.records.ready.worker_groups import WorkerGrou
 from quorate.cluster.state_machine.records.steps import Steps
 from quorate.cluster.state_machine.records.tasks import Run, SharedSpec, Task, key_of, steps_of
 from quorate.cluster.state_machine.rule_versions import HALVING_FROM
-from quorate.cluster.state_machine.scheduling import isolation
+from quorate.cluster.state_machine.scheduling import batches, isolation
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import FIRST_REPLAY, SIGNAL_PREFIX
 
@@ -66,6 +67,7 @@ def waiting(state: State, task: Task) -> Waiting:
         or _for_limiter(state, spec)
         or _for_notifications(state, task)
         or _for_saving(state, task)
+        or _for_reports(state, task)
         or _for_slot(state, task, groups)
     )
 
@@ -235,10 +237,15 @@ def _why_closed(limiter: Limiter, units: int, now_ms: int) -> str:
     return f"{in_use} are in use, and the task needs {units}"
 
 
+def _for_reports(state: State, task: Task) -> Waiting | None:
+    if is_suspect(task) or not batches.awaits_reports(state, task):
+        return None
+    return Waiting("batch", "the task waits for the other outcomes of an earlier batch")
+
+
 def _for_saving(state: State, task: Task) -> Waiting | None:
     """Return the limit whose free units are saved. Name no task: the reader may not see it."""
-    is_suspect = task.run is not None and task.run.is_suspect
-    saving = None if is_suspect else savers.saving_against(state, task)
+    saving = None if is_suspect(task) else savers.saving_against(state, task)
     if saving is None:
         return None
     what, _, name, tenant = saving.limiter.key

@@ -32,7 +32,8 @@ from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.queries import READ_BYTES_MAX
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.items import RIDERS_MAX
-from quorate.cluster.state_machine.records.tasks import Run, Task, batch_of, ends_cancelled
+from quorate.cluster.state_machine.records.ready.gathering import type_of
+from quorate.cluster.state_machine.records.tasks import Run, Task, batch_of, ends_cancelled, item_of
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.rule_versions import (
     PROGRESS_KEPT_FROM,
@@ -84,7 +85,7 @@ def grant(state: State, task: Task, worker: Worker, *, is_rider: bool = False) -
     state.happened("leased", task, worker.id, run.attempts + 1)
 
 
-def count_item(task: Task, worker: Worker, change: int) -> None:
+def count_item(state: State, task: Task, worker: Worker, change: int) -> None:
     """If *task* is leased in a batch, count the start (1) or the end (-1) of its lease."""
     item = batch_of(task)
     if item is None:
@@ -95,6 +96,26 @@ def count_item(task: Task, worker: Worker, change: int) -> None:
         if before:
             worker.riders += change
             task.spec.queue_record.riders += change
+        if item.is_ending:
+            state.ready.gathering.ending[item.first_token] = type_of(task), item.size
+    else:
+        state.ready.gathering.ending.pop(item.first_token, None)
+
+
+def begin_reports(state: State, task: Task, run: Run) -> None:
+    """Note that the others of its batch will follow *task*. Call this just before `take_back`."""
+    item = batch_of(task)
+    if item is None or item.is_ending:
+        return
+    namespace, ending = task.spec.namespace_record, item._replace(is_ending=True)
+    held = namespace.workers[run.worker_id or ""].leases
+    for token in range(item.first_token, item.first_token + item.size):
+        if token in held:
+            member = namespace.tasks[held[token]]
+            own = item_of(member)
+            transitions.run_of(state, member).item = (
+                ending if own is item else own._replace(is_ending=True)
+            )
 
 
 def running_count(state: State, worker: Worker) -> int:
@@ -140,7 +161,7 @@ def take_back(state: State, task: Task) -> Worker:
     worker = task.spec.namespace_record.workers[run.worker_id]
     del worker.leases[run.lease_token]
     if run.item is not None:
-        count_item(task, worker, -1)
+        count_item(state, task, worker, -1)
     if task.spec.notify is not None:
         state.of(Notifying).running -= 1
     if state.groups.suspects_of:

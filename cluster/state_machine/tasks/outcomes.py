@@ -392,7 +392,10 @@ def release(state: State, command: Release) -> Accepted | Refused:
     if not leases.is_current(task, command.lease_token):
         return leases.lost(task, command.lease_token)
 
-    suspects.acquit(state, task, transitions.run_of(state, task))
+    run = transitions.run_of(state, task)
+    suspects.acquit(state, task, run)
+    if not run.cancel_requested:  # A cancelled item returns alone, before its batch runs.
+        leases.begin_reports(state, task, run)
     leases.give_back(state, task)
     return Accepted(task.id, task.status)
 
@@ -468,6 +471,8 @@ def end_run(state: State, task: Task, run: Run) -> str | None:
     run.accepted_token = run.lease_token
     if task.status is not PROCESSING:
         return None
+    if run.item is not None:
+        leases.begin_reports(state, task, run)
     worker = leases.take_back(state, task)
     worker.tasks_processed += 1
     if worker.ahead:

@@ -3,7 +3,15 @@
 `docs/internals/scheduler.md` says the same in words. This file imports nothing of Quorate.
 """
 
-from tests.cluster.state_machine.reference_scheduler import in_line, within_queue
+from math import inf
+
+from tests.cluster.state_machine.reference_scheduler import (
+    candidates,
+    in_line,
+    saves,
+    suspect_saves,
+    within_queue,
+)
 
 BYTES_MAX = 16 << 20
 
@@ -27,20 +35,22 @@ def ends_gathering(cluster, first, batching):
 
 
 def batch_of(cluster, first, batching):
-    """The tasks of the batch that begins with *first*, in order. This uses up their limits."""
+    """The tasks of the batch whose *first* has just started, in order. This starts the others."""
     lanes = {lane_of(first): []}
     others = [each for each in in_line(cluster) if may_share(first, each, batching)]
     others.sort(key=lambda task: (task.tenant != first.tenant, within_queue(cluster, task)))
     for task in others:
         lanes.setdefault(lane_of(task), []).append(task)
-    batch = []
+    batch = [first]
     for lane in lanes.values():
         for task in lane:
-            if batch and not may_ride(cluster, [*batch, task], batching):
+            if not may_ride(cluster, [*batch, task], batching):
                 break
             batch.append(task)
+            cluster.tasks.remove(task)
             for limit, units in task.needs.items():
                 limit.free -= units
+                limit.last_place = task.place
                 busy_until_ms = max(limit.busy_until_ms, cluster.now_ms)
                 limit.busy_until_ms = busy_until_ms + units * limit.interval_ms
     return batch
@@ -59,11 +69,30 @@ def may_share(first, task, batching):
 
 
 def may_ride(cluster, batch, batching):
-    task, until_ms = batch[-1], cluster.now_ms + batching.wait_ms
+    task = batch[-1]
     return (
         len(batch) <= min(batching.size, *[each.batch_max for each in batch])
         and sum(each.data_bytes for each in batch) <= BYTES_MAX
         and (task.ttl_left_ms is None or task.ttl_left_ms > 0)
         and not task.lacks_room
-        and all(limit.admits(units, until_ms) for limit, units in task.needs.items())
+        and all(admits(cluster, limit, units, batching) for limit, units in task.needs.items())
+        and not any(is_saved(cluster, limit, task) for limit in task.needs if limit.size < inf)
+    )
+
+
+def admits(cluster, limit, units, batching):
+    owed_ms = limit.busy_until_ms - cluster.now_ms + units * limit.interval_ms
+    early_ms = batching.wait_ms if owed_ms <= limit.count * limit.interval_ms else 0
+    return limit.admits(units, cluster.now_ms + early_ms)
+
+
+def is_saved(cluster, limit, task):
+    fronts, heads = candidates(cluster)
+    return (
+        limit.is_kept_for_suspects
+        or any(suspect_saves(cluster, each, limit, task) for each in cluster.suspects)
+        or any(
+            saves(cluster, each, limit, task) and each.needs[limit] + task.needs[limit] > limit.free
+            for each in (fronts if limit.is_per_tenant else heads)
+        )
     )

@@ -19,6 +19,7 @@ class Limit:
     size: float = inf
     interval_ms: float = 0  # Between two starts of its rate; 0 without a rate.
     burst: int = 1
+    count: int = 0  # The starts in one period of its rate.
     busy_until_ms: float = 0  # Until when earlier starts count against the rate.
     is_paused: bool = False
     is_kept_for_suspects: bool = False  # A run has ended in this log entry, while a suspect waits.
@@ -104,10 +105,11 @@ class Cluster:
     round_robin: dict = field(default_factory=dict)  # The turns of the queues that are served so.
     suspects: list[Task] = field(default_factory=list)  # They are leased by rules of their own.
     gathering: list = field(default_factory=list)  # Items, each with the tenant that it waits for.
+    ending: list = field(default_factory=list)  # Partly reported batches: queue, type and size.
 
 
-def next_lease(cluster):
-    """The task that starts next and its worker; None if no task can start."""
+def candidates(cluster):
+    """The tasks that are left after step 1, and after step 2."""
     # 1. Tasks that are alike start in order.
     fronts = firsts(cluster, in_line(cluster), lambda task: (task.kind, task.tenant))
     # 2. Each tenant's own limits. The first of each kind that passes them goes on.
@@ -116,12 +118,19 @@ def next_lease(cluster):
         for task in fronts
         if not task.lacks_room and passes(cluster, task, fronts, per_tenant=True)
     ]
-    heads = firsts(cluster, passed, lambda task: task.kind)
+    return fronts, firsts(cluster, passed, lambda task: task.kind)
+
+
+def next_lease(cluster):
+    """The task that starts next and its worker; None if no task can start."""
+    _, heads = candidates(cluster)
     # 3. A free worker, and the shared limits.
     startable = [
         task
         for task in heads
-        if free_workers(cluster, task) and passes(cluster, task, heads, per_tenant=False)
+        if free_workers(cluster, task)
+        and passes(cluster, task, heads, per_tenant=False)
+        and not awaits_reports(cluster, task)
     ]
     if not startable:
         return None
@@ -194,6 +203,14 @@ def free_workers(cluster, task):
 
 def is_admitted(cluster, task):
     return all(limit.admits(units, cluster.now_ms) for limit, units in task.needs.items())
+
+
+def awaits_reports(cluster, task):
+    sizes = [size for *sort, size in cluster.ending if sort == [task.queue, task.type]]
+    if not sizes:
+        return False
+    alike = sum((each.kind, each.tenant) == (task.kind, task.tenant) for each in in_line(cluster))
+    return min([alike, *[limit.free / units for limit, units in task.needs.items()]]) < max(sizes)
 
 
 def passes(cluster, task, others, *, per_tenant):

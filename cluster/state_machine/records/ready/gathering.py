@@ -1,6 +1,6 @@
 """The pending items that wait for their batch to fill. The scheduler does not see them.
 
-This is only an index of `Item.until_ms`. `scheduling/batches.py` decides which items wait.
+This is only an index of `Item` records. `scheduling/batches.py` decides which items wait.
 """
 
 from __future__ import annotations
@@ -10,6 +10,12 @@ from quorate.cluster.state_machine.records.tasks import Task, item_of
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 GroupKey = tuple[PartitionKey, str, str | None]  # With the type and the tenant.
+TypeKey = tuple[str, str, str]
+
+
+def type_of(task: Task) -> TypeKey:
+    """The task's namespace, queue and type."""
+    return task.spec.namespace, task.spec.queue, task.spec.type
 
 
 def is_gathering(task: Task) -> bool:
@@ -20,11 +26,13 @@ def is_gathering(task: Task) -> bool:
 class Gathering:
     """The items in groups, each of which is to become one batch."""
 
-    __slots__ = ("by_deadline", "groups")
+    __slots__ = ("by_deadline", "ending", "groups")
 
     def __init__(self) -> None:
         self.groups: dict[GroupKey, dict[Task, None]] = {}
         self.by_deadline: Ordered[Task] = Ordered(_deadline)
+        # By first token, for each batch that `is_ending`: the `type_of` its items, and its size.
+        self.ending: dict[int, tuple[TypeKey, int]] = {}
 
     def group_of(self, task: Task, *, is_per_tenant: bool) -> dict[Task, None]:
         """The waiting items that could share a batch with *task*."""

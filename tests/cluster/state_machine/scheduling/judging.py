@@ -11,10 +11,10 @@ from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.memory import notification_room
 from quorate.cluster.state_machine.model import ARRIVALS_PER_MS, arrival_of
 from quorate.cluster.state_machine.records import keys
-from quorate.cluster.state_machine.records.tasks import item_of, key_of
+from quorate.cluster.state_machine.records.tasks import batch_of, item_of, key_of
 from quorate.cluster.state_machine.records.workers import ability_tags
 from quorate.cluster.state_machine.rule_versions import ONE_ORDER_FROM
-from quorate.cluster.state_machine.scheduling import assignments, scheduler
+from quorate.cluster.state_machine.scheduling import assignments, batches, scheduler
 from tests.cluster.state_machine import reference_batches
 from tests.cluster.state_machine import reference_scheduler as model
 
@@ -59,6 +59,7 @@ class Limits(dict):
             if rate:
                 steps = ceil(rate.period_ms * STEPS_PER_MS / rate.count)
                 limit.interval_ms, limit.burst = steps / STEPS_PER_MS, rate.burst
+                limit.count = rate.count
             if counters:
                 limit.busy_until_ms = counters.free_from / STEPS_PER_MS if rate else 0
                 limit.last_place = counters.last_sort_key
@@ -90,6 +91,8 @@ def cluster_of(state):
         elif item_of(task).until_ms is not None:
             tenant = task.spec.tenant if item_of(task).is_per_tenant else None
             cluster.gathering.append((task_of(state, task, limits, ids), tenant))
+        elif task.status == "processing" and (item := batch_of(task)) and item.is_ending:
+            cluster.ending.append((task.spec.queue, task.spec.type, item.size))
     cluster.paused_queues = [queue.name for queue in namespace.queues if queue.is_paused]
     has_weights = any(queue.settings.weight != 1 for queue in namespace.queues)
     asking = [w for w in namespace.workers.values() if w.is_round_robin and w.status == "active"]
@@ -149,6 +152,13 @@ class Judge:
         self._assign, self._prefetch = assignments.assign, scheduler._serve_ahead
         monkeypatch.setattr(assignments, "assign", self.assign)
         monkeypatch.setattr(scheduler, "_serve_ahead", self.prefetch)
+        self._lists, self._begun = batches._lists, None
+        monkeypatch.setattr(batches, "_lists", self.lists)
+
+    def lists(self, state, *others):
+        """Note the state in which the first item of a batch has used its slot and its turn."""
+        self._begun = cluster_of(state)
+        return self._lists(state, *others)
 
     def assign(self, state, task, sub_queue, worker):
         """Check a lease, or the expiry or the suspect's lease that takes its place."""
@@ -168,7 +178,7 @@ class Judge:
         if is_done and not is_replaced and (batching := chosen.batching.get(expected.type)):
             wait_ms = reference_batches.wait_ms(cluster, expected, batching)
             is_later = wait_ms or reference_batches.ends_gathering(cluster, expected, batching)
-            batch = [] if is_later else reference_batches.batch_of(cluster, expected, batching)
+            batch = [] if is_later else reference_batches.batch_of(self._begun, expected, batching)
             assert leased == [each.id for each in batch]
             assert item_of(task).until_ms in (None, state.now.wall_ms + wait_ms)
             self.seen["gathering"] += wait_ms > 0

@@ -6,7 +6,7 @@ from quorate.cluster.state_machine import timers
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.new_task import Backoff, Batching, TypeOptions
 from quorate.cluster.state_machine.records.settings import Rate
-from quorate.cluster.state_machine.scheduling.commands import Offer, SetTypeOptions
+from quorate.cluster.state_machine.scheduling.commands import Leave, Offer, SetTypeOptions
 from quorate.cluster.state_machine.scheduling.queries import GetTypeOptions
 from quorate.cluster.state_machine.tasks.commands import Cancel, Complete, Fail, Release, Retry
 from tests.cluster.state_machine.copying import copy_of
@@ -202,7 +202,7 @@ def test_keys_and_limits_count_for_each_item(driver):
 
 
 def test_a_batch_takes_the_starts_that_a_rate_allows_during_its_wait(driver):
-    driver.queue(rate=Rate(2, 1_000))
+    driver.queue(rate=Rate(120, 60_000))
     driver.submit(*"abcdefghij")
     driver.batcher(slots=4, size=5)
 
@@ -210,6 +210,115 @@ def test_a_batch_takes_the_starts_that_a_rate_allows_during_its_wait(driver):
     assert driver.batches() == ["abc"]
     driver.after(1)
     assert driver.batches() == ["abc", "def"]
+
+
+@pytest.mark.parametrize(
+    ("burst", "units", "count"), [(1, 1, 10), (4, 1, 10), (15, 1, 15), (1, 3, 3)]
+)
+def test_a_long_wait_starts_only_one_period_of_a_rate_or_its_burst(driver, burst, units, count):
+    driver.limit("api", rate=Rate(10, 1_000, burst))
+    driver.submit(*map(str, range(40)), limits=(("api", units),))
+
+    driver.batcher(slots=4, size=20, wait_ms=60_000)
+
+    assert len(driver.running()) == count
+
+
+def test_a_shared_rate_is_not_saved_against_riders(driver):
+    driver.limit("api", concurrency=9, rate=Rate(10, 1_000))
+    driver.submit(*"abc", tenant="x", limits=(("api", 1),))
+    driver.submit(*"uvw", tenant="y", limits=(("api", 1),))
+
+    driver.batcher(slots=2, per_tenant=True)
+
+    assert driver.batches() == ["abc"]
+
+
+def test_riders_leave_saved_units(driver):
+    driver.limit("db", concurrency=4)
+    driver.worker("plain", queues=("q",))
+    driver.submit("x", queue="q")
+    driver.submit("big", queue="q", limits=(("db", 2),))
+    driver.submit(*"abcd", limits=(("db", 1),))
+    driver.batcher(size=4)
+
+    driver.finish("x")
+
+    assert (driver.batches(), driver.held("plain")) == (["ab"], ["big"])
+
+
+@pytest.mark.parametrize("report", [BatchDriver.finish, BatchDriver.raises])
+def test_units_that_are_freed_one_by_one_make_one_batch(driver, report):
+    driver.limit("db", concurrency=3)
+    driver.submit(*"abcdefg", limits=(("db", 1),), backoff=Backoff())
+    driver.batcher(slots=3)
+
+    report(driver, "a")
+    driver.machine = copy_of(driver.machine)
+    report(driver, "b")
+    assert driver.waits_for("d") == "batch"
+    report(driver, "c")
+
+    assert driver.batches() == ["def"]
+
+
+def test_keys_that_are_freed_one_by_one_make_one_batch(driver):
+    for pair in ("ad", "be", "cf"):
+        driver.submit(*pair, key=pair)
+    driver.batcher(slots=3, wait_ms=0)
+
+    driver.finish("abc")
+
+    assert driver.batches() == ["def"]
+
+
+def test_a_partly_reported_batch_delays_no_full_batch_and_no_other_type(driver):
+    driver.submit(*"abc")
+    driver.batcher(slots=4, wait_ms=0)
+    driver.finish("a")
+
+    driver.submit(*"defg")
+    driver.submit("x", type="plain")
+    assert driver.batches() == ["bc", "def", "x"]
+
+    driver.after(30_000)
+    driver.worker("next", slots=9)
+    assert "g" in driver.held("next")
+
+
+def test_a_cancelled_item_that_returns_alone_delays_nothing(driver):
+    driver.submit(*"abc")
+    driver.batcher(slots=2, wait_ms=0)
+    driver.entry(Cancel("a"), Release("a", driver.token("a")))
+
+    driver.submit("d")
+
+    assert driver.batches() == ["bc", "d"]
+
+
+def test_gathering_ends_when_a_worker_asks_for_single_tasks(driver):
+    driver.batcher()
+    driver.submit("a", "b")
+    driver.worker("elsewhere", queues=("q",))
+    driver.batcher("v")
+    driver.do(Leave("w"))
+    assert driver.waits_for("a") == "batch"
+    driver.do(Leave("v"))
+
+    driver.worker("plain", slots=2)
+
+    assert driver.held("plain") == ["a", "b"]
+
+
+def test_gathering_ends_when_only_a_plain_worker_is_left(driver):
+    driver.worker("plain", slots=2)
+    driver.submit("x")
+    driver.batcher()
+    driver.submit("a")
+
+    driver.do(Leave("w"))
+
+    assert driver.held("plain") == ["x", "a"]
 
 
 def test_the_data_of_a_batch_is_limited(driver):

@@ -133,6 +133,7 @@ def test_batches_agree_with_the_rule(seeds):
         ("_wait_ms", lambda *_: 0),
         ("REGATHER_MS", 0),
         ("is_full", lambda *_: False),
+        ("awaits_reports", lambda *_: False),
         ("_may_ride", lambda *_: True),
         ("_size_for", lambda _task, batching: batching.size),
         ("_order", lambda each: -each.tasks.first.sort_key),
