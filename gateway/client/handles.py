@@ -183,7 +183,7 @@ class Handle(Generic[R]):
         """
         known_index, self._known_index = self._known_index, None
         if known_index is None or not wait:
-            task: types.Task = await self._client.call(
+            task = await self._client.call(
                 "task", {"id": self.id}, wait=wait, patience_seconds=patience_seconds
             )
             return self._stay_with(task)
@@ -196,7 +196,7 @@ class Handle(Generic[R]):
         )
         if task["status"] in NO_RESULTS:
             return await self._client.task(self.id)
-        return task
+        return self._stay_with(task)
 
     def _stay_with(self, task: types.Task) -> types.Task:
         if task.get("debounce"):  # An id from an outbox would move on to the key's next task.
