@@ -41,7 +41,7 @@ class Output(TypedDict):
     next: Annotated[str, "The cursor after these items. It is valid on every node."]
     status: Annotated[
         TaskStatus,
-        "The task's status at `next`. It is `processing` while more items follow, so the output is "
+        "The task's status at `next`. It is never final while more items follow, so the output is "
         "complete when the status is final.",
     ]
     restarted: Annotated[

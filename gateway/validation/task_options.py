@@ -418,7 +418,10 @@ SUBMISSION = Shape(
     check=_check_debounce,
     never_together=(OPTIONS["delay"], OPTIONS["run_at"]),
     only_with={option.name: option.needs for option in _TABLE if option.needs},
-    misplaced={FORWARD_OUTPUT.name: "can only be given for a child task, in a step of its parent"},
+    misplaced={
+        FORWARD_OUTPUT.name: "can only be given for a child task, in a step of its parent",
+        "debounce_key": "unknown field; the key of a debounced task is unique_key",
+    },
 )
 NOT_OF_CHILD = frozenset(
     {"id", "idempotency_key", "unique", "unique_key", "key_on_failure", *DEBOUNCE_OPTIONS}

@@ -69,6 +69,7 @@ async def apply_and_print(
             print_table(rows, Change._fields, wants_json=wants_json)
     if not rows:
         echo(f"No limit, queue or schedule is declared in {', '.join(modules)}.", err=True)
+        echo("The options of its task types are up to date.", err=True)
     elif options.dry_run:
         echo("This was a dry run: nothing has changed.", err=True)
     return 0

@@ -117,6 +117,16 @@ def submit(
     )
 
 
+def _why_no_task(body: Object, task: Object) -> str:
+    if "debounce" not in body:
+        return "No new task was submitted, because this one already exists."
+    if "data" not in task or "data_bytes" in task or "content_hidden" in task:
+        return "No new task was added: this one has the newest data of the key."
+    if task["data"] == body["data"]:
+        return "No new task was added: this one has your data now."
+    return "Your data was dropped, because this task has newer data."
+
+
 def _submit_one(
     body: Object, url: str, patience: float, *, waits: bool, timeout: float | None, wants_json: bool
 ) -> int:
@@ -128,7 +138,7 @@ def _submit_one(
         except ValueError as error:  # The client itself refuses oversized values.
             raise click.ClickException(str(error)) from None
         if task.get("duplicate") and not wants_json:
-            echo("No new task was submitted, because this one already exists.", err=True)
+            echo(_why_no_task(body, task), err=True)
         if not waits:
             echo(as_json(task) if wants_json else task["id"])
             return 0

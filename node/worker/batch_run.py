@@ -134,6 +134,7 @@ def _lease_for_all(leases: Sequence[Object]) -> Object:
     whole = {**first, "data": rows, "argument": ALL_ARGUMENTS}
     whole["parent"] = whole["steps"] = whole["progress"] = None
     if len(leases) > 1:
+        whole["batch_size"] = len(leases)
         whole["key"] = whole["scheduled_for"] = None
         whole["max_attempts"] = max(first["max_attempts"], first["attempt"] + 1)
         if any(lease["tenant"] != first["tenant"] for lease in leases):

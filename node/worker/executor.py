@@ -412,6 +412,8 @@ class HandlerRun:
         context = self.context
         task = f"task {context.task_id} of type {context.type}"
         raised = f"{task} failed in attempt {context.attempt}"
+        if size := self._lease.get("batch_size"):
+            raised = f"a batch of {size} tasks of type {context.type} failed, and will be split"
         if failed.is_returned:
             log.info("%s returns to its queue: %s", task, failed.error)
         elif not failed.started:

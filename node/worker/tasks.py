@@ -215,7 +215,7 @@ def check_options(owner: str, options: Mapping[str, object], own: Sequence[str])
 
 
 def _advice_for_options(unknown: list[str], own: Sequence[str]) -> str:
-    if any(name.startswith("batch") for name in unknown):
+    if any(name.startswith("batch") or name in ("size", "wait") for name in unknown):
         return ". For batches, write @batch_task(size=…, wait=…)"
     if single := [name for name in unknown if name in SubmitOptions.__annotations__]:
         return f". {single[0]!r} is an option of a single task: set it with `using({single[0]}=…)`"

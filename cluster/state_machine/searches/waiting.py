@@ -59,7 +59,7 @@ def waiting(state: State, task: Task) -> Waiting:
         detail = f"no worker{tags} serves the type {spec.type} in the queue {spec.queue}"
         return Waiting("worker", detail)
     if is_gathering(task):
-        return Waiting("batch", "the task waits for more items to fill its batch")
+        return Waiting("batch", "its batch is not full, and the handler's `wait` has not passed")
     return (
         _for_overrun(task)
         or _for_key(task)

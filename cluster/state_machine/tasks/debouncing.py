@@ -116,7 +116,8 @@ def merge(state: State, new: NewTask) -> str:
         state.newest_arrival += ARRIVAL_STEP
         record = record._replace(rank=rank, replaced_arrival=state.newest_arrival)
     elif new.id != record.rank.submission_id:
-        state.happened_to_cluster("submission_outdated", queue=new.spec.queue)
+        why = f"task {record.task_id} has newer data than submission {new.id}"
+        state.happened_to_cluster("submission_outdated", queue=new.spec.queue, error=why)
     _remember(state, new, record)
     return record.task_id
 

@@ -69,7 +69,7 @@ SPEC = TaskSpec(
 def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
     """Add a new attribute to the snapshot, or to this list if the reader derives it."""
     assert set(State.__slots__) == {
-        "archive", "statistics", "maintenance",
+        "archive", "statistics", "maintenance", "debounce_keys",
         "looked_up",
         "bodies", "_loaded", "_reader",  # These are not replicated.
         *NUMBERS,
@@ -142,6 +142,7 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
     assert set(Workflows.__slots__) == {
         "cancellations", "dated", "dependants", "endings", "newest", "shared", "sleeps",
         "holds", "released",
+        "replaced",  # It is empty between log entries.
     }  # fmt: skip
     assert set(DeadLetters.__slots__) == {"_counts", "_tasks"}
     assert set(Operations.__slots__) == {"erase_before", "finished", "open"}
