@@ -7,9 +7,11 @@ from quorate.gateway.client.submissions import SubmitOptions
 from quorate.node.commands.submit import submit
 from quorate.node.commands.task_flags import chosen_options
 
+OPTIONS = SubmitOptions.__annotations__.keys() - {"forward_output"}  # That is only for children.
+
 
 def test_each_option_of_the_client_has_a_flag():
-    assert {param.name for param in submit.params} >= SubmitOptions.__annotations__.keys()
+    assert {param.name for param in submit.params} >= OPTIONS
 
 
 @pytest.mark.parametrize(
@@ -26,9 +28,7 @@ def test_each_option_of_the_client_has_a_flag():
 def test_only_the_options_that_were_given_are_passed_on(flags, expected):
     params = submit.make_context("submit", ["t", *flags.split()]).params
 
-    assert (
-        chosen_options({name: params[name] for name in SubmitOptions.__annotations__}) == expected
-    )
+    assert chosen_options({name: params[name] for name in OPTIONS}) == expected
 
 
 @pytest.mark.parametrize(

@@ -117,9 +117,13 @@ def test_middleware_can_turn_the_exception_of_a_function_into_a_snooze(quorate_c
 def test_a_step_that_times_out_keeps_its_key_for_a_retry(quorate_cluster, is_async):
     keys = []
 
+    class Endless:  # Python would warn of a coroutine that times out before it is awaited.
+        def __await__(self):
+            return asyncio.Event().wait().__await__()
+
     def ask(context):
         keys.append(context.step_key)
-        return asyncio.Event().wait() if is_async else context.cancelled.wait(30)
+        return Endless() if is_async else context.cancelled.wait(30)
 
     @task("flow")
     def flow(context):

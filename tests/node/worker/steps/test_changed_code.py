@@ -210,7 +210,7 @@ def test_a_renamed_step_gets_what_was_saved_under_its_former_name(quorate_cluste
     handle = started(quorate_cluster, version("pay"))
     renamed = {"pay": "charge", "after pay": "after charge"}
     deployed(quorate_cluster, version("charge", renamed_steps=renamed), replay=True)
-    quorate_cluster.advance(121)
+    quorate_cluster.advance(180)  # The run between the two sleeps takes time too.
 
     names = [name.partition("#")[0] for name in statuses(handle)]
     assert (handle.status(), calls, handle.task()["warnings"]) == ("completed", ["a", "b"], [])
