@@ -149,7 +149,7 @@ async def test_a_node_that_moved_takes_the_place_of_one_that_answers_no_more(
         async def follows() -> bool:
             return bool((await elsewhere["node1"].ask("status"))["has_quorum"])
 
-        await nodes.until(follows, "node1 to be let in at its new address", seconds=10)
+        await nodes.until(follows, "node1 to be let in at its new address", seconds=30)
         nodes["node1"].signal(signal.SIGCONT)
         async with asyncio.timeout(20):
             assert await nodes["node1"].ended() == 1

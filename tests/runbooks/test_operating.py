@@ -8,6 +8,7 @@ import pytest
 from quorate.chaos.lab.tcp_proxy import Relay
 from quorate.cluster.errors import QuorateError
 from quorate.node.local.cluster import wait_until
+from quorate.node.reserve import SPARE_BYTES
 from tests.runbooks.installation import SECONDS
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
@@ -139,6 +140,12 @@ async def test_nodes_start_and_delete_on_disks_without_a_free_byte(site, tasks, 
     for number in site.hosts:
         await book.run("systemctl start", on=number)
     await site.settled()
+    site.hosts[1].fill(leave_bytes=SPARE_BYTES)  # Its start may have freed more than it reserves.
+
+    async def is_short():
+        return "nearly full" in site.hosts[1].log.read_text()
+
+    await wait_until(is_short, what="node1 to notice its full disk", timeout_seconds=SECONDS)
     async with site.hosts[1].client() as client:
         with pytest.raises(QuorateError, match="the disk of node1 is nearly full"):
             await client.submit("probe")
