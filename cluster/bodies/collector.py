@@ -143,14 +143,9 @@ class Collector:
 
     async def _collect(self) -> Shortfall:
         erasures = self._erasures_due
-        async with self._store.deleting:
-            lists = await self._read_lists()
-            if not lists:
-                return Shortfall(set(), set())
-            still = set() if self._has_guessed else self._judged.keys() & self._packs.all
-            self._judged, self._has_guessed = {pack: self._judged[pack] for pack in still}, False
-            await self._release_dead(lists)
-            await self._delete_dead(lists, dead_share_max=0 if erasures else DEAD_SHARE_MAX)
+        lists = await self._sweep(dead_share_max=0 if erasures else DEAD_SHARE_MAX)
+        if not lists:
+            return Shortfall(set(), set())
         if len(lists) == 1 and not self._has_guessed:
             self._erasures_due -= erasures
         is_expected = bool(self._packs.damaged or self.missing)
@@ -163,6 +158,24 @@ class Collector:
             await self._store.on_thread(self._remove_replaced, lists[-1])
         await self._write_overtaken(lists[-1])
         return short
+
+    async def _sweep(self, *, dead_share_max: float) -> list[LiveList]:
+        """Delete dead bodies, and return the lists by which all packs were judged.
+
+        After a pause for `keeping_packs` this starts again, because there may be a new snapshot.
+        """
+        while True:
+            async with self._store.deleting:
+                lists = await self._read_lists()
+                if not lists:
+                    return lists
+                still = set() if self._has_guessed else self._judged.keys() & self._packs.all
+                self._judged = {pack: self._judged[pack] for pack in still}
+                self._has_guessed = False
+                await self._release_dead(lists)
+                await self._delete_dead(lists, dead_share_max=dead_share_max)
+                if not self._store.keepers:
+                    return lists
 
     async def _write_overtaken(self, live: LiveList) -> None:
         """Write the bodies that a manifest in a pack may list, as after a transfer or a repair.
@@ -190,6 +203,8 @@ class Collector:
         group: list[tuple[Pack, list[Stored]]] = []
         size = 0
         for pack in self._packs.all:
+            if store.keepers:
+                return
             kept = await store.on_thread(self._to_move, pack, lists, dead_share_max)
             if kept == []:  # This must work on a full disk too.
                 await store.on_thread(self._packs.remove, pack)

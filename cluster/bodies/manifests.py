@@ -20,14 +20,32 @@ class ManifestIndex:
             for number in manifest.ranges:
                 by_range.setdefault(number, []).append(manifest.body)
         self.ranges = dict(sorted(by_range.items()))
+        # Hundreds of packs may lie in one range, and the collector asks for each in turn.
+        self._last_read = range(0), References(b"")
 
     def near(self, first: int, last: int) -> list[Stored]:
         """The manifests that may list a body with a number from *first* to *last*."""
-        numbers = range(first >> RANGE_BITS, (last >> RANGE_BITS) + 1)
+        numbers = _ranges_of(first, last)
         return list(dict.fromkeys(each for at in numbers for each in self.ranges.get(at, ())))
 
     def between(self, first: int, last: int, read: Read) -> tuple[list[Stored], bool]:
         """The listed bodies with these numbers, in order, and whether all manifests were read."""
+        numbers = _ranges_of(first, last)
+        known, listed = self._last_read
+        is_whole = True
+        if known != numbers:
+            bodies, is_whole = self._read(numbers, read)
+            listed = References.of(bodies)
+            if is_whole:
+                self._last_read = numbers, listed
+        return list(listed.between(first, last)), is_whole
+
+    def in_range(self, number: int, read: Read) -> tuple[list[Stored], bool]:
+        """Like `between`, for one range. This always reads the manifests."""
+        return self._read(range(number, number + 1), read)
+
+    def _read(self, numbers: range, read: Read) -> tuple[list[Stored], bool]:
+        first, last = numbers.start << RANGE_BITS, (numbers.stop << RANGE_BITS) - 1
         found: set[Stored] = set()
         is_whole = True
         for manifest in self.near(first, last):
@@ -36,6 +54,6 @@ class ManifestIndex:
             found.update(References(content or b"").between(first, last))
         return sorted(found, key=pack_reference), is_whole
 
-    def in_range(self, number: int, read: Read) -> tuple[list[Stored], bool]:
-        """Like `between`, for one range."""
-        return self.between(number << RANGE_BITS, (number + 1 << RANGE_BITS) - 1, read)
+
+def _ranges_of(first: int, last: int) -> range:
+    return range(first >> RANGE_BITS, (last >> RANGE_BITS) + 1)

@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 import errno
 import logging
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Executor
 from typing import NamedTuple, TypeVar
 
@@ -64,7 +64,8 @@ class BodyStore:
         self.packs = packs
         self.pack_bytes = pack_bytes
         self.peers = Peers(driver, machine, read=self._read, run=run)
-        self.deleting = asyncio.Lock()  # Hold it to keep all packs.
+        self.deleting = asyncio.Lock()  # The collector holds it while it deletes.
+        self.keepers = 0  # How many callers are in `keeping_packs`, or wait for it.
         self.lost: set[Stored] = set()  # Live bodies that no member had at the last repair.
         # For each range, the manifests whose bodies are known to be here. Damage resets this.
         self.checked: dict[int, set[Stored]] = {}
@@ -83,6 +84,19 @@ class BodyStore:
         """End the threads. All background tasks must have ended."""
         self._reader.shutdown()
         self._writer.shutdown()
+
+    @contextlib.asynccontextmanager
+    async def keeping_packs(self) -> AsyncIterator[None]:
+        """Pause the collector after its current pack.
+
+        A whole collection can take minutes, and the cluster may need this node for its quorum.
+        """
+        self.keepers += 1
+        try:
+            async with self.deleting:
+                yield
+        finally:
+            self.keepers -= 1
 
     async def load(
         self, bodies: Sequence[Stored], /, *, timeout_seconds: float
@@ -114,7 +128,7 @@ class BodyStore:
         """Like `complete`, for a snapshot that is about to replace this node's state.
 
         The disk may be too small for the bodies of both. Those that the cluster has deleted since
-        then go first. The caller must hold `deleting`.
+        then go first. The caller must be in `keeping_packs`.
         """
         try:
             return await self.complete(live, first=sender)

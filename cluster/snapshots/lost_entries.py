@@ -87,7 +87,7 @@ class LostEntries:
         Raises:
             StorageError: it cannot be saved.
         """
-        async with self._lock, self._bodies.deleting:
+        async with self._lock, self._bodies.keeping_packs():
             known = self._engine.memory.committed
             if not known.log_index:
                 return  # It was saved meanwhile.

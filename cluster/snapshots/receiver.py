@@ -160,7 +160,7 @@ class SnapshotReceiver:
             raise WireError("the snapshot transfer ended before its first frame")
         machine = loader.finish()
         await self._prepare(transfer.peer, machine)
-        async with self._bodies.deleting:
+        async with self._bodies.keeping_packs():
             await self._fetch_bodies(live, transfer.peer)
             reach("snapshot.before_received_committed")
             await self._write(draft.add, file.END)

@@ -1,10 +1,12 @@
 """Real replicas keep, fetch, copy and erase the bodies of their tasks."""
 
+import asyncio
 import io
 import random
 
 import pytest
 
+from quorate.cluster import crash_points
 from quorate.cluster.errors import BackupIncomplete, BodyUnavailable
 from quorate.cluster.snapshots.copies import save
 from quorate.cluster.snapshots.offline import read_directory
@@ -186,6 +188,29 @@ async def test_a_deleted_task_leaves_all_files_of_an_idle_node(cluster):
     await until(lambda: in_files(nodes.data / "node1") == others.keys())
 
     assert await data_on(node, others) == others
+
+
+async def test_a_collection_pauses_after_one_pack_for_a_snapshot_and_then_goes_on(cluster, request):
+    node = (await filled(cluster, 1)).replicas["node1"]
+    loop, counts = asyncio.get_running_loop(), []
+
+    async def count_packs():
+        async with node.bodies.keeping_packs():
+            return len(node.bodies.packs.all)
+
+    def interrupt(point):
+        if point == "bodies.before_pack_removed" and not counts:
+            counts.append(asyncio.run_coroutine_threadsafe(count_packs(), loop))
+
+    crash_points.arm(interrupt)
+    request.addfinalizer(lambda: crash_points.arm(None))
+    for id_ in DATA:
+        await node.propose(Cancel(id_))
+    await until(lambda: not any(node.machine.answer(GetTask(id_)) for id_ in DATA))
+    await node._snapshots.take()
+
+    await until(lambda: not node.bodies.packs.all)
+    assert await asyncio.wrap_future(counts[0]) == 2
 
 
 async def test_a_node_notices_at_its_start_that_a_pack_has_gone(cluster):
