@@ -5,6 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorate.cluster.state_machine import event_history
+from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.event_history import START, Ring
 from quorate.cluster.state_machine.event_queries import (
     Events,
@@ -12,6 +13,7 @@ from quorate.cluster.state_machine.event_queries import (
     EventsGone,
     EventSpan,
     GetEventSpan,
+    as_kept,
 )
 from quorate.cluster.state_machine.events import EVENT_ERROR_MAX, Event, Position
 
@@ -31,6 +33,13 @@ def task_lists(events):
 
 def test_before_the_first_event_all_that_comes_is_after_the_start():
     assert (Ring().dropped, Ring().newest, Ring().after(START, 9)) == (START, START, ())
+
+
+def test_an_event_without_text_stays_as_it_is_when_its_task_has_gone(driver):
+    driver.do(RaiseVersion(5))
+    event = Event(0, 0, 1, 0, "completed", task_id="gone")
+
+    assert as_kept(driver.machine.state, event) == event
 
 
 def test_events_are_read_from_any_position_on(driver):

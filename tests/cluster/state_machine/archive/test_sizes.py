@@ -119,6 +119,32 @@ def test_on_a_full_disk_large_rows_are_sealed_at_a_bounded_rate():
     assert 1_003_000 < copy.next_deadline().wall_ms <= 1_004_000
 
 
+def test_a_block_that_is_smaller_than_its_tasks_causes_no_pause_on_a_full_disk():
+    driver = Archiving(TINY._replace(block_rows=ROWS), rules=5)
+    driver.submit("large", payload=bytes(900_000))
+    end(driver, ROWS)
+    driver.after(2_000)
+    end(driver, ROWS, "later")
+    lack(driver, 90_000)
+
+    Driver.after(driver, 2_000)
+
+    assert driver.is_archived("later0")
+    assert disk_quota.excess(driver.machine.state) > 0
+    assert not driver.archive.rests_until_ms
+
+
+def test_a_task_is_not_archived_early_with_those_that_ended_before_it():
+    driver = Archiving(rules=5)
+    early = end(driver, 3, "early")
+    driver.after(900)
+    late = end(driver, 3, "late")
+
+    driver.after(200)
+
+    assert [each for each in early + late if driver.is_archived(each)] == early[:2]
+
+
 def test_a_command_rewrites_one_large_block_at_a_time(monkeypatch):
     monkeypatch.setattr(removals, "BYTES_MAX", 300_000)
     driver, ids = archived(4, 4 * ROWS)

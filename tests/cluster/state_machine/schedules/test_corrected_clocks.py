@@ -112,6 +112,12 @@ def test_a_time_whose_task_is_archived_does_not_run_again(planner):
     assert planner.minutes().count(24 * 60 + 1) == 1
 
 
+def test_a_snapshot_keeps_a_last_run_that_is_archived(planner):
+    task_id = archive_a_run(planner)
+
+    assert copy_of(planner.machine).state.archive.last_runs == {"s": (task_id, "cancelled")}
+
+
 def test_a_last_run_that_is_deleted_from_the_archive_is_forgotten(planner):
     delete = DeleteTask(archive_a_run(planner))
 

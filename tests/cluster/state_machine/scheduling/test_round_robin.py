@@ -3,6 +3,7 @@
 import pytest
 
 from quorate.cluster.state_machine.commands import Tick
+from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.scheduling.commands import Leave
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.flow_control.conftest import FlowDriver
@@ -55,6 +56,15 @@ def test_other_queues_and_those_of_a_worker_that_has_left_keep_their_order():
     driver.worker(slots=3, queues=BOTH)
 
     assert driver.held() == ["e1", "e2", "e3"]
+
+
+def test_a_queue_that_has_lost_its_turns_is_noticed():
+    driver = FlowDriver()
+    driver.register(queues=BOTH, is_round_robin=True)
+
+    del driver.machine.state.namespace("default").queues.turns.round_robin["mail"]
+
+    assert "default: the queues that take turns do not match the workers" in check(driver.machine)
 
 
 def test_a_snapshot_without_queues_keeps_the_level_of_the_turns():

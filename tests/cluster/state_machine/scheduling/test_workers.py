@@ -16,6 +16,7 @@ from quorate.cluster.state_machine.scheduling.commands import (
     Registered,
     Renewed,
 )
+from quorate.cluster.state_machine.scheduling.queries import CountWorkers
 from quorate.cluster.state_machine.tasks.commands import Cancel
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 
@@ -33,6 +34,17 @@ def ids(reply):
 
 
 # Registration.
+
+
+def test_the_active_workers_of_a_queue_are_counted_before_it_has_tasks(driver):
+    driver.register("both", queues=("mail", "exports"))
+    driver.register("one", queues=("mail",))
+    driver.register("gone", queues=("mail",))
+    driver.do(Leave("gone"))
+
+    counts = [driver.machine.answer(CountWorkers(name)) for name in ("mail", "exports", "other")]
+
+    assert counts == [2, 1, 0]
 
 
 def test_a_registered_worker_is_given_nothing_before_it_offers(driver):

@@ -40,11 +40,10 @@ def limited(version=5):
     return driver
 
 
-@pytest.fixture
-def full():
+def filled(**limit):
     """A cluster whose notifications have used up their room, because they have no worker."""
     driver = limited()
-    driver.limit("api", concurrency=2)
+    driver.limit("api", concurrency=2, **limit)
     put(driver, 30)
     driver.put("heavy", notify=HOOK, limits=(("api", 2),))
     driver.put("light", limits=(("api", 1),))
@@ -52,6 +51,11 @@ def full():
     driver.worker(types=("job",))
     finish_all(driver)
     return driver
+
+
+@pytest.fixture
+def full():
+    return filled()
 
 
 @pytest.mark.parametrize(("slots", "ahead"), [(1, ()), (30, ()), (1, (("job", 30),))])
@@ -140,7 +144,10 @@ def test_tasks_that_fill_the_cluster_themselves_run_one_at_a_time():
     assert finish_all(driver) == ["t0", "t1", "t2"]
 
 
-def test_a_waiting_task_saves_no_units_against_others(full):
+@pytest.mark.parametrize("per_tenant", [False, True])
+def test_a_waiting_task_saves_no_units_against_others(per_tenant):
+    full = filled(per_tenant=per_tenant)
+
     full.worker("other", types=("heavy", "light"))
 
     assert full.held("other") == ["light"]
