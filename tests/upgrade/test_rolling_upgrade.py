@@ -158,6 +158,11 @@ def test_new_rules_are_refused_while_a_node_runs_the_released_program(run: Run) 
 
 @pytest.mark.usefixtures("_with_older_rules")
 def test_the_released_program_is_refused_once_the_new_rules_are_in_force(run: Run) -> None:
-    reasons = "install the version of Quorate that the other nodes run", "snapshot has version"
+    # The reason depends on whether the node has taken a snapshot under the new rules yet.
+    reasons = (
+        "install the version of Quorate that the other nodes run",
+        "snapshot has version",
+        "snapshot of version",  # The wording of 0.1.0.
+    )
 
     assert any(reason in run.refused_late for reason in reasons), run.refused_late
