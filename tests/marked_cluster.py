@@ -6,6 +6,7 @@ from quorate.gateway.client.client import Client
 from quorate.gateway.client.connection import Connection
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.wire.ids import new_id
+from tests.intervals import DECADE
 
 TRACEPARENT = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 
@@ -112,7 +113,7 @@ class Marked:
     async def _others(self):
         task = {"type": marker("type"), "queue": "idle", "data": marker("schedule_data")}
         task |= {"meta": {"a": marker("schedule_meta")}, "key": marker("schedule_key")}
-        await self._call("put_schedule", name=marker("schedule"), every=99_999, task=task)
+        await self._call("put_schedule", name=marker("schedule"), every=DECADE, task=task)
         await self._call("run_schedule", name=marker("schedule"))
         await self._call("pause_schedule", name=marker("schedule"), note=marker("note"))
         entry = {"key": marker("store_key"), "value": marker("store_value")}

@@ -12,6 +12,7 @@ from quorate import Client, Submission
 from quorate.cluster.snapshots.restore import read_backup
 from quorate.cluster.state_machine.snapshot.writer import dump
 from quorate.node.local.cluster import LocalCluster, LocalSettings, wait_until
+from tests.intervals import DECADE
 from tests.ports import next_base
 
 pytestmark = pytest.mark.faults
@@ -75,7 +76,7 @@ async def fill(client, marker):
     await client.submit("unserved", depends_on=[spread.id])
     await submit("busy", marker, key=f"{marker}-key")
     await client.put_schedule(
-        f"{marker}-schedule", Submission("echo", marker, tenant=tenant), every=3_600
+        f"{marker}-schedule", Submission("echo", marker, tenant=tenant), every=DECADE
     )
     await client.run_schedule(f"{marker}-schedule")
     await client.pause_schedule(f"{marker}-schedule", note=f"{marker}-note")

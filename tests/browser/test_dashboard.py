@@ -25,6 +25,7 @@ from quorate.node.local.cluster import LocalCluster, LocalSettings, wait_until
 from quorate.node.testing.cluster import MemoryCluster
 from tests.browser.visits import HOSTILE, OpenTab, take_picture
 from tests.chaos.sample_records import hostile_record
+from tests.intervals import DECADE
 from tests.ports import next_base
 
 pytestmark = pytest.mark.skipif(
@@ -75,7 +76,7 @@ def hostile() -> Iterator[tuple[str, str]]:
         work = Submission(HOSTILE, {HOSTILE: HOSTILE}, meta=meta)
         client.put_schedule("hostile", work, cron="0 9 * * mon-fri", timezone="Asia/Kolkata")
         client.pause_schedule("hostile", note=HOSTILE)
-        client.put_schedule("a-long-name." * 10, work, every=3600)
+        client.put_schedule("a-long-name." * 10, work, every=DECADE)
         client.set_limit("a-long-name." * 10, concurrency=1_000, rate={"count": 10, "seconds": 60})
         client.submit(HOSTILE, None, key=HOSTILE, tenant=HOSTILE[:60])
         yield cluster.url, failed.id
@@ -299,7 +300,7 @@ def test_a_schedule_is_paused_and_run(visit: OpenTab) -> None:
     with MemoryCluster() as cluster, BlockingClient(cluster.url) as client:
         work = answer.submission("yes")
         client.put_schedule("report", work, cron="30 9 1 1 *", timezone="Asia/Tokyo")
-        client.put_schedule("other", work, every=86_400)
+        client.put_schedule("other", work, every=DECADE)
         opened = visit(cluster.url, timezone_id="America/New_York")
         tab = opened.open("schedules")
         row = tab.get_by_role("row", name="report")
@@ -326,7 +327,7 @@ def test_a_schedule_is_paused_and_run(visit: OpenTab) -> None:
 def test_all_schedules_are_paused_but_only_those_are_resumed(visit: OpenTab) -> None:
     with MemoryCluster() as cluster, BlockingClient(cluster.url) as client:
         for name in ("one", "other", "stopped"):
-            client.put_schedule(name, answer.submission(name), every=86_400)
+            client.put_schedule(name, answer.submission(name), every=DECADE)
         client.pause_schedule("stopped", note="it was wrong")
         tab = visit(cluster.url).open("schedules")
 

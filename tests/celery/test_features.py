@@ -8,6 +8,7 @@ from celery import chord, exceptions, group
 from quorate import Submission
 from quorate.gateway.wire.ids import new_id
 from tests.celery.conftest import WAIT, Site
+from tests.intervals import DECADE
 from tests.waiting import until
 
 pytestmark = pytest.mark.slow
@@ -164,7 +165,7 @@ def test_the_header_gives_quorates_options(site):
 def test_a_schedule_of_quorate_submits_a_celery_task(site):
     queue = f"{site.prefix}.celery"
     task = Submission("jobs.add", {"args": [1], "kwargs": {"b": 2}}, queue=queue)
-    site.client.put_schedule(site.prefix, task, every=86_400)
+    site.client.put_schedule(site.prefix, task, every=DECADE)
     task_id = site.client.run_schedule(site.prefix)["id"]
     site.client.delete_schedule(site.prefix)
 

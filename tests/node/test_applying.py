@@ -12,6 +12,7 @@ from quorate import Client, Limit, Queue, Submission, schedule, task
 from quorate.cluster.errors import ConfigurationError
 from quorate.node.applying import ApplyOptions, applied
 from tests.fixtures import test_released
+from tests.intervals import DECADE
 
 
 def crm(count=10):
@@ -60,7 +61,7 @@ async def test_declarations_are_created_once_and_then_updated(client):
 
 async def test_pruning_removes_only_what_the_modules_own(client):
     await client.set_limit("by-hand", concurrency=1)
-    await client.put_schedule("customer-7", Submission("report"), every=3_600)
+    await client.put_schedule("customer-7", Submission("report"), every=DECADE)
     await apply(client, {"mail": [Limit("smtp", concurrency=1), crm()]})
     await apply(client, {"shop": [crm(), Queue("images", weight=2), scheduled()]})
 

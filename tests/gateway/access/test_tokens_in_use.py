@@ -18,6 +18,7 @@ from quorate.gateway.client.errors import Forbidden, TaskUnknown, Unauthorized
 from quorate.gateway.client.submissions import Submission
 from quorate.gateway.wire.ids import new_id
 from tests.gateway.access.conftest import SECRET, Guarded, bearer
+from tests.intervals import DECADE
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -151,7 +152,7 @@ async def test_a_token_for_some_queues_sees_only_those(
     everybody = Client(guarded.url, token=guarded.issue("root", ["admin"]))
     ours = await everybody.submit("a", 1, queue="billing.eu")
     theirs = await everybody.submit("a", 1, queue="mail")
-    await everybody.put_schedule("theirs", Submission("a", 1), every=3600)
+    await everybody.put_schedule("theirs", Submission("a", 1), every=DECADE)
     worker = await everybody.register(queues=["billing.eu", "mail"], name="both")
     team = Team(web, guarded.issue("team", ["operate", "submit", "work"], ["billing.*"]))
 
@@ -200,7 +201,7 @@ async def test_a_token_for_some_queues_sees_only_those(
         ("POST", "/queues/mail/pause", None),
         ("PUT", "/queues/mail", {}),
         ("DELETE", "/queues/mail/tasks", None),
-        ("PUT", "/schedules/a", {"every": 60, "task": {"type": "a", "data": 1}}),
+        ("PUT", "/schedules/a", {"every": DECADE, "task": {"type": "a", "data": 1}}),
         ("PUT", "/limits/a", {"concurrency": 1}),
         ("DELETE", "/limits/a", None),
         ("POST", "/workers", {"queues": ["billing.eu", "mail"]}),

@@ -11,6 +11,7 @@ from quorate.gateway.client.errors import RequestRefused
 from tests.gateway.access.conftest import bearer
 from tests.gateway.calls import call
 from tests.gateway.runs import Run
+from tests.intervals import DECADE
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -55,8 +56,8 @@ async def test_no_way_to_submit_takes_the_hidden_options_of_a_type(shop, http, q
     answers = [
         await call(shop, "POST", "/tasks", **task),
         await call(shop, "POST", "/tasks/batch", tasks=[task | {"type": "t"}, task]),
-        await call(shop, "PUT", f"/schedules/{queue}", every=60, task=task),
-        await call(shop, "PUT", f"/schedules/{queue}", every=60, task=task, dry_run=True),
+        await call(shop, "PUT", f"/schedules/{queue}", every=DECADE, task=task),
+        await call(shop, "PUT", f"/schedules/{queue}", every=DECADE, task=task, dry_run=True),
         await run.add({"name": "child#1", "task": task}),
     ]
 
@@ -101,7 +102,7 @@ async def test_in_its_own_queue_a_type_notifies_a_hidden_queue_without_naming_it
 
     _, submitted = await call(shop, "POST", "/tasks", **task)
     _, grouped = await call(shop, "POST", "/tasks", **task)  # The connection is known by now.
-    _, schedule = await call(shop, "PUT", f"/schedules/{queue}", every=60, task=task)
+    _, schedule = await call(shop, "PUT", f"/schedules/{queue}", every=DECADE, task=task)
     _, listed = await call(shop, "GET", f"/tasks?queue={queue}&limit=1000")
 
     assert submitted["meta"] == {"team": "shop"}
@@ -112,7 +113,7 @@ async def test_in_its_own_queue_a_type_notifies_a_hidden_queue_without_naming_it
 
 async def test_a_schedule_does_not_take_hidden_options_that_its_type_gets_later(shop, http, queue):
     task = {"type": queue, "data": 1, "queue": queue}
-    await call(shop, "PUT", f"/schedules/{queue}", every=3_600, task=task)
+    await call(shop, "PUT", f"/schedules/{queue}", every=DECADE, task=task)
     await set_options(http, queue, queue="payroll", notify=HOOK, meta=META, priority=7)
 
     _, submitted = await call(shop, "POST", f"/schedules/{queue}/run")

@@ -10,6 +10,7 @@ import pytest
 from quorate.gateway.client.client import Client
 from quorate.gateway.wire.ids import new_id
 from tests.gateway.calls import call
+from tests.intervals import DECADE
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -194,8 +195,8 @@ async def test_a_schedule_controls_the_flow_of_its_tasks(
 ) -> None:
     flow = {"key": "a", "key_on_failure": "hold", "tenant": "acme", "unique": "waiting"}
     task = {"type": "t", "data": None, "queue": queue, "limits": {"openai": 1}, **flow}
-    _, schedule = await call(http, "PUT", f"/schedules/{queue}", every=3_600, task=task)
-    again = await call(http, "PUT", f"/schedules/{queue}", every=3_600, task=schedule["task"])
+    _, schedule = await call(http, "PUT", f"/schedules/{queue}", every=DECADE, task=task)
+    again = await call(http, "PUT", f"/schedules/{queue}", every=DECADE, task=schedule["task"])
     _, run = await call(http, "POST", f"/schedules/{queue}/run")
 
     assert schedule["task"] == task

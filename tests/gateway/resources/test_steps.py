@@ -12,6 +12,7 @@ from quorate.gateway.wire.ids import new_id
 from tests.gateway.calls import call
 from tests.gateway.proxy.test_proxy import proxied
 from tests.gateway.runs import Run
+from tests.intervals import DECADE
 
 pytestmark = [
     pytest.mark.asyncio(loop_scope="module"),
@@ -277,8 +278,8 @@ async def test_the_notification_of_a_type_applies_unless_it_is_turned_off(http, 
 async def test_the_task_of_a_schedule_may_notify_and_has_no_dependencies(http, queue):
     path, notify = f"/schedules/{queue}", {"type": "hook", "on": ["failed"]}
 
-    refused, _ = await call(http, "PUT", path, every=600, task=CHILD | {"depends_on": []})
-    _, schedule = await call(http, "PUT", path, every=600, task=CHILD | {"notify": notify})
+    refused, _ = await call(http, "PUT", path, every=DECADE, task=CHILD | {"depends_on": []})
+    _, schedule = await call(http, "PUT", path, every=DECADE, task=CHILD | {"notify": notify})
     await call(http, "POST", f"{path}/run")
 
     (task,) = (await call(http, "GET", f"/tasks?schedule={queue}"))[1]["tasks"]

@@ -6,6 +6,7 @@ import pytest
 
 from quorate import Client
 from quorate.node.checking import findings
+from tests.intervals import DECADE
 from tests.node.checking.checks import SOURCE, all_but_notes, checked, edited, loaded
 
 pytestmark = pytest.mark.slow
@@ -13,7 +14,7 @@ pytestmark = pytest.mark.slow
 # Orders stop at these stages, in the order of the code.
 BEGUN = ("backoff", "sleeping", "child", "approval", "approved", "last")
 ORDERS = ("fresh", *BEGUN, "compensating")
-CHARGED, APPROVED, MAILS = BEGUN[1:], ("approved", "last"), ("delayed", "nightly")
+CHARGED, APPROVED, MAILS = BEGUN[1:], ("approved", "last"), ("delayed", "scheduled")
 APPROVAL = {"manager": "kim", "is_urgent": True}
 NEW_APPROVAL = {**APPROVAL, "is_pressing": True, "level": 1}  # It fits each version of `Approval`.
 
@@ -116,7 +117,7 @@ async def bring_to_stages(cluster, client, old):
     ids["fresh"] = (await client.submit(old.fulfil, old.Order("fresh", True))).id
     letter = old.Letter("hello", [old.Attachment(True)])
     ids["delayed"] = (await client.submit(old.mail.using(delay=60), "delayed", letter)).id
-    await client.put_schedule("nightly", old.mail.submission("nightly", letter), every=86_400)
+    await client.put_schedule("scheduled", old.mail.submission("scheduled", letter), every=DECADE)
     return ids
 
 
@@ -124,7 +125,7 @@ async def deploy(cluster, client, new, ids):
     """Run the *new* code, and send each order the signal that the old code waited for."""
     new.world.is_deployed = True
     cluster.serve(new)
-    ids["nightly"] = (await client.run_schedule("nightly"))["id"]
+    ids["scheduled"] = (await client.run_schedule("scheduled"))["id"]
     for _ in range(6):
         for stage in ORDERS:
             task = await client.task(ids[stage])
@@ -173,7 +174,7 @@ async def test_the_check_agrees_with_the_deployment(name, quorate_cluster, monke
         old = loaded(SOURCE, monkeypatch)
         ids = await bring_to_stages(quorate_cluster, client, old)
         before = {stage: await reached(client, each) for stage, each in ids.items()}
-        stages = {each: stage for stage, each in ids.items()} | {"nightly": "nightly"}
+        stages = {each: stage for stage, each in ids.items()} | {"scheduled": "scheduled"}
         new = loaded(source, monkeypatch)
 
         groups = all_but_notes(await checked(client, new))

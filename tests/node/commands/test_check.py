@@ -14,6 +14,7 @@ from quorate import BlockingClient, task
 from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
 from quorate.node.testing import MemoryCluster, assert_replays
+from tests.intervals import DECADE
 from tests.node.checking.checks import SOURCE, edited, loaded
 from tests.runs_by_hand import run_next
 from tests.tokens import write_tokens
@@ -290,12 +291,14 @@ def test_a_patch_can_go_when_all_workflows_take_the_new_path(shop):
     assert "order: the patch 'first' can be removed" in done.stdout
 
 
+SCHEDULED = f'from quorate import schedule\n@schedule(every={DECADE}, arguments={{"stage": "x"}})\n'
+
+
 def test_a_schedule_that_the_code_declares_anew_only_needs_apply(shop):
-    shop.client.put_schedule("pack", old_pack.submission(1, 2), every=60)
-    declared = 'from quorate import schedule\n@schedule(every=60, arguments={"stage": "x"})\n'
+    shop.client.put_schedule("pack", old_pack.submission(1, 2), every=DECADE)
 
     kept = shop.run("check", "shop")
-    replaced = shop.run("check", "shop", edits=('@task("pack")', declared + '@task("pack")'))
+    replaced = shop.run("check", "shop", edits=('@task("pack")', SCHEDULED + '@task("pack")'))
 
     assert "pack: misfit, 1 schedule" in kept.stdout
     assert "pack: needs_apply, 1 schedule" in replaced.stdout
@@ -303,8 +306,7 @@ def test_a_schedule_that_the_code_declares_anew_only_needs_apply(shop):
 
 
 def test_a_schedule_that_apply_renames_only_needs_apply(shop):
-    declared = 'from quorate import schedule\n@schedule(every=60, arguments={"stage": "x"})\n'
-    old, new = (('@task("pack")', f'{declared}@task("{name}")') for name in ("pack", "wrap"))
+    old, new = (('@task("pack")', f'{SCHEDULED}@task("{name}")') for name in ("pack", "wrap"))
     shop.run("apply", "shop", "--application", "eu", edits=old, role="admin")
 
     ours = shop.run("check", "shop", "--application", "eu", edits=new)

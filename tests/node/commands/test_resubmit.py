@@ -7,6 +7,7 @@ from quorate import BlockingClient
 from quorate.cluster.body_frames import is_bodies
 from quorate.cluster.snapshots.file import FrameReader, frames
 from quorate.gateway.wire.ids import new_id
+from tests.intervals import DECADE
 from tests.runs_by_hand import child, run_next
 
 
@@ -23,7 +24,7 @@ def test_only_the_missing_tasks_of_the_chosen_queue_come_back(command_line, smal
     )
     with BlockingClient(small_cluster[0]) as client:
         task = {"type": "t", "data": 1, "queue": queue}
-        client.call("put_schedule", {"name": queue, "every": 3_600, "task": task})
+        client.call("put_schedule", {"name": queue, "every": DECADE, "task": task})
     scheduled = json.loads(run("schedules", "run", queue, "--json").stdout)["id"]
     before = json.loads(run("task", deleted, "--json").stdout)
     run("backup", "b")
