@@ -305,7 +305,7 @@ def _results_count_in_full(stack: ExitStack) -> None:
     replace(stack, step_space, "used", lambda _: lambda _state, own: own.size if own else 0)
 
 
-@planted("full-disks-end-parents", "a full disk skips no compensation", profile="small-quotas")
+@planted("full-disks-end-parents", "a full disk skips no compensation", profile="full-workflows")
 def _full_disks_end_parents(stack: ExitStack) -> None:
     replace(stack, step_space, "survives_full_cluster", constant(False))
 

@@ -443,6 +443,16 @@ PROFILES["full-archive"] = PROFILES["small-quotas"]._replace(
         "body_bytes": (8_000,),
     },
 )
+PROFILES["full-workflows"] = PROFILES["small-quotas"]._replace(
+    why="children end after the disk quota has shrunk below what is in use",
+    shape={
+        **PROFILES["small-quotas"].shape,
+        "disk_quotas": ((1_200_000, 1_200_000, 400_000, 400_000, 200_000),),
+        "emitters": (0,),
+        "step_workers": (2,),
+        "workflow_users": (2,),
+    },
+)
 PROFILES["largest"] = WorkloadProfile(
     "all sizes reach their limits, also by the options of types, while nodes and upkeep fail",
     (generators.kill, generators.change_leader, generators.isolate, upkeep.fail_for_a_while),

@@ -19,6 +19,7 @@ PROFILED = (
     "commit-of-an-earlier-term",
     "corrections-are-time",
     "damage-is-cut",
+    "full-disks-end-parents",
     "handled-moments-missed",
     "hidden-outages-lost",
     "no-stickiness",
