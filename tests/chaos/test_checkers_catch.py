@@ -81,7 +81,7 @@ UNSEEN = {
     **{
         name: "the history does not record disk use or large bodies"
         for name, bug in bugs().items()
-        if bug.profile in ("small-quotas", "bodies", "restored-bodies", "uploads")
+        if bug.profile in ("small-quotas", "full-workflows", "bodies", "restored-bodies", "uploads")
     },
     **{
         name: "the history does not record the store"
