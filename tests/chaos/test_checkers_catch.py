@@ -235,7 +235,6 @@ UNSEEN = {
     "periods-outlive-tasks": _UNLIMITED,
     "tenants-deduplicated": _UNLIMITED,
     "tenants-flooded": _UNLIMITED,
-    "snapshot-clears-the-log": _NOT_YET,
     "stale-terms-unanswered": _SLOW,
     "truncate-without-conflict": _RARE,
     "unique-tasks-repeated": _UNLIMITED,

@@ -279,7 +279,7 @@ def _snapshot_commits_the_log(stack: ExitStack) -> None:
 @planted(
     "snapshot-clears-the-log",
     removes="D4: log entries that extend an installed snapshot are kept",
-    profile="short-logs",
+    profile="corrupted",  # A node that heals installs a snapshot although its log is complete.
 )
 def _snapshot_clears_the_log(stack: ExitStack) -> None:
     def make(original: Any) -> Any:

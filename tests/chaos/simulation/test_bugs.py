@@ -1,4 +1,4 @@
-"""Workload profiles, and the planted bugs that take too many seeds to find without a profile."""
+"""Workload profiles, and the planted bugs that the simulation must find."""
 
 from __future__ import annotations
 
@@ -9,63 +9,14 @@ from quorate.chaos.simulation.campaign import seeds_until_caught
 from quorate.chaos.simulation.plan import ORDINARY, draw
 from quorate.chaos.simulation.profiles.catalogue import PROFILES
 
-# Each bug must be found within `SEEDS_MAX` seeds of its workload profile. To test all bugs, run
-# `quorate chaos bugs`.
-PROFILED = (
-    "apply-beyond-durable",
-    "awaited-keys-prefetched",
-    "bodies-not-verified",
-    "commit-beyond-vouched",
-    "commit-of-an-earlier-term",
-    "corrections-are-time",
-    "damage-is-cut",
-    "full-disks-end-parents",
-    "handled-moments-missed",
-    "hidden-outages-lost",
-    "no-stickiness",
-    "one-step-backtracking",
-    "others-pruned",
-    "owners-dropped-by-hand",
-    "owners-lost-in-snapshots",
-    "owners-overruled",
-    "parcels-of-another-term",
-    "partial-corrections-caught-up",
-    "partial-corrections-hide-outages",
-    "past-dates-are-delays",
-    "pauses-lost-in-snapshots",
-    "read-back-is-durable",
-    "read-without-a-round",
-    "refusals-lost-in-snapshots",
-    "refusals-not-counted",
-    "set-backs-forgotten",
-    "silence-for-ever",
-    "sleep-not-counted",
-    "slow-leader-stays",
-    "slow-leaders-take-turns",
-    "snapshot-commits-the-log",
-    "statistics-lost-in-snapshots",
-    "time-not-handed-over",
-    "transfer-waits-for-disk",
-    "workers-replace-limits",
-    *(name for name, bug in bugs().items() if (bug.profile or "").endswith("archive")),
-    *(name for name, bug in bugs().items() if (bug.profile or "").startswith("largest")),
-    *(name for name, bug in bugs().items() if bug.profile in ("crowded", "flooded", "held")),
-    *(name for name, bug in bugs().items() if bug.profile in ("corrupted", "erased", "audited")),
-    *(name for name, bug in bugs().items() if bug.profile in ("small-quotas", "uploads")),
-    *(name for name, bug in bugs().items() if bug.profile in ("debounced", "batches")),
-    *(name for name, bug in bugs().items() if bug.profile in ("store", "full-store", "sagas")),
-    *(name for name, bug in bugs().items() if bug.profile in ("snoozed", "streamed", "workflows")),
-)
-SEEDS_MAX = 20
-# Few seeds expose these bugs, so the search starts at the seed given here. Changes to the Raft
-# engine can change which seeds expose a bug.
-FIRST_SEEDS = {"one-step-backtracking": 3_044}
+# As for `quorate chaos bugs`. Most changes to the nodes also change which seeds expose a rare bug.
+SEEDS_MAX = 100
 
 
-@pytest.mark.parametrize("bug", PROFILED)
+@pytest.mark.parametrize("bug", sorted(bugs()))
 @pytest.mark.search
-def test_a_planted_bug_is_caught_under_its_theme(bug: str) -> None:
-    caught = seeds_until_caught(bug, first_seed=FIRST_SEEDS.get(bug, 0), seeds_max=SEEDS_MAX)
+def test_a_planted_bug_is_caught(bug: str) -> None:
+    caught = seeds_until_caught(bug, first_seed=0, seeds_max=SEEDS_MAX)
 
     assert caught["seeds"] is not None
 

@@ -1,4 +1,4 @@
-"""Seeds: the product passes, a seed always gives the same run, and planted bugs are detected."""
+"""Seeds: the product passes, a seed always gives the same run, and bugs can be planted."""
 
 from __future__ import annotations
 
@@ -17,17 +17,6 @@ from quorate.chaos.simulation.runner import Simulation, Verdict, simulate
 from tests.suites import others_in_search
 
 SEEDS = [1_001, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1_002, 1_008))]
-
-# Bugs that are found within a few seeds. To test all bugs, run `quorate chaos bugs`.
-QUICK = (
-    "clock-read-in-apply",
-    "cluster-time-jumps",
-    "lease-token-reused",
-    "no-grace",
-    "parcels-sent-anew-too-soon",
-    "read-unapplied",
-)
-QUICK_SEEDS = range(15)
 
 TRACE = """
 import gc
@@ -96,12 +85,6 @@ def test_a_plan_is_the_same_after_it_was_written_to_a_file() -> None:
     plan = draw(5)
 
     assert Plan.from_json(plan.as_json()) == plan
-
-
-@pytest.mark.search
-@pytest.mark.parametrize("bug", QUICK)
-def test_a_planted_bug_is_caught(bug: str) -> None:
-    assert any(simulate(draw(seed), bug=bug).verdict is Verdict.BROKEN for seed in QUICK_SEEDS)
 
 
 @pytest.mark.slow
