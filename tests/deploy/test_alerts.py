@@ -70,6 +70,14 @@ def case(alert, *, count=1, size=1, doctor=None, goes_on=False, **options):
     return declare
 
 
+def has_its_quotas(replica):
+    """Quotas apply only after the leader has written them to the log."""
+    usage, settings = replica.usage(), replica.settings
+    lacks_disk = settings.disk_bytes_max and not usage.stored_bytes_max
+    lacks_memory = settings.memory_bytes_max and not usage.state_bytes_max
+    return not (lacks_disk or lacks_memory)
+
+
 class Scene(ServedNodes):
     """A cluster with a worker, and its recording."""
 
@@ -80,6 +88,7 @@ class Scene(ServedNodes):
 
     async def begin(self):
         await self.start_all()
+        await until(lambda: all(map(has_its_quotas, self.replicas.values())))
         await self.register()
         await self.recording.caught_up()
         await self.recording.scrape()
@@ -264,7 +273,6 @@ async def the_quota_is_lowered_below_the_waiting_tasks(nodes):
 
 @case("NodeTooSmall", doctor="space", disk_bytes_max=256 * MIB)
 async def a_node_measures_less_room_than_before(nodes):
-    await until(lambda: nodes.replicas["node1"].usage().disk_quotas)
     await nodes.restart("node1", disk_bytes_max=128 * MIB, is_disk_measured=True)
     await nodes.recording.caught_up()
 
