@@ -29,6 +29,18 @@ def is_compiled_elsewhere() -> bool:
     return done.stdout.strip() == "False"
 
 
+async def cut_logs(nodes) -> None:
+    """Take snapshots until a node that is down now cannot catch up from any log."""
+    newest = max(status["durable_index"] for status in await nodes.statuses())
+
+    async def are_cut() -> bool:
+        for process in nodes.running:
+            await process.ask("snapshot")
+        return all(status["first_index"] > newest for status in await nodes.statuses())
+
+    await nodes.until(are_cut, f"all logs to start after entry {newest}")
+
+
 @pytest.mark.parametrize("interpreted", others_in_search(["node1"], ["node1", "node2"]))
 async def test_both_forms_come_to_the_same_states_and_read_each_other_s_snapshots(
     make_nodes: MakeNodes, seed: int, report: Report, interpreted: list[str]
@@ -46,10 +58,11 @@ async def test_both_forms_come_to_the_same_states_and_read_each_other_s_snapshot
             await ledger.acknowledgements(ACKNOWLEDGED)
             await nodes.kill(away)
             await ledger.acknowledgements(ACKNOWLEDGED)
+            await cut_logs(nodes)
             await nodes.start(away)
             ledger.note_hashes(await nodes.whole())
     await ledger.settle()
 
     installed = nodes.count_lines(r" installed a snapshot at ")
     report(f"{installed} snapshots installed; {ledger.summary()}")
-    assert installed, "no snapshot went from one to another: the test proves too little"
+    assert installed >= len(nodes.names), "a node needed no snapshot: the test proves too little"
