@@ -21,33 +21,42 @@ from pathlib import Path
 from typing import NamedTuple
 
 from comparison import report, servers
-from comparison.processes import BENCHMARKS, HOST, Processes, clean_up_on_sigterm, in_new_directory
+from comparison.processes import (
+    BENCHMARKS,
+    HOST,
+    clean_up_on_sigterm,
+    in_new_directory,
+    virtual_environment,
+)
 from comparison.workloads import WORKLOADS, Figures
 
 from benchmarks import postgres
 from benchmarks.results import say
-from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
+from quorate.cluster.compiled import INTERPRETED
 
-TURN_SECONDS_MAX = 90  # For the workloads of one system in one round.
-SMALL = ("start", "single", "callers", "batches", "drain", "memory")
+TURN_SECONDS_MAX = 180  # For the workloads of one system in one round.
 
 
 class System(NamedTuple):
-    workloads: Collection[str]
+    client: str  # The file `comparison/CLIENT_queue.py`.
+    workloads: Collection[str] = WORKLOADS
     program: str | None = None  # The server that must be installed.
     modules: tuple[str, ...] = ()
+    option: str | None = None  # For Quorate, the option that names its virtual environment.
 
 
+FRAMEWORKS = (*report.COLUMNS, "start", "typed_processes")
 SYSTEMS = {
-    "quorate": System(WORKLOADS),
-    "released": System(SMALL),
-    "rabbitmq": System(
-        {*SMALL, "blocking", *report.COLUMNS}, "rabbitmq-server", ("pika", "aio_pika")
-    ),
-    "nats": System({*SMALL, *report.COLUMNS}, "nats-server", ("nats",)),
-    "celery": System(report.COLUMNS, "redis-server", ("celery", "redis")),
-    "dramatiq": System(report.COLUMNS, "redis-server", ("dramatiq", "redis")),
-    "procrastinate": System(report.COLUMNS, "postgres", ("procrastinate",)),
+    "quorate": System("quorate", option="installed"),
+    "released": System("quorate", option="released"),
+    "floor": System("floor", ("single",)),
+    "rabbitmq": System("rabbitmq", WORKLOADS, "rabbitmq-server", ("pika", "aio_pika")),
+    "tuned": System("tuned", option="compiled"),
+    "released-tuned": System("tuned", option="released"),
+    "nats": System("nats", WORKLOADS, "nats-server", ("nats",)),
+    "celery": System("celery", FRAMEWORKS, "redis-server", ("celery", "redis")),
+    "dramatiq": System("dramatiq", FRAMEWORKS, "redis-server", ("dramatiq", "redis")),
+    "procrastinate": System("procrastinate", FRAMEWORKS, "postgres", ("procrastinate",)),
 }
 
 
@@ -120,7 +129,10 @@ def main() -> None:
     clean_up_on_sigterm()
     comparison = Comparison(options)
     try:
-        comparison.measure()
+        with ExitStack() as stack:
+            if "quorate" in options.systems and options.installed is None:
+                options.installed = install(stack.enter_context(in_new_directory()).directory)
+            comparison.measure()
     finally:  # Also after Ctrl-C.
         summary = report.summarize(comparison.rounds)
         print(json.dumps(summary) if options.json else report.markdown(summary, comparison.titles))
@@ -130,14 +142,18 @@ def main() -> None:
 
 
 def parse_options() -> argparse.Namespace:
-    systems = [name for name in SYSTEMS if name != "released"]
-    timed = [name for name in WORKLOADS if name != "memory"]
+    systems = [name for name in SYSTEMS if name not in report.RELEASED.values()]
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--systems", nargs="+", choices=systems, default=systems)
-    parser.add_argument("--workloads", nargs="+", choices=WORKLOADS, default=timed)
+    parser.add_argument("--workloads", nargs="+", choices=WORKLOADS, default=list(report.COLUMNS))
+    venv = {"type": virtual_environment, "metavar": "VENV"}
     parser.add_argument(
-        "--released", type=Path, metavar="VENV", help="also measure the Quorate installed in VENV"
+        "--installed", **venv, help="for `quorate` (default: a new one, with `pip install .`)"
     )
+    parser.add_argument(
+        "--compiled", **venv, default=Path(sys.prefix), help="for `tuned` (default: this one)"
+    )
+    parser.add_argument("--released", **venv, help="also measure both with the Quorate in VENV")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--minutes", type=float, default=15, help="drop rounds that do not fit")
     parser.add_argument("--waiting", type=int, default=200_000, help="tasks for `memory`")
@@ -148,14 +164,22 @@ def parse_options() -> argparse.Namespace:
         if (value := getattr(options, name)) < 1:
             parser.error(f"--{name} must be at least 1, not {value}")
     if options.released is not None:
-        if not (options.released / "bin/quorate").exists():
-            parser.error(f"--released: {options.released} has no bin/quorate")
-        options.systems = ["released", *options.systems]
+        released = [report.RELEASED[name] for name in options.systems if name in report.RELEASED]
+        options.systems = [name for name in SYSTEMS if name in {*options.systems, *released}]
     if options.quick:
         options.rounds, options.waiting = 1, 2_000
     if missing := list(find_missing(options.systems)):
         parser.exit(2, f"Install {' and '.join(missing)}, or choose other --systems.\n")
     return options
+
+
+def install(venv: Path) -> Path:
+    """Install this repository into the new environment *venv*, as the README says."""
+    say("installing Quorate")
+    subprocess.run([sys.executable, "-m", "venv", venv], check=True)
+    pip = [venv / "bin/python", "-m", "pip", "install", "--quiet", BENCHMARKS.parent]
+    subprocess.run(pip, check=True, stdout=sys.stderr)
+    return venv
 
 
 def find_missing(systems: list[str]) -> Iterator[str]:
@@ -171,11 +195,14 @@ def find_missing(systems: list[str]) -> Iterator[str]:
 @contextmanager
 def running(system: str, options: argparse.Namespace) -> Iterator[Cluster]:
     """Start new servers for *system*, and stop them when the context exits."""
-    python, environment = Path(sys.executable), {}
-    if system == "released":
-        system, python = "quorate", options.released.absolute() / "bin/python"
+    client, _, program, _, option = SYSTEMS[system]
+    python = getattr(options, option) / "bin/python" if option else Path(sys.executable)
+    # A compiled installation can so stand in for that of `pip install`.
+    environment = {INTERPRETED: "1"} if client == "quorate" else {}
     with in_new_directory() as processes:
-        match SYSTEMS[system].program:
+        match program or client:
+            case "floor":
+                nodes = servers.start_floor(processes)
             case "rabbitmq-server":
                 nodes = servers.start_rabbitmq(processes)
             case "nats-server":
@@ -186,23 +213,8 @@ def running(system: str, options: argparse.Namespace) -> Iterator[Cluster]:
             case "postgres":
                 nodes, environment["SERVER_URL"] = servers.start_postgres(processes)
             case _:
-                nodes, environment = start_with_tokens(processes, python.with_name("quorate"))
-        yield Cluster(nodes, processes.directory, python, f"comparison.{system}_queue", environment)
-
-
-def start_with_tokens(
-    processes: Processes, program: Path
-) -> tuple[list[servers.Node], dict[str, str]]:
-    """Start Quorate. Also returns the variables with the client's two tokens."""
-    admin, limited = new_token(), new_token()
-    entries = (
-        token_of("admin", digest_of(admin), ["admin"], []),
-        token_of("limited", digest_of(limited), ["submit", "work"], ["default"]),
-    )
-    file = processes.directory / "tokens.toml"
-    file.write_text("\n\n".join(map(described, entries)))
-    nodes = servers.start_quorate(processes, [program], {"QUORATE_TOKENS_FILE": file}, admin)
-    return nodes, {"QUORATE_TOKEN": admin, "LIMITED_TOKEN": limited}
+                nodes = servers.start_quorate(processes, [python.with_name("quorate")], environment)
+        yield Cluster(nodes, processes.directory, python, f"comparison.{client}_queue", environment)
 
 
 def run_client(

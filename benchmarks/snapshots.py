@@ -6,7 +6,6 @@ The snapshots become due on all three nodes at the same time, which is the worst
 from __future__ import annotations
 
 import argparse
-import asyncio
 import json
 import sys
 import time
@@ -17,12 +16,12 @@ from typing import NamedTuple
 
 from comparison import task_log
 from comparison.processes import HOST, children, clean_up_on_sigterm, in_new_directory
-from comparison.quorate_queue import Queue
 from comparison.servers import Node, start_quorate
+from comparison.tuned_queue import Queue
 from comparison.workloads import fill, workers
 
 from benchmarks.results import Result, say
-from quorate import Client
+from quorate import BlockingClient
 
 # The nodes' `--snapshot-bytes` is set to this value times the number of tasks. That is high enough
 # to prevent a snapshot while the tasks are being submitted.
@@ -51,39 +50,39 @@ def main() -> None:
     with in_new_directory() as processes, chdir(processes.directory):
         limit = {"QUORATE_SNAPSHOT_BYTES": tasks * LOG_BYTES_A_TASK}
         nodes = start_quorate(processes, [sys.executable, "-m", "quorate"], limit)
-        result = summarize(asyncio.run(measure(nodes, tasks))).report()
+        result = summarize(measure(nodes, tasks)).report()
     print(json.dumps({"drain_ratio_during_snapshots": result}))
     sys.exit(0 if result["met"] else 1)
 
 
-async def measure(nodes: list[Node], tasks: int) -> list[Sample]:
+def measure(nodes: list[Node], tasks: int) -> list[Sample]:
     """Sample the workers' throughput before, during and after the snapshots."""
     queue = Queue([node.port for node in nodes])
-    await queue.open()
+    queue.connect()
     say(f"submitting {tasks:,} tasks")
-    await fill(queue, tasks)
-    await queue.close()
+    fill(queue, tasks)
+    queue.close()
     say("draining")
     with workers(queue, "drain"):
-        await asyncio.sleep(1)  # The second worker may still be starting.
-        samples = await sample(nodes, tasks, BASELINE_SECONDS)
+        time.sleep(1)  # The second worker may still be starting.
+        samples = sample(nodes, tasks, BASELINE_SECONDS)
         if count_writers(nodes) or count_finished():
             raise RuntimeError("a snapshot began too early: increase --tasks or LOG_BYTES_A_TASK")
-        await make_snapshots_due(nodes)
-        samples += await sample(
+        make_snapshots_due(nodes)
+        samples += sample(
             nodes, tasks, SNAPSHOT_SECONDS_MAX, until=lambda: count_finished() == len(nodes)
         )
-        return samples + await sample(nodes, tasks, BASELINE_SECONDS)
+        return samples + sample(nodes, tasks, BASELINE_SECONDS)
 
 
-async def make_snapshots_due(nodes: list[Node]) -> None:
+def make_snapshots_due(nodes: list[Node]) -> None:
     """Submit large tasks that no worker takes, until the log's size triggers a snapshot."""
-    async with Client(f"http://{HOST}:{nodes[0].port}") as client:
+    with BlockingClient(f"http://{HOST}:{nodes[0].port}") as client:
         while not count_writers(nodes) and not count_finished():
-            await client.submit("benchmark.padding", PADDING)
+            client.submit("benchmark.padding", PADDING)
 
 
-async def sample(
+def sample(
     nodes: list[Node], tasks: int, seconds: float, *, until: Callable[[], bool] = lambda: False
 ) -> list[Sample]:
     """Take samples for *seconds*, or until all *tasks* have started."""
@@ -91,7 +90,7 @@ async def sample(
     moment, count = time.monotonic(), task_log.count()
     end = moment + seconds
     while moment < end and count < tasks and not until():
-        await asyncio.sleep(SAMPLE_SECONDS)
+        time.sleep(SAMPLE_SECONDS)
         now, started = time.monotonic(), task_log.count()
         samples.append(Sample(now - moment, started - count, count_writers(nodes)))
         moment, count = now, started

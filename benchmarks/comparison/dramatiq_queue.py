@@ -1,13 +1,12 @@
-"""Dramatiq on Redis, with its default middleware and threads, and a prefetch for short tasks."""
+"""Dramatiq with its default settings, and Redis as its broker and for the results."""
 
 from __future__ import annotations
 
 import sys
-from typing import Any
 
 import dramatiq
 from comparison import task_log
-from comparison.redis_queues import PREFETCH, URL, RedisQueue
+from comparison.redis_queues import URL, RedisQueue
 from dramatiq.brokers.redis import RedisBroker
 from dramatiq.results import Results
 from dramatiq.results.backends import RedisBackend
@@ -15,28 +14,14 @@ from dramatiq.results.backends import RedisBackend
 broker = RedisBroker(url=URL)
 broker.add_middleware(Results(backend=RedisBackend(url=URL)))
 dramatiq.set_broker(broker)
-
-
-@dramatiq.actor
-def note(number: int, data: Any) -> None:
-    task_log.run(number, data)
-
-
-@dramatiq.actor(store_results=True)
-def note_with_result(number: int, data: Any) -> Any:
-    return task_log.run(number, data)
+run = dramatiq.actor(task_log.run_json, store_results=True)
 
 
 class Queue(RedisQueue):
     framework = f"Dramatiq {dramatiq.__version__}"
 
-    async def open(self) -> str:
-        self.worker_environment["dramatiq_queue_prefetch"] = PREFETCH
-        return await super().open()
-
     def send(self, number: int) -> None:
-        actor = note_with_result if self.is_realistic else note
-        actor.send_with_options(args=(number, self.data), **self.headers(number) or {})
+        run.send(number, task_log.as_json(self.data))
 
     def worker_command(self, _number: int, _workload: str) -> list[object]:
-        return [sys.executable, "-m", "dramatiq", __name__, "--processes", 1]
+        return [sys.executable, "-m", "dramatiq", __name__]

@@ -14,7 +14,7 @@ from typing import TypeVar
 import nats
 from comparison import task_log
 from comparison.processes import HOST
-from comparison.queues import BaseQueue
+from comparison.queues import AsyncQueue
 from nats.js import api
 
 NAME = "tasks"  # The stream, its subject and its consumer all have this name.
@@ -34,29 +34,28 @@ CONSUMER = api.ConsumerConfig(
 T = TypeVar("T")
 
 
-class Queue(BaseQueue):
-    async def open(self) -> str:
-        async with await nats.connect(f"nats://{HOST}:{self.ports[0]}") as connection:
-            streams = connection.jetstream(timeout=0.5)
-            await _after_election(lambda: streams.add_stream(STREAM))
-            await _after_election(lambda: streams.add_consumer(NAME, CONSUMER))
-            stream = await _after_election(lambda: streams.stream_info(NAME))
-        self.ports.sort(key=lambda port: str(port) != stream.cluster.leader)
-        self._connection = await nats.connect(f"nats://{HOST}:{self.ports[0]}")
+class Queue(AsyncQueue):
+    """NATS has no blocking client for Python."""
+
+    def create(self) -> None:
+        leader = self.run(_create_stream(self.ports[0]))
+        self.ports.sort(key=lambda port: str(port) != leader)
+
+    def connect(self) -> str:
+        self._connection = self.run(nats.connect(f"nats://{HOST}:{self.ports[0]}"))
         self._streams = self._connection.jetstream(timeout=30)
         version = self._connection.connected_server_version
         return f"NATS {version.major}.{version.minor}, JetStream"
 
-    async def close(self) -> None:
-        await self.purge()
-        await self._connection.close()
+    def close(self) -> None:
+        self.purge()
+        self.run(self._connection.close())
 
     async def submit(self, number: int) -> None:
-        message = task_log.message(number, self.data)
-        await self._streams.publish(NAME, message, headers=self.headers(number))
+        await self._streams.publish(NAME, task_log.message(number, self.data))
 
-    async def purge(self) -> None:
-        await self._streams.purge_stream(NAME)
+    def purge(self) -> None:
+        self.run(self._streams.purge_stream(NAME))
 
     def worker_command(self, number: int, workload: str) -> list[object]:
         # A large fetch waits for its batch to fill, which would delay a single task.
@@ -72,6 +71,15 @@ async def work(port: int, fetch: int) -> None:
             for message in await subscription.fetch(fetch):
                 task_log.run_message(message.data)
                 await message.ack()
+
+
+async def _create_stream(port: int) -> str:
+    """Returns the name of the stream's leader."""
+    async with await nats.connect(f"nats://{HOST}:{port}") as connection:
+        streams = connection.jetstream(timeout=0.5)
+        await _after_election(lambda: streams.add_stream(STREAM))
+        await _after_election(lambda: streams.add_consumer(NAME, CONSUMER))
+        return (await _after_election(lambda: streams.stream_info(NAME))).cluster.leader
 
 
 async def _after_election(request: Callable[[], Awaitable[T]]) -> T:

@@ -5,6 +5,7 @@ This file imports nothing from Quorate, because it also runs with other versions
 
 from __future__ import annotations
 
+import argparse
 import os
 import signal
 import subprocess
@@ -93,6 +94,13 @@ def in_new_directory() -> Iterator[Processes]:
         yield processes
 
 
+def virtual_environment(option: str) -> Path:
+    """Parse an option that names a virtual environment with Quorate."""
+    if not Path(option, "bin/quorate").exists():
+        raise argparse.ArgumentTypeError(f"{option} has no bin/quorate")
+    return Path(option).absolute()
+
+
 def clean_up_on_sigterm() -> None:
     """Treat SIGTERM like Ctrl-C, so that child processes are stopped before this one exits."""
     signal.signal(signal.SIGTERM, signal.default_int_handler)
@@ -105,8 +113,12 @@ def children(pid: int) -> list[int]:
 
 def cpu_seconds(pid: int) -> float:
     """The processor time of a process and its descendants, including those that have exited."""
-    ticks = sum(int(field) for status in _statuses(pid) for field in status[11:15])
-    return ticks / os.sysconf("SC_CLK_TCK")
+    seconds = 0.0
+    for each, status in _statuses(pid):
+        seconds += (int(status[13]) + int(status[14])) / os.sysconf("SC_CLK_TCK")
+        with suppress(OSError):
+            seconds += time.clock_gettime(~each << 3 | 2)  # See clock_getcpuclockid(3).
+    return seconds
 
 
 def resident_bytes(pid: int) -> int:
@@ -115,13 +127,13 @@ def resident_bytes(pid: int) -> int:
     Adding up all processes would double-count the memory that a forked process shares with its
     parent.
     """
-    return max(int(status[21]) for status in _statuses(pid)) * os.sysconf("SC_PAGE_SIZE")
+    return max(int(status[21]) for _, status in _statuses(pid)) * os.sysconf("SC_PAGE_SIZE")
 
 
-def _statuses(pid: int) -> Iterator[list[str]]:
-    """Yield the fields of /proc/PID/stat that follow the name, for *pid* and each descendant."""
+def _statuses(pid: int) -> Iterator[tuple[int, list[str]]]:
+    """Yield *pid* and each descendant, with the fields of /proc/PID/stat that follow the name."""
     with suppress(FileNotFoundError, ProcessLookupError):  # A child may exit at any time.
-        yield Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+        yield pid, Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
         for child in children(pid):
             yield from _statuses(child)
 

@@ -1,7 +1,4 @@
-"""Procrastinate on PostgreSQL, with its async client. As a program, this file is a worker.
-
-A task's key is not made its `lock`, so that no peer pays for keeping an order.
-"""
+"""Procrastinate on PostgreSQL, with its blocking client. As a program, this file is a worker."""
 
 from __future__ import annotations
 
@@ -13,48 +10,58 @@ import procrastinate
 from comparison import task_log
 from comparison.queues import BaseQueue
 
-CONCURRENCY = 16
-
-database = procrastinate.PsycopgConnector(conninfo=os.environ["SERVER_URL"], min_size=8)
-app = procrastinate.App(connector=database)
-
-
-@app.task(name="note")
-async def note(number: int, data: Any, **_headers: str) -> None:
-    task_log.run(number, data)
+URL = os.environ["SERVER_URL"]
 
 
 class Queue(BaseQueue):
-    async def open(self) -> str:
-        await app.open_async()
-        if not await app.check_connection_async():
-            await app.schema_manager.apply_schema_async()
-        server = (await database.execute_query_one_async("SHOW server_version"))["server_version"]
+    def create(self) -> None:
+        with procrastinate.App(connector=_blocking_connector()).open() as app:
+            if not app.check_connection():
+                app.schema_manager.apply_schema()
+
+    def connect(self) -> str:
+        self._database = _blocking_connector()
+        self._app = procrastinate.App(connector=self._database)
+        self._task = _register(self._app)
+        self._app.open()
+        server = self._database.execute_query_one("SHOW server_version")["server_version"]
         return f"Procrastinate {procrastinate.__version__} on PostgreSQL {server.split()[0]}"
 
-    async def close(self) -> None:
-        await app.close_async()
+    def close(self) -> None:
+        self._app.close()
 
-    async def submit(self, number: int) -> None:
-        await note.defer_async(**self._arguments(number))
+    def send(self, number: int) -> None:
+        self._task.defer(**self._arguments(number))
 
-    async def submit_batch(self, numbers: range) -> None:
-        await note.batch_defer_async(*map(self._arguments, numbers))
-
-    async def fill(self, numbers: range) -> None:
-        await self.submit_batch(numbers)
+    def fill(self, numbers: range) -> None:
+        self._task.batch_defer(*map(self._arguments, numbers))
         # Autovacuum would do this for a backlog that is older than a minute.
-        await database.execute_query_async("ANALYZE procrastinate_jobs")
+        self._database.execute_query("ANALYZE procrastinate_jobs")
 
-    async def purge(self) -> None:
-        await database.execute_query_async("TRUNCATE procrastinate_jobs CASCADE")
+    def purge(self) -> None:
+        self._database.execute_query("TRUNCATE procrastinate_jobs CASCADE")
 
     def worker_command(self, _number: int, _workload: str) -> list[object]:
         return [sys.executable, "-m", __name__]
 
     def _arguments(self, number: int) -> dict[str, Any]:
-        return {"number": number, "data": self.data, **(self.headers(number) or {})}
+        return {"number": number, "data": task_log.as_json(self.data)}
+
+
+def work() -> None:
+    app = procrastinate.App(connector=procrastinate.PsycopgConnector(conninfo=URL))
+    _register(app)
+    app.run_worker()
+
+
+def _blocking_connector() -> procrastinate.SyncPsycopgConnector:
+    # With the default of four connections each, 32 processes would exceed PostgreSQL's limit.
+    return procrastinate.SyncPsycopgConnector(conninfo=URL, min_size=1)
+
+
+def _register(app: procrastinate.App) -> Any:
+    return app.task(name="run")(task_log.run_json)
 
 
 if __name__ == "__main__":
-    app.run_worker(concurrency=CONCURRENCY)
+    work()

@@ -5,81 +5,96 @@ from __future__ import annotations
 import asyncio
 import signal
 from abc import ABC, abstractmethod
-from collections.abc import Iterator, Sequence
+from collections.abc import Awaitable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from functools import cached_property
+from typing import TypeVar
 
 from comparison import task_log
 
 CALLERS = 64
 
+T = TypeVar("T")
+
 
 class BaseQueue(ABC):
-    """Its methods return when the servers have acknowledged the request."""
+    """A blocking client. Its methods return when the servers have acknowledged the request."""
 
     stops_workers_with = signal.SIGKILL
 
-    def __init__(self, ports: Sequence[int], *, is_realistic: bool = False) -> None:
+    def __init__(self, ports: Sequence[int], *, is_typed: bool = False) -> None:
         self.ports = list(ports)
-        self.is_realistic = is_realistic
-        self.data = task_log.ORDER if is_realistic else task_log.TEXT
-        self.worker_environment: dict[str, object] = {}
+        self.is_typed = is_typed
+        self.data = task_log.ORDER if is_typed else task_log.TEXT
 
-    def headers(self, number: int) -> dict[str, str] | None:
-        """The key and the metadata of a realistic task, for a system that only passes them on."""
-        return {"key": task_log.key(number), **task_log.meta(number)} if self.is_realistic else None
+    def create(self) -> None:  # noqa: B027 - Most systems need nothing.
+        """Create the queue, and move its leader to the front of `ports`."""
 
     @abstractmethod
-    async def open(self) -> str:
-        """Create the queue, connect to its leader, and return the system's name and version."""
+    def connect(self) -> str:
+        """Connect to the leader, and return the system's name and version."""
 
     @abstractmethod
-    async def close(self) -> None: ...
+    def close(self) -> None: ...
 
     @abstractmethod
-    async def purge(self) -> None: ...
+    def purge(self) -> None: ...
 
     @abstractmethod
     def worker_command(self, number: int, workload: str) -> list[object]: ...
 
     @abstractmethod
-    async def submit(self, number: int) -> None: ...
-
-    async def submit_alone(self, number: int) -> None:
-        """Like `submit`, but for the only caller, so it may block the event loop."""
-        await self.submit(number)
-
-    async def submit_and_wait(self, number: int) -> None:
-        """Like `submit_alone`. Only Quorate also waits for the result."""
-        await self.submit_alone(number)
-
-    async def submit_batch(self, numbers: range) -> None:
-        await asyncio.gather(*map(self.submit, numbers))
-
-    async def fill(self, numbers: range) -> None:
-        """Add tasks by the fastest method that the system has. This is not timed."""
-        await self.submit_batch(numbers)
-
-    async def call(self, numbers: Iterator[int]) -> None:
-        """Be one of several callers, which each submit one task at a time."""
-        for number in numbers:
-            await self.submit(number)
-
-    async def call_blocking(self, numbers: Iterator[int]) -> None:
-        """Be the only caller, with the client that a view of Django or Flask would use."""
-        for number in numbers:
-            await self.submit_alone(number)
-
-
-class BlockingQueue(BaseQueue):
-    """A client without coroutines. Each caller is a thread."""
-
-    _threads = ThreadPoolExecutor(CALLERS)
-
-    @abstractmethod
     def send(self, number: int) -> None: ...
 
-    async def submit(self, number: int) -> None:
+    def send_and_wait(self, number: int) -> None:
+        """Like `send`. Only Quorate also waits for the result."""
         self.send(number)
 
-    async def call(self, numbers: Iterator[int]) -> None:
-        await asyncio.wrap_future(self._threads.submit(list, map(self.send, numbers)))
+    def send_batch(self, numbers: range) -> None:
+        self.call(numbers)
+
+    def fill(self, numbers: range) -> None:
+        """Add tasks by the fastest method that the system has. This is not timed."""
+        self.send_batch(numbers)
+
+    def call(self, numbers: Iterable[int]) -> None:
+        """Be a caller that submits one task at a time."""
+        for number in numbers:
+            self.send(number)
+
+    def call_concurrently(self, callers: Sequence[Iterator[int]]) -> None:
+        list(self._threads.map(self.call, callers))
+
+    @cached_property
+    def _threads(self) -> ThreadPoolExecutor:
+        return ThreadPoolExecutor(CALLERS)
+
+
+class AsyncQueue(BaseQueue):
+    """A client with coroutines. Its event loop runs only during a call."""
+
+    @abstractmethod
+    async def submit(self, number: int) -> None: ...
+
+    def run(self, work: Awaitable[T]) -> T:
+        return self._loop.run_until_complete(work)
+
+    def send(self, number: int) -> None:
+        self.run(self.submit(number))
+
+    def send_batch(self, numbers: range) -> None:
+        self.call_concurrently([iter([number]) for number in numbers])
+
+    def call(self, numbers: Iterable[int]) -> None:
+        self.call_concurrently([iter(numbers)])
+
+    def call_concurrently(self, callers: Sequence[Iterator[int]]) -> None:
+        async def call(numbers: Iterator[int]) -> None:
+            for number in numbers:
+                await self.submit(number)
+
+        self.run(asyncio.gather(*(self._loop.create_task(call(each)) for each in callers)))
+
+    @cached_property
+    def _loop(self) -> asyncio.AbstractEventLoop:
+        return asyncio.new_event_loop()

@@ -1,12 +1,13 @@
-"""Quorate's client and handler. They must also work with the released version of Quorate."""
+"""Quorate as the README's example uses it: `def` handlers, `BlockingClient` and default settings.
+
+This file must also work with the last release.
+"""
 
 from __future__ import annotations
 
-import asyncio
-import os
 import signal
 import sys
-from collections.abc import Iterator
+import time
 from importlib.metadata import version
 from pathlib import Path
 from typing import Any
@@ -14,63 +15,58 @@ from typing import Any
 from comparison import task_log
 from comparison.processes import HOST
 from comparison.queues import BaseQueue
+from comparison.task_log import Invoice, Order
 
-from quorate import BlockingClient, Client, Context, task
+from quorate import BlockingClient, task
+from quorate.cluster import compiled
 
-SLOTS = 64
+
+@task
+def note(number: int, text: str) -> int:
+    return task_log.note(number, text)
 
 
-@task("benchmark.note")
-async def note(_context: Context, number: int, data: Any) -> Any:
-    return task_log.run(number, data)
+@task
+def bill(number: int, order: Order) -> Invoice:
+    return task_log.bill(number, order)
 
 
 class Queue(BaseQueue):
-    """The first port is the leader's. Realistic tasks use a token that is limited to a queue."""
+    """The first port is the leader's."""
 
     stops_workers_with = signal.SIGTERM  # They return their tasks at once.
+    style = "`def`, `BlockingClient`"
 
-    async def open(self) -> str:
-        self._urls = [f"http://{HOST}:{port}" for port in self.ports]
-        self._client = self._operator = Client(self._urls)
-        self._blocking = BlockingClient(self._urls)
-        if self.is_realistic:
-            token = self.worker_environment["QUORATE_TOKEN"] = os.environ["LIMITED_TOKEN"]
-            self._client = Client(self._urls, token=token)
-        return f"Quorate {version('quorate')}"
+    @property
+    def urls(self) -> list[str]:
+        return [f"http://{HOST}:{port}" for port in self.ports]
 
-    async def close(self) -> None:
-        await self._client.close()
-        await self._operator.close()
+    @property
+    def handler(self) -> Any:
+        return bill if self.is_typed else note
+
+    def connect(self) -> str:
+        self._blocking = BlockingClient(self.urls)
+        form = "compiled" if compiled.is_compiled() else "interpreted"
+        return f"Quorate {version('quorate')}: {form}, {self.style}"
+
+    def close(self) -> None:
         self._blocking.close()
 
-    async def submit(self, number: int) -> None:
-        await self._client.submit(self._handler(number), number, self.data)
+    def send(self, number: int) -> None:
+        self._blocking.submit(self.handler, number, self.data)
 
-    async def call_blocking(self, numbers: Iterator[int]) -> None:
-        def call() -> None:
-            for number in numbers:
-                self._blocking.submit(note, number, self.data)
+    def send_and_wait(self, number: int) -> None:
+        self._blocking.submit(self.handler, number, self.data).result()
 
-        await asyncio.to_thread(call)
+    def send_batch(self, numbers: range) -> None:
+        self._blocking.submit_many([self.handler.submission(each, self.data) for each in numbers])
 
-    async def submit_and_wait(self, number: int) -> None:
-        await (await self._client.submit(self._handler(number), number, self.data)).result()
-
-    async def submit_batch(self, numbers: range) -> None:
-        await self._client.submit_many([self._handler(n).submission(n, self.data) for n in numbers])
-
-    async def purge(self) -> None:
-        operation = await self._operator.purge_queue("default")
-        while not (await self._operator.operation(operation))["finished"]:
-            await asyncio.sleep(0.02)
+    def purge(self) -> None:
+        operation = self._blocking.purge_queue("default")
+        while not self._blocking.operation(operation)["finished"]:
+            time.sleep(0.02)
 
     def worker_command(self, number: int, workload: str) -> list[object]:
-        command = [Path(sys.executable).with_name("quorate"), "worker", __name__]
-        slots = [] if workload == "drain_default" else ["--slots", SLOTS]
-        return [*command, "--name", f"{workload}-{number}", "--url", ",".join(self._urls), *slots]
-
-    def _handler(self, number: int) -> Any:
-        if self.is_realistic:
-            return note.using(key=task_log.key(number), meta=task_log.meta(number))
-        return note
+        command = [Path(sys.executable).with_name("quorate"), "worker", type(self).__module__]
+        return [*command, "--name", f"{workload}-{number}", "--url", ",".join(self.urls)]

@@ -5,69 +5,84 @@ Running this file as a script starts a worker.
 
 from __future__ import annotations
 
-import asyncio
 import sys
+import time
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 import aio_pika
 import pika
 from comparison import task_log
 from comparison.processes import HOST
-from comparison.queues import BaseQueue
+from comparison.queues import AsyncQueue, BaseQueue
 
 NAME = "tasks"
 PREFETCH = 100
 PERSISTENT = 2  # The delivery mode.
+PROPERTIES = pika.BasicProperties(delivery_mode=PERSISTENT)
 
 
-class Queue(BaseQueue):
+class Queue(AsyncQueue):
     """The first node declares the queue, and so becomes its leader.
 
-    Both client libraries are used: pika is faster, but its blocking client waits for only one
-    publisher confirm at a time, so concurrent submissions use aio-pika.
+    A single caller uses pika. Its blocking client waits for only one publisher confirm at a time,
+    so batches and the concurrent callers of one process use aio-pika.
     """
 
-    async def open(self) -> str:
+    call = BaseQueue.call
+    _concurrent: Any = None
+
+    def create(self) -> None:
+        with _connect(self.ports[0]) as connection:
+            arguments = {"x-queue-type": "quorum"}
+            connection.channel().queue_declare(NAME, durable=True, arguments=arguments)
+
+    def connect(self) -> str:
         self._blocking = _connect(self.ports[0])
         self._unconfirmed = self._blocking.channel()
         self._confirmed = self._blocking.channel()
         self._confirmed.confirm_delivery()
-        self._confirmed.queue_declare(NAME, durable=True, arguments={"x-queue-type": "quorum"})
-        self._connection = await aio_pika.connect(f"amqp://{HOST}:{self.ports[0]}/")
-        self._exchange = (await self._connection.channel(publisher_confirms=True)).default_exchange
-        version = self._connection.transport.connection.server_properties["version"]
-        return f"RabbitMQ {version}, quorum queue"
+        return f"RabbitMQ {self._blocking._impl.server_properties['version']}, quorum queue"
 
-    async def close(self) -> None:
+    def close(self) -> None:
         # Delete the queue, because the next round reuses these nodes.
         self._confirmed.queue_delete(NAME)
         self._blocking.close()
-        await self._connection.close()
+        if self._concurrent:
+            self.run(self._concurrent.close())
 
-    async def submit(self, number: int) -> None:
-        body = task_log.message(number, self.data)
-        message = aio_pika.Message(body, delivery_mode=PERSISTENT, headers=self.headers(number))
-        await self._exchange.publish(message, NAME)
-
-    async def submit_alone(self, number: int) -> None:
+    def send(self, number: int) -> None:
         self._publish(self._confirmed, number)
 
-    async def fill(self, numbers: range) -> None:
+    def call_concurrently(self, callers: Sequence[Iterator[int]]) -> None:
+        async def connect() -> None:
+            self._concurrent = await aio_pika.connect(f"amqp://{HOST}:{self.ports[0]}/")
+            channel = await self._concurrent.channel(publisher_confirms=True)
+            self._exchange = channel.default_exchange
+
+        if not self._concurrent:
+            self.run(connect())
+        super().call_concurrently(callers)
+
+    async def submit(self, number: int) -> None:
+        message = aio_pika.Message(task_log.message(number, self.data), delivery_mode=PERSISTENT)
+        await self._exchange.publish(message, NAME)
+
+    def fill(self, numbers: range) -> None:
         expected = self._length() + len(numbers)
         for number in numbers:
             self._publish(self._unconfirmed, number)
         while self._length() < expected:
-            await asyncio.sleep(0.002)
+            time.sleep(0.002)
 
-    async def purge(self) -> None:
+    def purge(self) -> None:
         self._confirmed.queue_purge(NAME)
 
     def worker_command(self, number: int, _workload: str) -> list[object]:
         return [sys.executable, "-m", __name__, self.ports[number]]
 
     def _publish(self, channel: Any, number: int) -> None:
-        properties = pika.BasicProperties(delivery_mode=PERSISTENT, headers=self.headers(number))
-        channel.basic_publish("", NAME, task_log.message(number, self.data), properties)
+        channel.basic_publish("", NAME, task_log.message(number, self.data), PROPERTIES)
 
     def _length(self) -> int:
         return self._unconfirmed.queue_declare(NAME, passive=True).method.message_count

@@ -4,22 +4,21 @@ from __future__ import annotations
 
 import os
 
-from comparison.queues import BlockingQueue
+from comparison.queues import BaseQueue
 from redis import Redis
 
 URL = os.environ["SERVER_URL"]
-PREFETCH = 128  # Of one worker.
 
 
-class RedisQueue(BlockingQueue):
+class RedisQueue(BaseQueue):
     framework: str  # With its version.
 
-    async def open(self) -> str:
+    def connect(self) -> str:
         self._redis = Redis.from_url(URL)
         return f"{self.framework} on Redis {self._redis.info()['redis_version']}"
 
-    async def close(self) -> None:
+    def close(self) -> None:
         self._redis.close()
 
-    async def purge(self) -> None:
+    def purge(self) -> None:
         self._redis.flushall()

@@ -11,33 +11,42 @@ Rounds = dict[str, dict[str, list[dict[str, float]]]]
 Medians = dict[str, dict[str, dict[str, float]]]
 
 # What a system does for a task that it has acknowledged.
-PROMISES = ("copies", "syncs to disk", "stores results")
+PROMISES = ("stores a task", "stores results")
 SYSTEMS = {
-    "quorate": ("3", "each write", "yes"),
-    "rabbitmq": ("3", "each write", "no"),
-    "nats": ("3", "every 2 minutes", "no"),
-    "celery": ("1", "every second", "yes"),
-    "dramatiq": ("1", "every second", "yes"),
-    "procrastinate": ("1", "each write", "no"),
+    "quorate": ("on 3 disks", "yes"),
+    "rabbitmq": ("on 3 disks", "no"),
+    "nats": ("on 3 nodes, synced every 2 minutes", "no"),
+    "celery": ("on 1 node, synced every second", "yes"),
+    "dramatiq": ("on 1 node, synced every second", "yes"),
+    "procrastinate": ("on 1 disk", "no"),
+    "tuned": ("on 3 disks", "yes"),
 }
-# The title and the format of each workload in the README's table.
+# The title of each workload in the README's table.
 COLUMNS = {
-    "real_single": ("1 KB: one caller", "{:,.0f}"),
-    "real_callers": ("1 KB: 64 callers", "{:,.0f}"),
-    "real_drain": ("1 KB: run by two workers", "{:,.0f}"),
-    "callers": ("100 B: 64 callers", "{:,.0f}"),
-    "drain": ("100 B: run by two workers", "{:,.0f}"),
-    "start": ("100 B: delay to start", "{:.1f} ms"),
+    "single": "one caller",
+    "processes": "32 processes",
+    "drain": "run by two workers",
+    "typed_single": "1 KB model: one caller",
+    "typed_drain": "1 KB model: run by two workers",
 }
-PROCESSES = ("client", "servers", "workers")
+PROCESSES = {
+    "client": "client",
+    "leader": "leader",
+    "others": "other servers",
+    "workers": "workers",
+    "all": "all",
+}
+# The last release, used in the same way as each form of this version.
+RELEASED = {"quorate": "released", "tuned": "released-tuned"}
 
 
 class Target(NamedTuple):
-    """A target for one of Quorate's results.
+    """A target for a result of *system*.
 
-    If *other* is set, the target applies to the ratio of Quorate's result to that system's result.
+    If *other* is set, the target applies to the ratio of that result to the other system's.
     """
 
+    system: str
     workload: str
     other: str | None
     sign: str
@@ -45,20 +54,22 @@ class Target(NamedTuple):
     figure: str = "value"
 
 
+RATES = (*COLUMNS, "callers", "batches", "typed_processes", "typed_callers")
 TARGETS = (
-    Target("single", "rabbitmq", "≥", 1.2),
-    Target("blocking", "rabbitmq", "≥", 1),
-    Target("callers", "rabbitmq", "≥", 4),
-    Target("callers", "nats", "≥", 0.8),
-    Target("batches", "nats", "≥", 2),
-    Target("drain", "rabbitmq", "≥", 3),
-    Target("drain", "nats", "≥", 0.8),
-    Target("drain_default", "rabbitmq", "≥", 3),
-    Target("drain_default", "nats", "≥", 0.8),
-    Target("start", "rabbitmq", "≤", 1),
-    Target("start", "released", "≤", 1.1, "cpu_ms_servers"),
-    *(Target(name, "released", "≥", 0.9) for name in ("single", "callers", "batches", "drain")),
-    Target("memory", None, "≤", 500),
+    Target("quorate", "drain", "rabbitmq", "≥", 1),
+    Target("quorate", "single", "rabbitmq", "≥", 1),
+    Target("quorate", "processes", "rabbitmq", "≥", 1.5),
+    Target("quorate", "single", "floor", "≤", 3, "cpu_us_leader"),
+    Target("quorate", "memory", None, "≤", 500),
+    Target("tuned", "single", "rabbitmq", "≥", 1.2),
+    Target("tuned", "callers", "rabbitmq", "≥", 4),
+    Target("tuned", "callers", "nats", "≥", 0.8),
+    Target("tuned", "batches", "nats", "≥", 2),
+    Target("tuned", "drain", "rabbitmq", "≥", 3),
+    Target("tuned", "drain", "nats", "≥", 0.8),
+    Target("tuned", "start", "rabbitmq", "≤", 1),
+    *(Target(form, name, other, "≥", 0.9) for form, other in RELEASED.items() for name in RATES),
+    *(Target(form, "start", other, "≤", 1.1, "cpu_us_servers") for form, other in RELEASED.items()),
 )
 
 
@@ -92,28 +103,26 @@ def markdown(summary: dict[str, Any], titles: dict[str, str]) -> str:
         for target in summary["targets"]
     ]
     details = [
-        [titles[system], workload, *_details(runs, medians[system][workload])]
+        [system, workload, *_details(runs, medians[system][workload])]
         for system, workloads in summary["rounds"].items()
         for workload, runs in workloads.items()
     ]
-    times = [f"CPU ms a task: {process}" for process in PROCESSES]
+    times = [f"CPU µs a task: {process}" for process in PROCESSES.values()]
     tables = (
-        (["", *PROMISES, *(title for title, _ in COLUMNS.values())], results),
-        (["Quorate", "measured", "target", "met"], targets),
+        (["", *PROMISES, *COLUMNS.values()], results),
+        (["", "measured", "target", "met"], targets),
         (["", "workload", "rounds", "median", "lowest", "highest", *times], details),
     )
     return "\n\n".join(_table(head, rows) for head, rows in tables if rows)
 
 
 def _check_targets(medians: Medians) -> Iterator[dict[str, Any]]:
-    for workload, other, sign, bar, figure in TARGETS:
-        name = workload if figure == "value" else f"{workload}, {figure}"
+    for system, workload, other, sign, bar, figure in TARGETS:
+        name = f"{system}: {workload}" + ("" if figure == "value" else f", {figure}")
         try:
-            value = medians["quorate"][workload][figure]
+            value = medians[system][workload][figure]
             if other is not None:
-                # RabbitMQ and NATS have no setting for worker slots, so Quorate's result for the
-                # workload `drain_default` is compared with their result for `drain`.
-                value /= medians[other][workload.removesuffix("_default")][figure]
+                value /= medians[other][workload][figure]
                 name += f", ratio to {other}"
         except KeyError:
             continue
@@ -122,8 +131,8 @@ def _check_targets(medians: Medians) -> Iterator[dict[str, Any]]:
 
 
 def _cells(workloads: dict[str, dict[str, float]]) -> Iterator[str]:
-    for workload, (_, form) in COLUMNS.items():
-        yield form.format(workloads[workload]["value"]) if workload in workloads else "-"
+    for workload in COLUMNS:
+        yield f"{workloads[workload]['value']:,.0f}" if workload in workloads else "-"
 
 
 def _details(runs: list[dict[str, float]], medians: dict[str, float]) -> Iterator[str]:
@@ -131,7 +140,7 @@ def _details(runs: list[dict[str, float]], medians: dict[str, float]) -> Iterato
     for pick in (median, min, max):
         yield f"{pick(run['value'] for run in runs):,.1f}"
     for process in PROCESSES:
-        yield f"{medians[f'cpu_ms_{process}']:.3f}" if "cpu_ms" in medians else "-"
+        yield f"{medians[f'cpu_us_{process}']:,.0f}" if "cpu_us_all" in medians else "-"
 
 
 def _table(titles: Sequence[str], rows: Iterable[Sequence[str]]) -> str:

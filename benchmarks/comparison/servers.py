@@ -11,6 +11,7 @@ import secrets
 import shutil
 import socket
 import subprocess
+import sys
 from collections.abc import Mapping, Sequence
 from contextlib import closing
 from functools import partial
@@ -77,6 +78,21 @@ def get(port: int, path: str, token: str | None = None) -> Any:
         )
         response = connection.getresponse()
         return json.load(response) if response.status == HTTPStatus.OK else None
+
+
+def start_floor(processes: Processes) -> list[Node]:
+    """Start the nodes of `floor_queue.py`, and return them, leader first."""
+    leader, *followers = (place.http_port for place in _reserve(processes, NODES).values())
+
+    def start(*ports: int) -> Node:
+        pid = processes.start(
+            str(ports[0]), [sys.executable, "-m", "comparison.floor_queue", *ports]
+        )
+        processes.wait_for("the floor", partial(_connect, ports[0]))
+        return Node(pid, ports[0])
+
+    others = [start(port) for port in followers]
+    return [start(leader, *followers), *others]
 
 
 def start_nats(processes: Processes) -> list[Node]:

@@ -7,16 +7,17 @@ installed version of Quorate.
 
 from __future__ import annotations
 
-import asyncio
 import importlib
 import itertools
 import json
 import math
+import multiprocessing
 import sys
 import time
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
+from multiprocessing.connection import Connection
 from pathlib import Path
 from statistics import median
 
@@ -30,14 +31,16 @@ from comparison.processes import (
 )
 from comparison.queues import CALLERS, BaseQueue
 
-REALISTIC = "real_"  # With this prefix, a workload has realistic tasks instead of small ones.
+TYPED = "typed_"  # With this prefix, a workload has typed tasks instead of small ones.
 WORKLOADS = (
-    *("start", "single", "blocking", "callers", "batches", "drain", "drain_default"),
-    *("real_single", "real_callers", "real_drain", "memory"),
+    *("start", "single", "processes", "callers", "batches", "drain"),
+    *("typed_single", "typed_processes", "typed_callers", "typed_drain", "memory"),
 )
 WORKERS = 2
+PROCESSES = 32
 BATCH = 500
 WARM_UP_TASKS = 20  # The first requests are slow, because they load code.
+FORK_WARM_UP_TASKS = 10
 SUBMIT_SECONDS = 1.0
 DRAIN_TASKS_MAX = 20_000
 FILL_SECONDS_MAX = 1.5
@@ -60,19 +63,20 @@ class Meter:
         self._before = self._cpu_seconds()
         self.started = time.monotonic()
 
-    def read(self, tasks: int) -> Figures:
-        """Return the tasks per second, and the processor time per task in milliseconds."""
+    def read(self, tasks: int, forks_cpu_seconds: float = 0) -> Figures:
+        """Return the tasks per second, and the processor time per task in microseconds."""
         rate = tasks / (time.monotonic() - self.started)
-        parts = {
-            f"cpu_ms_{name}": (seconds - self._before[name]) * 1e3 / tasks
-            for name, seconds in self._cpu_seconds().items()
-        }
-        return {"value": rate, "cpu_ms": sum(parts.values()), **parts}
+        used = {name: seconds - self._before[name] for name, seconds in self._cpu_seconds().items()}
+        used["client"] += forks_cpu_seconds
+        used["servers"] = used["leader"] + used["others"]
+        used["all"] = used["client"] + used["servers"] + used["workers"]
+        return {"value": rate} | {f"cpu_us_{name}": used[name] * 1e6 / tasks for name in used}
 
     def _cpu_seconds(self) -> dict[str, float]:
         return {
             "client": time.process_time(),
-            "servers": sum(map(cpu_seconds, self._nodes)),
+            "leader": cpu_seconds(self._nodes[0]),
+            "others": sum(map(cpu_seconds, self._nodes[1:])),
             "workers": sum(map(cpu_seconds, self._workers)),
         }
 
@@ -82,99 +86,90 @@ class Workloads:
     """Has one method for each workload. Each method expects an empty queue."""
 
     queue: BaseQueue
-    nodes: list[int]  # Process ids.
+    nodes: list[int]  # Process ids, the leader's first.
     waiting: int  # How many tasks the `memory` workload submits.
     scale: float  # Multiplies the duration and task count of every workload except `memory`.
 
-    async def single(self) -> Figures:
-        async def call(numbers: Iterator[int]) -> None:
-            for number in numbers:
-                await self.queue.submit_alone(number)
+    def single(self) -> Figures:
+        meter, counter = Meter(self.nodes, []), itertools.count()
+        self.queue.call(_until(self._deadline(meter), counter))
+        return meter.read(next(counter))
 
-        return await self._submit(call)
+    def processes(self) -> Figures:
+        with ExitStack() as stack:
+            pipes = [stack.enter_context(_forked_caller(self.queue)) for _ in range(PROCESSES)]
+            for pipe in pipes:
+                pipe.recv()
+            meter = Meter(self.nodes, [])
+            for pipe in pipes:
+                pipe.send(self._deadline(meter))
+            tasks, seconds = zip(*(pipe.recv() for pipe in pipes), strict=True)
+            return meter.read(sum(tasks), sum(seconds))
 
-    async def blocking(self) -> Figures:
-        return await self._submit(self.queue.call_blocking)
-
-    async def callers(self) -> Figures:
+    def callers(self) -> Figures:
         # Threads and pools open their connections on first use.
-        await asyncio.gather(*(self.queue.call(iter([-number])) for number in range(CALLERS)))
-        return await self._submit(self.queue.call, callers=CALLERS)
+        self.queue.call_concurrently([iter([-number]) for number in range(CALLERS)])
+        meter, counter = Meter(self.nodes, []), itertools.count()
+        deadline = self._deadline(meter)
+        self.queue.call_concurrently([_until(deadline, counter) for _ in range(CALLERS)])
+        return meter.read(next(counter))
 
-    async def batches(self) -> Figures:
-        async def call(firsts: Iterator[int]) -> None:
-            for first in firsts:
-                await self.queue.submit_batch(range(first, first + BATCH))
+    def batches(self) -> Figures:
+        self.queue.send_batch(range(1))
+        meter, counter = Meter(self.nodes, []), itertools.count(step=BATCH)
+        for first in _until(self._deadline(meter), counter):
+            self.queue.send_batch(range(first, first + BATCH))
+        return meter.read(next(counter))
 
-        return await self._submit(call, size=BATCH)
-
-    async def start(self) -> Figures:
+    def start(self) -> Figures:
         submitted: dict[int, float] = {}
 
-        async def submit(number: int) -> None:
-            submitted[number] = time.monotonic()
-            await self.queue.submit_and_wait(number)
-
-        async def submit_in_turn(numbers: range) -> None:
-            async with asyncio.TaskGroup() as group:
-                for number in numbers:
-                    group.create_task(submit(number))
-                    await asyncio.sleep(START_INTERVAL_SECONDS)
-            await _until_started(len(submitted) + 1, seconds_max=WAIT_SECONDS)
+        def submit_in_turn(numbers: range) -> None:
+            for number in numbers:
+                submitted[number] = time.monotonic()
+                self.queue.send_and_wait(number)
+                time.sleep(max(0, submitted[number] + START_INTERVAL_SECONDS - time.monotonic()))
+            _until_started(len(submitted) + 1, seconds_max=WAIT_SECONDS)
 
         first = round(START_WARM_UP_TASKS * self.scale)
         measured = range(first, first + round(START_TASKS * self.scale))
-        await self.queue.submit(-1)
+        self.queue.send(-1)
         with workers(self.queue, "start") as pids:
-            await submit_in_turn(range(first))
+            submit_in_turn(range(first))
             meter = Meter(self.nodes, pids)
-            await submit_in_turn(measured)
+            submit_in_turn(measured)
             figures = meter.read(len(measured))
         started = task_log.start_times()
         return figures | {"value": median(started[n] - submitted[n] for n in measured) * 1e3}
 
-    async def drain(self, workload: str = "drain") -> Figures:
-        tasks = await fill(self.queue, round(DRAIN_TASKS_MAX * self.scale), FILL_SECONDS_MAX)
-        with workers(self.queue, workload) as pids:
+    def drain(self) -> Figures:
+        tasks = fill(self.queue, round(DRAIN_TASKS_MAX * self.scale), FILL_SECONDS_MAX)
+        with workers(self.queue, "drain") as pids:
             before = task_log.count()
             meter = Meter(self.nodes, pids)
-            await _until_started(tasks, seconds_max=DRAIN_SECONDS_MAX)
+            _until_started(tasks, seconds_max=DRAIN_SECONDS_MAX)
             figures = meter.read(max(1, task_log.count() - before))
             times = task_log.start_times().values()
         return figures | {"value": (len(times) - 1) / (max(times) - min(times))}
 
-    async def drain_default(self) -> Figures:
-        return await self.drain("drain_default")
-
-    async def memory(self) -> Figures:
-        await asyncio.sleep(self.scale)
+    def memory(self) -> Figures:
+        time.sleep(self.scale)
         before = {pid: resident_bytes(pid) for pid in self.nodes}
-        await fill(self.queue, self.waiting)
-        await asyncio.sleep(2 * self.scale)
+        fill(self.queue, self.waiting)
+        time.sleep(2 * self.scale)
         return {"value": max(resident_bytes(pid) - before[pid] for pid in before) / self.waiting}
 
-    async def _submit(
-        self, call: Callable[[Iterator[int]], Awaitable[None]], *, callers: int = 1, size: int = 1
-    ) -> Figures:
-        counter = itertools.count(step=size)
-        meter = Meter(self.nodes, [])
-
-        def numbers() -> Iterator[int]:
-            yield next(counter)
-            while time.monotonic() < meter.started + SUBMIT_SECONDS * self.scale:
-                yield next(counter)
-
-        await asyncio.gather(*(call(numbers()) for _ in range(callers)))
-        return meter.read(next(counter))
+    def _deadline(self, meter: Meter) -> float:
+        return meter.started + SUBMIT_SECONDS * self.scale
 
 
-async def fill(queue: BaseQueue, tasks: int, seconds_max: float = math.inf) -> int:
+def fill(queue: BaseQueue, tasks: int, seconds_max: float = math.inf) -> int:
     """Add *tasks* tasks, or fewer if the time is over, and return their number."""
     deadline = time.monotonic() + seconds_max
     for first in range(0, tasks, BATCH):
         if time.monotonic() > deadline:
             return first
-        await queue.fill(range(first, min(first + BATCH, tasks)))
+        queue.fill(range(first, min(first + BATCH, tasks)))
     return tasks
 
 
@@ -187,7 +182,6 @@ def workers(queue: BaseQueue, workload: str) -> Iterator[list[int]]:
             processes.start(
                 f"worker{number}",
                 queue.worker_command(number, workload),
-                queue.worker_environment,
                 stop_with=queue.stops_workers_with,
             )
             for number in range(WORKERS)
@@ -196,31 +190,63 @@ def workers(queue: BaseQueue, workload: str) -> Iterator[list[int]]:
         yield pids
 
 
-async def _until_started(tasks: int, *, seconds_max: float) -> None:
+@contextmanager
+def _forked_caller(queue: BaseQueue) -> Iterator[Connection]:
+    """Fork a process with its own client, as a web server does, and yield a pipe to it."""
+    ours, theirs = multiprocessing.Pipe()
+    fork = multiprocessing.get_context("fork").Process(target=_call, args=(queue, theirs))
+    fork.start()
+    theirs.close()
+    try:
+        yield ours
+    finally:
+        fork.kill()
+        fork.join()
+
+
+def _call(inherited: BaseQueue, pipe: Connection) -> None:
+    """Report that this process is ready, and call until the deadline that comes as the answer."""
+    queue = type(inherited)(inherited.ports, is_typed=inherited.is_typed)
+    queue.connect()
+    queue.call(range(FORK_WARM_UP_TASKS))
+    pipe.send("ready")
+    deadline, before, counter = pipe.recv(), time.process_time(), itertools.count()
+    queue.call(_until(deadline, counter))
+    pipe.send((next(counter), time.process_time() - before))
+    time.sleep(WAIT_SECONDS)  # An exit would take processor time from the other callers.
+
+
+def _until(deadline: float, counter: Iterator[int]) -> Iterator[int]:
+    yield next(counter)
+    while time.monotonic() < deadline:
+        yield next(counter)
+
+
+def _until_started(tasks: int, *, seconds_max: float) -> None:
     deadline = time.monotonic() + seconds_max
     while task_log.count() < tasks and time.monotonic() < deadline:
-        await asyncio.sleep(0.01)
+        time.sleep(0.01)
 
 
-async def run(
+def run(
     *, module: str, nodes: list[tuple[int, int]], names: list[str], waiting: int, scale: float
 ) -> None:
     """Run the workloads *names* with the class `Queue` of *module*."""
-    pids, ports = map(list, zip(*nodes, strict=True))
-    for is_realistic, group in itertools.groupby(names, lambda name: name.startswith(REALISTIC)):
-        queue: BaseQueue = importlib.import_module(module).Queue(ports, is_realistic=is_realistic)
-        title = await queue.open()
-        workloads = Workloads(queue, pids, waiting, scale)
-        for number in range(WARM_UP_TASKS):
-            await queue.submit(number)
+    pids = {port: pid for pid, port in nodes}
+    for is_typed, group in itertools.groupby(names, lambda name: name.startswith(TYPED)):
+        queue: BaseQueue = importlib.import_module(module).Queue(list(pids), is_typed=is_typed)
+        queue.create()
+        title = queue.connect()
+        workloads = Workloads(queue, [pids[port] for port in queue.ports], waiting, scale)
         for name in group:
-            await queue.purge()
-            await asyncio.sleep(SETTLE_SECONDS)
-            figures = await getattr(workloads, name.removeprefix(REALISTIC))()
+            queue.call(range(WARM_UP_TASKS))
+            queue.purge()
+            time.sleep(SETTLE_SECONDS)
+            figures = getattr(workloads, name.removeprefix(TYPED))()
             print(json.dumps([title, name, figures]), flush=True)
-        await queue.close()
+        queue.close()
 
 
 if __name__ == "__main__":
     clean_up_on_sigterm()
-    asyncio.run(run(**json.loads(sys.argv[1])))
+    run(**json.loads(sys.argv[1]))

@@ -23,39 +23,58 @@ def run(program: str, *options: str) -> subprocess.CompletedProcess[str]:
 def test_targets_compare_the_medians_of_the_systems_that_were_measured() -> None:
     rounds = {
         "quorate": {
-            "drain_default": [{"value": 100}, {"value": 900}, {"value": 700}],
-            "start": [{"value": 3}],
+            "drain": [{"value": 100}, {"value": 900}, {"value": 700}],
+            "single": [{"value": 3}],
         },
-        "rabbitmq": {"drain": [{"value": 200}], "start": [{"value": 2}]},
+        "rabbitmq": {"drain": [{"value": 200}], "single": [{"value": 4}]},
     }
 
     targets = report.summarize(rounds)["targets"]
 
-    assert [(target["value"], target["met"]) for target in targets] == [(3.5, True), (1.5, False)]
+    assert [(target["value"], target["met"]) for target in targets] == [(3.5, True), (0.75, False)]
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="the benchmark reads /proc")
 def test_every_column_of_quorate_is_measured_although_another_system_fails(tmp_path: Path) -> None:
     (tmp_path / "bin").mkdir()
     (tmp_path / "bin/quorate").touch()
+    options = "--systems", "quorate", "--installed", sys.prefix, "--released", str(tmp_path)
 
-    done = run("peers.py", "--quick", "--systems", "quorate", "--released", str(tmp_path))
+    done = run("peers.py", "--quick", *options)
 
     assert done.stderr.endswith("failed: released\n"), done.stderr
     name, *cells = done.stdout.splitlines()[2].strip("| ").split(" | ")
-    assert name.startswith("Quorate")
+    assert name.endswith("interpreted, `def`, `BlockingClient`")
     assert len(cells) == len(report.PROMISES) + len(report.COLUMNS)
     assert "-" not in cells
 
 
-def test_every_column_of_the_workflows_is_measured() -> None:
-    done = run("workflows.py", "--quick", "--systems", "quorate")
+@pytest.mark.skipif(sys.platform != "linux", reason="the benchmark reads /proc")
+def test_quorate_is_compared_with_the_floor_and_both_forms_with_the_release() -> None:
+    options = "--systems", "quorate", "floor", "tuned", "--workloads", "single"
+    environments = "--installed", sys.prefix, "--released", sys.prefix
 
-    assert done.returncode == 0, done.stderr
-    name, *cells = done.stdout.splitlines()[2].strip("| ").split(" | ")
-    assert name == "Quorate"
-    assert len(cells) == 4
-    assert "-" not in cells
+    done = run("peers.py", "--quick", "--json", *options, *environments)
+
+    assert [target["name"] for target in json.loads(done.stdout)["targets"]] == [
+        "quorate: single, cpu_us_leader, ratio to floor",
+        "quorate: single, ratio to released",
+        "tuned: single, ratio to released-tuned",
+    ], done.stderr
+
+
+def test_an_environment_without_quorate_is_refused(tmp_path: Path) -> None:
+    done = run("peers.py", "--installed", str(tmp_path))
+
+    assert done.returncode == 2
+    assert f"--installed: {tmp_path} has no bin/quorate" in done.stderr
+
+
+def test_every_column_of_the_workflows_is_measured_beside_the_release() -> None:
+    done = run("workflows.py", "--quick", "--systems", "quorate", "--released", sys.prefix)
+
+    assert done.stdout, done.stderr
+    assert len(json.loads(done.stdout.splitlines()[-1])) == 4
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="the benchmark reads /proc")
