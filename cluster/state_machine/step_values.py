@@ -21,7 +21,7 @@ WARNING_CHARACTERS_MAX: Final = 1_000
 
 # The versions of the rules by which workers replay. A workflow keeps its version until it restarts.
 FIRST_REPLAY: Final = 1  # That of Quorate 0.3.0.
-NEWEST_REPLAY: Final = 2
+NEWEST_REPLAY: Final = 2  # That of Quorate 0.4.0.
 
 # Only the cluster adds steps with this name or these prefixes.
 CANCEL: Final = "cancel"

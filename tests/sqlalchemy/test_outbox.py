@@ -453,12 +453,25 @@ def test_a_worker_submits_the_rows_that_a_release_left_in_its_table(release, eng
     with outbox.__quorate_resource__().manager():
         until(lambda: not rows_in(outbox, engine))
 
-    order, mail, reminder = map(client.task, ids)
+    order, mail, reminder = map(client.task, ids[:3])
     given = {"data": 7, "tenant": "acme", "key": "order-7", "priority": 7, "meta": {"by": "shop"}}
     assert {name: order[name] for name in given} == given
     assert mail["data"] == {"month": "März", "day": "2026-03-01", "scan": b"\x00\xff"}
     assert (mail["status"], reminder["status"]) == ("blocked", "scheduled")
     assert client.submit("remind", 7, delay=3_600, idempotency_key="once").id == reminder["id"]
+
+
+@pytest.mark.parametrize("database", ["sqlite"], indirect=True)
+@pytest.mark.parametrize("release", since("0.4.0"))
+def test_the_debounced_rows_that_a_release_left_become_one_task(release, engine, client):
+    ids = load_outbox(release, "sqlalchemy", engine.url.database)
+    outbox = Outbox(engine, sa.MetaData())
+
+    with outbox.__quorate_resource__().manager():
+        until(lambda: not rows_in(outbox, engine))
+
+    newer, older = map(client.task, ids[3:5])
+    assert (newer["id"], newer["data"]) == (older["id"], "version 2")
 
 
 def test_the_id_of_each_debounced_row_leads_to_the_task_with_the_last_data(outbox, engine, client):

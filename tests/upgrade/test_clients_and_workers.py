@@ -210,32 +210,45 @@ async def test_a_released_node_gets_declared_limits_from_a_worker_and_from_apply
         assert (await client.limit("crm"))["concurrency"] == 2
 
 
-@pytest.mark.parametrize("release", ["0.3.0"], indirect=True)
-@pytest.mark.parametrize("released_part", ["program", "node", "none"])
-async def test_a_program_of_0_3_0_uses_its_features_whatever_is_upgraded(
-    start_cluster: StartCluster, released_root: Path, released_part: str
-) -> None:
-    node_program = program(released_root) if released_part == "node" else QUORATE
-    cluster = await start_cluster(nodes=1, workers=0, node_program=node_program)
-    root = released_root if released_part == "program" else REPOSITORY
-
-    process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-m", *program(root, "tests.upgrade.program_of_0_3_0"), cluster.urls[0]),
-        cwd=REPOSITORY,
-        stdout=asyncio.subprocess.PIPE,
-    )
-    output, _ = await process.communicate()
-
-    assert process.returncode == 0
-    assert json.loads(output) == {
-        "package": str(root / "quorate"),
+SEEN_BY_PROGRAMS = {
+    "0.3.0": {
         "message": "prices",
         "order": ["aa", "bb", "yes"],
         "output": ["charge#1 failed"],
         "joined": "xxyy",
         "large": 2_200_000,
         "locked": [True, False],
-    }
+    },
+    "0.4.0": {
+        "debounced": [True, "last"],
+        "batch": ["a of 3", "b of 3", "c of 3"],
+        "decrypted": "DE02/1234",
+        "stored": ["$encrypted"],
+        "not erased": [],
+        "audit": ["acme"],
+    },
+}
+
+
+@pytest.mark.parametrize("release", SEEN_BY_PROGRAMS, indirect=True)
+@pytest.mark.parametrize("released_part", ["program", "node", "none"])
+async def test_a_program_of_a_release_uses_its_features_whatever_is_upgraded(
+    start_cluster: StartCluster, release: str, released_root: Path, released_part: str
+) -> None:
+    node_program = program(released_root) if released_part == "node" else QUORATE
+    cluster = await start_cluster(nodes=1, workers=0, node_program=node_program)
+    root = released_root if released_part == "program" else REPOSITORY
+    module = f"tests.upgrade.program_of_{release.replace('.', '_')}"
+
+    process = await asyncio.create_subprocess_exec(
+        *(sys.executable, "-m", *program(root, module), cluster.urls[0]),
+        cwd=REPOSITORY,
+        stdout=asyncio.subprocess.PIPE,
+    )
+    output, _ = await process.communicate()
+
+    assert process.returncode == 0
+    assert json.loads(output) == {"package": str(root / "quorate"), **SEEN_BY_PROGRAMS[release]}
 
 
 @pytest.mark.integration

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from tests.upgrade.released import RELEASES, REPOSITORY, NotInHistory, unpack
+from tests.upgrade.released import RELEASES, REPOSITORY, NotInHistory, since, unpack
 
 MANUAL = ("README.md", "docs", "examples")
 PACKAGE = r"(?:quorate|cluster|gateway|node|chaos)(?:\.[a-z_]+)*"
@@ -42,8 +42,9 @@ def test_every_name_that_a_manual_imports_or_names_can_be_imported(version, tmp_
 
 
 @pytest.mark.integration
-def test_the_example_application_of_0_3_0_passes_its_own_tests(tmp_path):
-    root = unpacked("0.3.0", tmp_path, "examples", "pyproject.toml")
+@pytest.mark.parametrize("version", since("0.3.0"))
+def test_the_example_application_of_a_release_passes_its_own_tests(version, tmp_path):
+    root = unpacked(version, tmp_path, "examples", "pyproject.toml")
     command = [sys.executable, "-m", "pytest", "examples/newsletter"]
 
     done = subprocess.run(command, cwd=root, capture_output=True, text=True, check=False)

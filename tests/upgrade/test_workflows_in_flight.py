@@ -9,7 +9,7 @@ from quorate.gateway import Client
 from quorate.node.local.child_process import QUORATE
 from tests.upgrade import workflows_of_0_3_0 as workflows
 from tests.upgrade.pauses import ENDS, LOOPS, advance, end_of, finish, reach, submit
-from tests.upgrade.released import program
+from tests.upgrade.released import program, since
 from tests.upgrade.workflows_of_0_3_0 import LETTERS, NUMBERS, effects_of
 
 
@@ -73,7 +73,11 @@ class Upgrade:
         await finish(self.handles.values())
 
 
-@pytest.mark.parametrize("release", ["0.3.0"], indirect=True)
+@pytest.mark.parametrize(
+    "release",
+    ["0.3.0", *(pytest.param(each, marks=pytest.mark.integration) for each in since("0.4.0"))],
+    indirect=True,
+)
 async def test_earlier_workflows_end_as_on_the_release_and_later_ones_have_each_effect_once(
     start_cluster, released_root, tmp_path, monkeypatch
 ):
