@@ -10,7 +10,7 @@ import contextlib
 import contextvars
 import logging
 import threading
-from collections.abc import Awaitable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from types import MappingProxyType
@@ -49,6 +49,7 @@ from quorate.node.worker.processes.process_pool import Processes
 from quorate.node.worker.resources import Resource
 from quorate.node.worker.retry import Retry
 from quorate.node.worker.runs.calling import Unfinished, on_loop, on_thread, with_steps
+from quorate.node.worker.runs.handler_threads import HandlerThread, HandlerThreads
 from quorate.node.worker.runs.kept_logs import keep_logs
 from quorate.node.worker.runs.large_values import LargeValues
 from quorate.node.worker.runs.run_logs import log_with_traceback
@@ -91,7 +92,7 @@ class HandlerRun:
     # Defaults of the class, because few runs change them.
     _is_stopped = False
     _link: RunLink | None = None
-    _thread: threading.Thread | None = None
+    _thread: HandlerThread | None = None
     _activity: Activity | None = None
     _killing: asyncio.TimerHandle | None = None
     _is_killed = False
@@ -108,8 +109,12 @@ class HandlerRun:
         output: RunOutput | None = None,
         steps: WorkerSteps | None = None,
         large: LargeValues | None = None,
+        threads: HandlerThreads | None = None,
     ) -> None:
-        """The run gets its own copy of the context *variables*, by default of the current ones."""
+        """The run gets its own copy of the context *variables*, by default of the current ones.
+
+        Without *threads*, a plain handler gets a new thread.
+        """
         self._handler = handler
         self._lease = lease
         self._processes = processes
@@ -118,6 +123,7 @@ class HandlerRun:
         self._output = output
         self._steps = steps
         self._large = large
+        self._threads = None if handler.new_thread else threads
         self._variables_before = contextvars.copy_context() if variables is None else variables
         self._variables = self._variables_before.copy()
         self._variables_of_call: contextvars.Context | None = None
@@ -149,11 +155,27 @@ class HandlerRun:
             if handler.has_context and not handler.in_process:
                 self._watch()
         else:
-            name = f"{handler.name} {context.task_id}"
-            try:
-                self._follow(on_thread(enter, self._call_on_thread, self._variables, name=name))
-            except RuntimeError as reason:  # No thread could be started.
-                self._end_with(Failed(f"the handler could not be started: {reason}"))
+            self._start_on_thread(partial(on_thread, enter, self._call_with_steps))
+
+    def _start_on_thread(self, work: Callable[[], Any]) -> None:
+        context, threads = self.context, self._threads
+        try:
+            thread = HandlerThread() if threads is None else threads.take(context)
+        except RuntimeError as reason:  # No thread could be started.
+            self._end_with(Failed(f"the handler could not be started: {reason}"))
+            return
+        self._thread = thread
+        thread.name = f"{self._handler.name} {context.task_id}"
+        self._follow(thread.call(self._loop, self._variables, work))
+
+    def _leave_thread(self, thread: HandlerThread, work: asyncio.Future[Any]) -> None:
+        """A run that has raised or was stopped may have left anything half done on its thread."""
+        self._thread = None
+        is_clean = thread.is_as_new and not self._is_stopped and type(work.result()) is Completed
+        if is_clean and self._threads is not None:
+            self._threads.keep(thread, self.context)
+        else:
+            thread.end()
 
     def _watch(self) -> None:
         """Watch an async handler from its start, unless its type is known to use no steps."""
@@ -294,8 +316,7 @@ class HandlerRun:
             return self._in_process(arguments)
         return self._handler.call(self.context, arguments)
 
-    def _call_on_thread(self) -> Any:
-        self._thread = threading.current_thread()
+    def _call_with_steps(self) -> Any:
         return with_steps(self._call, self.context)
 
     def _in_process(self, arguments: dict[str, Any]) -> Awaitable[Any]:
@@ -314,6 +335,8 @@ class HandlerRun:
 
     def _on_end(self, work: asyncio.Future[Any]) -> None:
         outcome: Outcome
+        if self._thread is not None:
+            self._leave_thread(self._thread, work)
         if work.cancelled():
             outcome = STOPPED
         elif (error := work.exception()) is not None:

@@ -83,6 +83,7 @@ class Handler(Generic[P, R]):
         options: SubmitOptions,
         *,
         in_process: bool = False,
+        new_thread: bool = False,
         has_context: bool = True,
         match_steps: MatchSteps | None = None,
         former_names: Sequence[str] = (),
@@ -100,10 +101,16 @@ class Handler(Generic[P, R]):
         self.options = options  # Defaults for submissions of this type.
         self.is_async = inspect.iscoroutinefunction(function)
         self.in_process = in_process
+        self.new_thread = new_thread
         self.has_context = has_context  # Whether the first parameter gets the context.
         self.schedules: tuple[HandlerSchedule, ...] = ()
         if in_process:
             _check_for_process(self)
+        if new_thread and (in_process or self.is_async):
+            raise TypeError(
+                f"the handler of {name!r} does not run on a thread: new_thread=True needs a plain"
+                " function without process=True"
+            )
         self.parameters = data_parameters(name, signature_of(function), has_context=has_context)
         self._signature = inspect.Signature(self.parameters)
         self._named = inspect.Signature(self._by_name())

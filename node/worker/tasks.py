@@ -110,6 +110,7 @@ def task(  # type: ignore[overload-overlap]  # The first match counts.
     *,
     context: Literal[False],
     process: bool = False,
+    new_thread: bool = False,
     match_steps: MatchSteps | None = None,
     former_names: Sequence[str] = (),
     renamed_steps: Mapping[str, str] | None = None,
@@ -121,6 +122,7 @@ def task(
     *,
     context: bool | None = None,
     process: bool = False,
+    new_thread: bool = False,
     match_steps: MatchSteps | None = None,
     former_names: Sequence[str] = (),
     renamed_steps: Mapping[str, str] | None = None,
@@ -131,6 +133,7 @@ def task(
     *,
     context: bool | None = None,
     process: bool = False,
+    new_thread: bool = False,
     match_steps: MatchSteps | None = None,
     former_names: Sequence[str] = (),
     renamed_steps: Mapping[str, str] | None = None,
@@ -138,13 +141,15 @@ def task(
 ) -> Any:
     """Make a function the handler for tasks of one type.
 
-    An `async def` handler runs on the worker's event loop, and any other on its own thread.
+    An `async def` handler runs on the worker's event loop, and any other on a thread.
 
     Args:
         name: the name of the task type; by default `module.function`.
         context: whether the function's first parameter gets the `Context`. By default it does,
             unless it is annotated with another type.
         process: run a plain function in a separate process.
+        new_thread: give each run of a plain function a new thread. This is needed only for C
+            libraries that keep state for each thread.
         match_steps: by default, a replay matches the steps of one name by number, and stops if
             their inputs prove a mix-up. This makes it go by the "inputs" alone, or by the "number"
             alone.
@@ -166,7 +171,7 @@ def task(
     given, name = (name, None) if callable(name) else (None, name)
     if not isinstance(name, str | None):
         raise TypeError(f"@task takes a function or the name of a task type, not {name!r}")
-    own = ("context", "process", "match_steps", "former_names", "renamed_steps")
+    own = ("context", "process", "new_thread", "match_steps", "former_names", "renamed_steps")
     check_options("@task" if name is None else f"task type {name!r}", options, own)
 
     def decorate(function: Callable[..., Any]) -> Any:
@@ -181,6 +186,7 @@ def task(
             function,
             cast("SubmitOptions", options),
             in_process=process,
+            new_thread=new_thread,
             has_context=has_context,
             match_steps=match_steps,
             former_names=former_names,

@@ -38,9 +38,11 @@ from quorate.node.worker.middleware import RunMiddleware, checked
 from quorate.node.worker.outcomes import Failed, Outcome
 from quorate.node.worker.processes.process_pool import Processes, ProcessSetup
 from quorate.node.worker.runs.blocked_runs import BlockedRuns
+from quorate.node.worker.runs.handler_threads import HandlerThreads
 from quorate.node.worker.runs.large_values import LargeValues, has_large_results, without_steps
 from quorate.node.worker.runs.open_resources import Resources, WorkerResources
 from quorate.node.worker.runs.run_logs import log_end, mark_records
+from quorate.node.worker.runs.run_variables import has_decimal_context, own_decimal_context
 from quorate.node.worker.runs.sentry_scopes import in_own_scopes, modules_that_set_up
 from quorate.node.worker.runs.traces import traced
 from quorate.node.worker.runs.waits import Waiting
@@ -225,6 +227,7 @@ class _Runner(SessionDriver):
             memory_bytes_max=settings.process_memory_bytes_max,
             setup=self._process_setup(),
         )
+        self._threads = HandlerThreads(settings.slots)
         self._runs: dict[int, HandlerRun] = {}  # The handlers that have not ended, by lease token.
         self._batches: dict[int, BatchRun] = {}  # The same for the items of batch handlers.
         self._is_stopping = asyncio.Event()
@@ -258,6 +261,7 @@ class _Runner(SessionDriver):
         self._process_middleware: Sequence[Middleware[Context]] = (traced, in_own_scopes)
         self._middleware: Sequence[Middleware[Context]] = (
             *self._process_middleware,
+            *([own_decimal_context] if has_decimal_context() else []),
             *self._own_middleware,
         )
         # Each handler starts with a copy of these context variables.
@@ -294,6 +298,7 @@ class _Runner(SessionDriver):
     async def _close_runs(self) -> None:
         runs: set[HandlerRun | BatchRun] = {*self._runs.values(), *self._batches.values()}
         await asyncio.gather(*(run.abandon() for run in runs))
+        self._threads.close()
         await self._large.close()
         await self._output.close()
         await self._processes.close()
@@ -406,6 +411,7 @@ class _Runner(SessionDriver):
             RunOutput(self._output, lease["id"], token, lease.get("steps")),
             self._steps,
             self._large,
+            self._threads,
         )
         run.start()
 

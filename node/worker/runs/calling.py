@@ -1,4 +1,4 @@
-"""Calls a handler inside its middleware: on the event loop, or on a thread of its own.
+"""Calls a handler inside its middleware: on the event loop, or on a thread.
 
 The worker's middleware also wraps the wait for a handler's process. `executor.py` decides which of
 these functions a run needs, and what their exceptions mean.
@@ -8,8 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import contextvars
-import threading
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AbstractContextManager, ExitStack
 from dataclasses import dataclass
@@ -92,32 +90,20 @@ async def on_loop(enter: Enter, call: Callable[[], Awaitable[Any]], context: Con
         raise exited(error) from error
 
 
-def on_thread(
-    enter: Enter, call: Callable[[], Any], variables: contextvars.Context, *, name: str
-) -> asyncio.Future[Returned | Unfinished]:
-    """Call the handler on a new daemon thread, which does not delay the worker's exit."""
-    loop = asyncio.get_running_loop()
-    future: asyncio.Future[Returned | Unfinished] = loop.create_future()
-
-    def finish(ended: Returned | Unfinished | BaseException) -> None:
-        if future.done():
-            return
-        if isinstance(ended, BaseException):
-            future.set_exception(ended)
-        else:
-            future.set_result(ended)
-
-    def run() -> None:
-        ended: Returned | Unfinished | BaseException
+def on_thread(enter: Enter, call: Callable[[], Any]) -> Returned | Unfinished:
+    """Call a plain handler on the current thread."""
+    with ExitStack() as middleware:
+        middleware.push(enter())
         try:
-            ended = variables.run(_blocking, enter, call)
-        except BaseException as error:  # noqa: BLE001 - Any exception fails the attempt.
-            ended = error
-        with contextlib.suppress(RuntimeError):  # The event loop is closed.
-            loop.call_soon_threadsafe(finish, ended)
-
-    threading.Thread(target=run, name=name, daemon=True).start()
-    return future
+            result = call()
+        except SystemExit as error:
+            raise exited(error) from error
+        # A future cannot hold a StopIteration, so convert it as in PEP 479.
+        except StopIteration as error:
+            raise RuntimeError("handler raised StopIteration") from error
+        if isinstance(result, CoroutineType):
+            return Unfinished(result, middleware.pop_all())
+        return _completed(result)
 
 
 def with_steps(call: Callable[[], Any], context: Context) -> Any:
@@ -142,21 +128,6 @@ def _forget_cancels() -> None:
     task = asyncio.current_task()
     while task is not None and task.cancelling():
         task.uncancel()
-
-
-def _blocking(enter: Enter, call: Callable[[], Any]) -> Returned | Unfinished:
-    with ExitStack() as middleware:
-        middleware.push(enter())
-        try:
-            result = call()
-        except SystemExit as error:
-            raise exited(error) from error
-        # A future cannot hold a StopIteration, so convert it as in PEP 479.
-        except StopIteration as error:
-            raise RuntimeError("handler raised StopIteration") from error
-        if isinstance(result, CoroutineType):
-            return Unfinished(result, middleware.pop_all())
-        return _completed(result)
 
 
 def _completed(result: Any, bytes_max: int = LARGE_BYTES_MAX) -> Returned:

@@ -7,6 +7,7 @@ The worker logs a failure after the middleware has ended, and may have reset its
 from __future__ import annotations
 
 import contextvars
+import decimal
 import sys
 from collections.abc import Iterator
 from contextvars import ContextVar
@@ -26,6 +27,16 @@ def restored(
         if after.get(variable, _MISSING) is before.get(variable, _MISSING):
             variables.run(variable.set, value)
     return variables
+
+
+def has_decimal_context() -> bool:
+    """Whether the program has used `decimal`, whose context all runs would then share."""
+    return any(isinstance(each, decimal.Context) for each in contextvars.copy_context().values())
+
+
+def own_decimal_context(_subject: object) -> None:
+    """Middleware that keeps a run's precision and rounding from reaching other runs."""
+    decimal.setcontext(decimal.getcontext().copy())
 
 
 def portable() -> Iterator[Portable]:

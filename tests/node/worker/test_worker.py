@@ -18,6 +18,7 @@ from quorate.gateway.client.submissions import Backoff
 from quorate.node.local.cluster import wait_until
 from quorate.node.testing.cluster import MemoryCluster
 from quorate.node.worker.context import Context
+from quorate.node.worker.runs.handler_threads import HandlerThread
 from quorate.node.worker.tasks import Handler, task
 from quorate.node.worker.worker import Worker, WorkerSettings
 from tests.node.worker import process_handlers
@@ -117,7 +118,7 @@ async def test_a_run_that_can_have_no_thread_fails_its_attempt(
         """Do nothing. The handler is synchronous, so the worker must start a thread for it."""
 
     def refuse(thread: threading.Thread) -> None:
-        if thread.name.startswith("threaded"):
+        if type(thread) is HandlerThread:
             raise RuntimeError("can't start new thread")
         start(thread)
 

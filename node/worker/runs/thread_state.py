@@ -1,0 +1,61 @@
+"""Notices whether code has left state on its thread, such as a database connection or a session.
+
+Python has no interface for this, so this module looks at how CPython keeps `threading.local`.
+It first tries whether that works. If it does not, every thread counts as changed.
+"""
+
+from __future__ import annotations
+
+import gc
+import os
+import threading
+import weakref
+
+_HARMLESS = "Py_Repr"  # The objects whose `repr` is in progress. Between two runs there are none.
+
+
+class ThreadState:
+    """The state of the thread that creates this object. Only that thread may use it."""
+
+    def __init__(self) -> None:
+        self._thread = threading.current_thread()
+        self._pid = os.getpid()
+        self._probe = threading.local()
+        self._entries = _entries_of_thread()
+        self._sentinel = _sentinel_in(self._probe)
+        self._before = self._count()
+        trial = threading.local()
+        is_noticed = self._count() > self._before
+        del trial
+        self._is_reliable = is_noticed and self._count() == self._before
+
+    def is_unchanged(self) -> bool:
+        """Whether the thread has used no `threading.local`, has no new tie, and has not forked."""
+        return self._is_reliable and self._count() == self._before and os.getpid() == self._pid
+
+    def _count(self) -> int:
+        entries = len(self._entries) - (_HARMLESS in self._entries)
+        of_thread = len(vars(self._thread)) + weakref.getweakrefcount(self._thread)
+        return entries + weakref.getweakrefcount(self._sentinel) + of_thread
+
+
+def _entries_of_thread() -> dict[object, object]:
+    """The dictionary in which C code keeps a thread's state.
+
+    Up to Python 3.12, it has an entry for each `threading.local` that the thread has used.
+    """
+    try:
+        import ctypes  # noqa: PLC0415 - Some builds of Python lack it.
+
+        # It returns a borrowed reference, which ctypes would release if it were declared an object.
+        address = ctypes.PYFUNCTYPE(ctypes.c_void_p)(("PyThreadState_GetDict", ctypes.pythonapi))()
+    except (ImportError, AttributeError):
+        return {}
+    entries: dict[object, object] = ctypes.cast(address, ctypes.py_object).value
+    return entries
+
+
+def _sentinel_in(probe: threading.local) -> object:
+    """Since Python 3.13, each `threading.local` has a weak reference to this object of a thread."""
+    sets = (each for each in gc.get_referents(probe) if type(each) is set)
+    return next((each() for watched in sets for each in watched if type(each) is weakref.ref), None)

@@ -1,0 +1,201 @@
+"""A plain handler may get a thread that was used before, but never finds anything on it."""
+
+import asyncio
+import decimal
+import gc
+import os
+import sys
+import threading
+import weakref
+
+import pytest
+from django.db.utils import ConnectionHandler
+from sqlalchemy import create_engine, text
+from sqlalchemy.orm import scoped_session, sessionmaker
+
+from quorate import Context, TaskCancelled, task
+from quorate.node.worker.runs.handler_threads import SPARE_THREADS
+from tests.waiting import until
+
+WAIT = 30
+local = threading.local()
+connections = ConnectionHandler({"default": {"ENGINE": "django.db.backends.sqlite3"}})
+by_thread = weakref.WeakKeyDictionary()
+
+
+class Traces:
+    """The threads on which the handlers have run, in order."""
+
+    def __init__(self):
+        self.threads = []
+
+        @task("first", max_attempts=1)
+        def first(fails: bool = False):
+            self.threads.append(threading.current_thread())
+            assert not fails
+
+        @task("second")
+        def second():
+            self.threads.append(threading.current_thread())
+
+        self.first, self.second = first, second
+
+    def pattern(self):
+        """For each run, the number of the first run on its thread."""
+        return [self.threads.index(each) for each in self.threads]
+
+
+def test_runs_share_a_thread_only_within_one_type_and_tenant(quorate_cluster):
+    traces = Traces()
+    quorate_cluster.serve(traces.first, traces.second)
+    of_ann, of_bob = (traces.first.using(tenant=name) for name in ("ann", "bob"))
+
+    for handler in (traces.first, traces.second, of_ann, of_bob) * 2:
+        handler.submit().result(timeout=WAIT)
+
+    assert traces.pattern() == [0, 1, 2, 3] * 2
+
+
+def test_the_thread_of_a_run_that_raised_ends(quorate_cluster):
+    traces = Traces()
+    quorate_cluster.serve(traces.first)
+
+    for fails in (False, True, False):
+        traces.first.submit(fails).ended(timeout=WAIT)
+
+    assert traces.pattern() == [0, 0, 2]
+    until(lambda: not traces.threads[0].is_alive())
+
+
+def test_the_thread_of_a_run_that_was_stopped_ends(quorate_cluster):
+    threads = []
+
+    @task("patient")
+    def patient(context: Context):
+        threads.append(threading.current_thread())
+        context.cancelled.wait(WAIT)
+
+    quorate_cluster.serve(patient)
+    handle = patient.submit()
+    until(lambda: threads)
+
+    handle.cancel()
+
+    with pytest.raises(TaskCancelled):
+        handle.result(timeout=WAIT)
+    until(lambda: not threads[0].is_alive())
+
+
+def has_loop():
+    try:
+        asyncio.get_event_loop().close()
+    except RuntimeError:
+        return False
+    return True
+
+
+STATES = {
+    "threading.local": (lambda: setattr(local, "user", "ann"), lambda: hasattr(local, "user")),
+    "a connection of Django": (
+        lambda: connections["default"],
+        lambda: bool(connections.all(initialized_only=True)),
+    ),
+    "an attribute of the thread": (
+        lambda: setattr(threading.current_thread(), "user", "ann"),
+        lambda: hasattr(threading.current_thread(), "user"),
+    ),
+    "a weak key": (
+        lambda: by_thread.setdefault(threading.current_thread(), "ann"),
+        lambda: threading.current_thread() in by_thread,
+    ),
+    "decimal's context": (
+        lambda: setattr(decimal.getcontext(), "prec", 3),
+        lambda: decimal.getcontext().prec == 3,
+    ),
+    "an event loop": (
+        lambda: (asyncio.set_event_loop(loop := asyncio.SelectorEventLoop()), loop.close()),
+        has_loop,
+    ),
+}
+
+
+@pytest.mark.parametrize(("leave", "is_there"), STATES.values(), ids=STATES)
+def test_a_run_finds_nothing_that_an_earlier_one_left(quorate_cluster, leave, is_there):
+    @task("stateful")
+    def stateful(leaves: bool) -> bool:
+        if leaves:
+            leave()
+        return is_there()
+
+    decimal.getcontext()  # As in a program that has computed something while it was imported.
+    quorate_cluster.serve(stateful)
+
+    found = [stateful.submit(leaves).result(timeout=WAIT) for leaves in (True, False)]
+
+    assert found == [True, False]
+
+
+def test_what_a_run_left_in_a_scoped_session_is_never_committed(quorate_cluster, tmp_path):
+    engine = create_engine(f"sqlite:///{tmp_path}/bank", connect_args={"timeout": WAIT})
+    with engine.begin() as connection:
+        connection.execute(text("CREATE TABLE payments (cents)"))
+    session = scoped_session(sessionmaker(engine))
+
+    @task("pay")
+    def pay(cents: int, commits: bool):
+        session.execute(text("INSERT INTO payments VALUES (:cents)"), {"cents": cents})
+        if commits:
+            session.commit()
+
+    quorate_cluster.serve(pay)
+
+    pay.submit(1, False).result(timeout=WAIT)
+    until(lambda: (gc.collect(), not engine.pool.checkedout())[1])
+    pay.submit(2, True).result(timeout=WAIT)
+
+    with engine.connect() as connection:
+        assert connection.scalars(text("SELECT cents FROM payments")).all() == [2]
+    engine.dispose()
+
+
+def test_a_handler_can_ask_for_a_new_thread_each_time(quorate_cluster):
+    threads = []
+    choosy = task("choosy", new_thread=True)(lambda _: threads.append(threading.current_thread()))
+    quorate_cluster.serve(choosy)
+
+    for _ in range(2):
+        choosy.submit().result(timeout=WAIT)
+
+    assert len(set(threads)) == 2
+
+
+def test_only_a_handler_on_a_thread_can_ask_for_a_new_one():
+    async def on_loop(): ...
+
+    with pytest.raises(TypeError, match="'a' does not run on a thread: new_thread=True needs"):
+        task("a", new_thread=True)(on_loop)
+
+
+def test_many_tenants_leave_few_idle_threads(quorate_cluster):
+    traces = Traces()
+    quorate_cluster.serve(traces.first, slots=1)
+    tenants = [traces.first.using(tenant=str(number)) for number in range(SPARE_THREADS + 9)]
+
+    for handle in [each.submit() for each in tenants]:
+        handle.result(timeout=WAIT)
+
+    until(lambda: sum(each.is_alive() for each in traces.threads) == 1 + SPARE_THREADS)
+
+
+@pytest.mark.filterwarnings("ignore:.*multi-threaded:DeprecationWarning")
+@pytest.mark.parametrize("end", [sys.exit, int], ids=["exits", "returns"])
+def test_a_process_that_a_handler_forked_ends_with_the_handler(quorate_cluster, end):
+    @task("forking", max_attempts=1)
+    def forking() -> int:
+        if child := os.fork():
+            return os.waitpid(child, 0)[1]
+        return end()
+
+    quorate_cluster.serve(forking)
+
+    assert forking.submit().result(timeout=WAIT) == 0
