@@ -8,7 +8,7 @@ from contextlib import aclosing
 
 import pytest
 
-from quorate.gateway import Client, Handle
+from quorate.gateway import BlockingClient, Client, Handle
 from quorate.node.local.cluster import LocalCluster
 from tests.conftest import StartCluster
 
@@ -76,6 +76,45 @@ async def test_a_node_that_goes_takes_no_call_along(
 
     assert len(submitted) == TASKS
     assert listed == submitted
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_first", [True, pytest.param(False, marks=pytest.mark.faults)])
+@pytest.mark.parametrize("fault", ["killed", "stopped", "frozen"])
+async def test_a_blocking_caller_stores_each_task_once_while_the_leader_goes(
+    start_cluster: StartCluster, fault: str, is_first: bool
+) -> None:
+    cluster = await start_cluster(nodes=3, workers=0)
+    async with Client(cluster.urls) as other:
+        leader = (await other.cluster())["leader"]
+    urls = sorted(cluster.urls, key=lambda url: (url == cluster.places[leader].url) != is_first)
+    loop, under_way, has_gone = asyncio.get_running_loop(), asyncio.Event(), asyncio.Event()
+    ids: list[str] = []
+
+    def submit(client: BlockingClient) -> None:
+        left = 50
+        while left:
+            ids.append(client.submit("echo", len(ids)).id)
+            left -= has_gone.is_set()
+            if len(ids) == 50:
+                loop.call_soon_threadsafe(under_way.set)
+
+    with BlockingClient(urls) as client:
+        running = asyncio.create_task(asyncio.to_thread(submit, client))
+        await under_way.wait()
+        if fault == "killed":
+            await cluster.kill(leader)
+        elif fault == "stopped":
+            await cluster.children[leader].stop(timeout_seconds=20)
+        else:
+            cluster.freeze(leader)
+        has_gone.set()
+        await running
+        listed = await asyncio.to_thread(lambda: [task["id"] for task in client.tasks()])
+        if fault == "frozen":
+            cluster.thaw(leader)
+
+    assert sorted(listed) == ids
 
 
 @pytest.mark.faults

@@ -1,7 +1,8 @@
 """The blocking client: `Client` for programs without an event loop.
 
 Each call runs the async client's method on an event loop in a background thread. All callers share
-that loop, so concurrent calls from many threads are sent together.
+that loop, so concurrent calls from many threads are sent together. Only `submit` usually stays on
+the caller's thread (`direct.py`).
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ import atexit
 import threading
 import weakref
 from collections.abc import Callable, Coroutine, Iterable, Iterator
+from contextlib import nullcontext
 from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Self, TypeVar, Unpack, overload
@@ -20,6 +22,7 @@ from quorate.gateway.client.blocking_methods import blocking, iterating
 from quorate.gateway.client.client import Client, many_tasks, one_task
 from quorate.gateway.client.following import OnGap, OnRestart, OnRewind
 from quorate.gateway.client.handles import Handle
+from quorate.gateway.client.middleware import entered
 from quorate.gateway.client.mistakes import warn
 from quorate.gateway.client.portal import Portal
 from quorate.gateway.client.schedules import BlockingSchedules
@@ -192,9 +195,15 @@ class BlockingClient(BlockingSchedules):
         self, task: Submittable[..., Any] | str, /, *args: Any, **kwargs: Any
     ) -> BlockingHandle[Any]:
         """Submit a task, as `Client.submit` does."""
-        outgoing = one_task(submission_of(task, args, kwargs))
-        with self._original._middleware(outgoing):
-            return self._wrap(self._portal.run(self._original._send_one(outgoing)))
+        submission, client = submission_of(task, args, kwargs), self._original
+        outgoing, callers = one_task(submission), client._callers.current()
+        with entered(callers.middleware, outgoing):
+            caller = callers.of_loop(self._portal.loop_elsewhere())
+            sent = caller.submit_directly(outgoing.tasks[0], outgoing.headers) if caller else None
+            if sent and (answer := sent.success):
+                return self._wrap(client._handle_of(answer, submission))
+            with sent or nullcontext():
+                return self._wrap(self._portal.run(client._send_one(outgoing, sent)))
 
     def submit_many(self, submissions: Iterable[Submission[R]]) -> list[BlockingHandle[R]]:
         """Submit up to 1,000 tasks atomically, as `Client.submit_many` does."""

@@ -54,6 +54,10 @@ class Callers:
         loop = asyncio.get_running_loop()
         return self._by_loop.get(loop) or self._add(loop)
 
+    def of_loop(self, loop: asyncio.AbstractEventLoop | None) -> Caller | None:
+        """Return the caller for *loop*, if it has one. Any thread may ask."""
+        return None if loop is None else self._by_loop.get(loop)
+
     async def close(self) -> None:
         """Close this loop's connections. Other loops close theirs when their calls have ended."""
         forks.notice()

@@ -13,6 +13,7 @@ from quorate.gateway.client.callers import Callers, DefaultCallers
 from quorate.gateway.client.calls import Pages
 from quorate.gateway.client.connection import Answer
 from quorate.gateway.client.defaults import ClientOptions, ClientSettings
+from quorate.gateway.client.direct import DirectCall
 from quorate.gateway.client.flow_control import FlowControl
 from quorate.gateway.client.handles import Handle
 from quorate.gateway.client.maintenance import Maintenance
@@ -215,9 +216,10 @@ class Client(
     def _middleware(self, outgoing: Outgoing) -> AbstractContextManager[Any, None]:
         return entered(self._callers.current().middleware, outgoing)
 
-    async def _send_one(self, outgoing: Outgoing) -> Handle[Any]:
+    async def _send_one(self, outgoing: Outgoing, sent: DirectCall | None) -> Handle[Any]:
+        task = outgoing.tasks[0]
         try:
-            answer = await self._caller.call("submit", outgoing.tasks[0], extras=outgoing.headers)
+            answer = await self._caller.call("submit", task, extras=outgoing.headers, sent=sent)
         except TypeError:
             check_data(outgoing.submissions)
             raise

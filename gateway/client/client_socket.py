@@ -33,6 +33,12 @@ class ClientSocket(aiohttp.ClientWebSocketResponse):
         """The socket's transport, or None if aiohttp no longer keeps it in these private names."""
         return getattr(getattr(self, "_writer", None), "transport", None)
 
+    @property
+    def address(self) -> tuple[str, int] | None:
+        """The server's IP address and port. None if they are unknown, or after a redirect."""
+        peer = self.get_extra_info("peername")
+        return None if not peer or self._response.history else (peer[0], peer[1])
+
     def _on_data_received(self) -> None:  # aiohttp calls this to reset its ping timer.
         if NOTICES_PARTS:
             super()._on_data_received()

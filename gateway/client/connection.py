@@ -11,7 +11,7 @@ import itertools
 import math
 from collections.abc import Callable, Coroutine, Mapping
 from contextlib import suppress
-from typing import Any, NamedTuple, Self
+from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
 import aiohttp
 import msgpack
@@ -39,6 +39,9 @@ from quorate.gateway.wire.frames import (
     Replied,
 )
 from quorate.gateway.wire.send_buffer import SendBuffer
+
+if TYPE_CHECKING:
+    from quorate.gateway.client.direct import DirectCall, DirectConnection
 
 OPEN_SECONDS = 3.0
 ALIVE_SECONDS = 10.0  # Time between two pings; a node must answer within half of that time.
@@ -142,10 +145,12 @@ class Connection:
         # refuse some fields of calls.
         self.is_first_version = socket.protocol == PROTOCOL
         self.knows_steps = socket.protocol in PROTOCOLS_WITH_STEPS
-        self._is_newest = socket.protocol == NEWEST_PROTOCOL
+        self.is_newest = socket.protocol == NEWEST_PROTOCOL
         # With `watches_leader`, the node's last report. None once the node stops or is gone.
         self.leadership: frames.Leadership | None = None
         self.on_change: Callable[[], None] = lambda: None  # Called when that is set.
+        self.address = socket.address
+        self.direct: DirectConnection | None = None  # It ends with this connection.
         self._session = session
         self._socket = socket
         self.on_pushed = on_pushed
@@ -226,12 +231,14 @@ class Connection:
         timeout_seconds: float,
         extras: Mapping[str, object] | None = None,
         bytes_max: int = FRAME_BYTES_MAX,
+        sent: DirectCall | None = None,
     ) -> Answer:
         """Call the operation *name*. *body* also contains the path and query parameters.
 
         The timeout does not include the time that large messages take on a slow link.
 
         If the caller is cancelled or the call times out, the node is told to cancel the call too.
+        If the call was already *sent* beside this connection, only wait for it in the same way.
 
         Raises:
             Unreachable: the connection is closed; the call was not sent.
@@ -239,7 +246,7 @@ class Connection:
             TypeError, ValueError, OverflowError: the body cannot be serialized, or is too large.
         """
         before = self._buffer.size
-        number, response = self.begin(name, body, extras, bytes_max)
+        number, response = self._adopt(sent) if sent else self.begin(name, body, extras, bytes_max)
         deadline = self._loop.time() + timeout_seconds + self._buffer.size / BYTES_PER_SECOND_MIN
         self._timed[number] = _Timed(
             name,
@@ -284,7 +291,7 @@ class Connection:
             raise Unreachable(self.url, f"the connection has ended: {self.close_reason}")
         number = next(self._numbers)
         response: asyncio.Future[Answer] = self._loop.create_future()
-        if not self._is_newest and body is not None:
+        if not self.is_newest and body is not None:
             body = for_older_node(name, body, self._socket.protocol)
             if body is None:
                 response.set_result(Answer(409, dict(UPGRADE_PENDING), 0))
@@ -299,6 +306,16 @@ class Connection:
             )
         self._calls[number] = response
         self._buffer.put(frame)
+        self._called.set()
+        return number, response
+
+    def _adopt(self, sent: DirectCall) -> tuple[int, asyncio.Future[Answer]]:
+        number = next(self._numbers)
+        response = self._calls[number] = self._loop.create_future()
+        response.add_done_callback(lambda _response: self._calls.pop(number, None))
+        sent.follow(response)
+        if self.closed.is_set() and not response.done():
+            response.set_exception(self._lost())
         self._called.set()
         return number, response
 
@@ -465,11 +482,16 @@ class Connection:
         self._set_timer(math.inf)
         self.close_reason = reason
         self.closed.set()
-        lost = AnswerLost(self.url, f"the connection ended: {reason}")
+        if self.direct is not None:
+            self.direct.close()
+        lost = self._lost()
         for response in self._calls.values():
             if not response.done():
                 response.set_exception(lost)
         self._set_leadership(None)
+
+    def _lost(self) -> AnswerLost:
+        return AnswerLost(self.url, f"the connection ended: {self.close_reason}")
 
 
 def _tls_hint(url: str) -> str:

@@ -79,9 +79,12 @@ class Credentials:
         Raises:
             ConfigurationError: a file cannot be used.
         """
+        return self.tls_context if self.ca_file or self.client_cert or self.client_key else True
+
+    @property
+    def tls_context(self) -> ssl.SSLContext:
+        """Like `tls`, but always a context."""
         files = (self.ca_file, self.client_cert, self.client_key)
-        if not any(files):
-            return True
         return _context(*files, tuple(_changed_at(path) for path in files if path is not None))
 
 

@@ -21,6 +21,7 @@ from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS
 from quorate.gateway.client import large_values, read_only
 from quorate.gateway.client.connection import Answer, AnswerLost, Connection, Oversized, Unreachable
 from quorate.gateway.client.credentials import Credentials
+from quorate.gateway.client.direct import DirectCall, submit_beside
 from quorate.gateway.client.errors import refusal
 from quorate.gateway.client.leader_route import WRITES, LeaderRoute
 from quorate.gateway.client.older_nodes import without_members
@@ -75,6 +76,7 @@ class _Call(Struct):
     until: float  # The loop time at which retries end.
     is_limited: bool  # Whether an attempt in progress must also end at `until`.
     may_upload: bool = False
+    sent: DirectCall | None = None  # The first attempt, if the caller's thread has begun it.
     url: str = ""  # Of the latest attempt.
     failures: int = 0
     may_have_happened: bool = False
@@ -150,6 +152,19 @@ class Caller:
         await self._route.close()
         await self._connections.close()
 
+    def submit_directly(self, task: Object, extras: Mapping[str, object]) -> DirectCall | None:
+        """From another thread, begin the first attempt of `submit`, if its node is known.
+
+        Unless the result is None or a success, pass it to `call`, within its `with` block.
+        """
+        home = self._connections.get(self._nodes.first)
+        connection = self._route.settled(home) if home and self._routed else home
+        # With less patience, the attempt would need the limits of `_limits`.
+        is_patient = self.patience_seconds >= ANSWER_SECONDS + PROPOSE_TIMEOUT_SECONDS
+        if connection is None or read_only.reasons or not is_patient or not task.get("id"):
+            return None
+        return submit_beside(connection, self.credentials, task, extras)
+
     async def call(
         self,
         name: str,
@@ -161,12 +176,14 @@ class Caller:
         accepts_503: bool = False,
         answer_seconds: float = ANSWER_SECONDS,
         may_upload: bool = True,
+        sent: DirectCall | None = None,
     ) -> Answer:
         """Call the operation on one node after another, until one answers.
 
         *wait* is for long polls: how many seconds the node may wait before it answers.
         If there is no answer *answer_seconds* after that time, the next node is asked.
         With *may_upload*, large data and results in *body* are sent in chunks first.
+        *sent* is the result of `submit_directly`.
 
         Raises:
             RequestRefused: the cluster rejected the request.
@@ -179,13 +196,15 @@ class Caller:
         clock = self._loop
         began = now = clock.time()
         places = self._waiting if wait else self._calling
-        if not places.take():
+        if sent is not None:
+            places = _Places(0)  # It is on its way, so it must not wait for a place.
+        elif not places.take():
             await self._acquire(places, began, patience + (WAIT_SECONDS_MAX if wait else 0))
             began, now = max(began, self._answered_at), clock.time()
         try:
             # If retries are turned off, the only attempt may take the full `answer_seconds`.
             call = _Call(name, body, extras, answer_seconds, began + patience, patience > 0)
-            call.may_upload = may_upload and name in large_values.CALLS
+            call.may_upload, call.sent = may_upload and name in large_values.CALLS, sent
             if wait:
                 call = self._as_long_poll(call, wait, now + patience)
             while True:
@@ -256,15 +275,19 @@ class Caller:
 
         The returned status is 0 if the node was not reached, and 504 if the response was lost.
         """
-        if read_only.reasons:
+        sent, call.sent = call.sent, None
+        if read_only.reasons and sent is None:
             read_only.check_call(call.name)
         connections = self._connections
-        call.url, routed = url, None
+        call.url, routed, home = url, None, None
         try:
-            connection = home = connections.get(url) or await connections.open(url)
-            if call.is_limited and call.name in self._routed:
-                connection = routed = await self._route.begin(home, call.name, call.body)
-                call.url = routed.url
+            if sent is not None:
+                connection = routed = self._route.continue_on(sent.beside)
+            else:
+                connection = home = connections.get(url) or await connections.open(url)
+                if call.is_limited and call.name in self._routed:
+                    connection = routed = await self._route.begin(home, call.name, call.body)
+            call.url = connection.url
             seconds, extras = self._limits(call, connection)
             before = connection.transfers.seconds
             answer = await connection.call(
@@ -273,6 +296,7 @@ class Caller:
                 timeout_seconds=seconds,
                 extras=extras,
                 bytes_max=PAYLOAD_BYTES_MAX if call.may_upload else FRAME_BYTES_MAX,
+                sent=sent,
             )
         except Unreachable as error:
             answer = Answer(UNREACHED, {"detail": error.reason}, 0)
@@ -287,7 +311,7 @@ class Caller:
                 connections.close_idle()
         if not _is_retried(answer):
             self._answered_at, self._refused = self._loop.time(), None
-            if routed is not None and routed is home:
+            if home is not None and routed is home:
                 await self._route.succeeded_at(home)
             return answer
         self._route.avoid(routed)

@@ -57,6 +57,17 @@ class LeaderRoute:
             return home
         return self._leader
 
+    def settled(self, home: Connection) -> Connection | None:
+        """The connection to the leader, unless it is unknown or changing. Any thread may ask."""
+        if self._held is not None:
+            return None
+        return home if home in self._witnesses else self._leader
+
+    def continue_on(self, connection: Connection) -> Connection:
+        """Like `begin`, for a write that is already on its way."""
+        self._in_flight += 1
+        return connection
+
     def end(self) -> None:
         """Record that an attempt has ended."""
         self._in_flight -= 1

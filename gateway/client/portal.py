@@ -38,6 +38,12 @@ class Portal:
         self._loop: asyncio.AbstractEventLoop | None = None
         self._join: Callable[[], None] | None = None
 
+    def loop_elsewhere(self) -> asyncio.AbstractEventLoop | None:
+        """The loop, if it runs on its own thread, and the calling thread runs none."""
+        forks.notice()
+        is_usual = self._join and not self._is_closed and asyncio._get_running_loop() is None
+        return self._loop if is_usual else None
+
     def start(self) -> Callable[[], None]:
         """Keep the loop running between calls. Returns a function that waits for its end."""
         forks.notice()

@@ -84,10 +84,16 @@ _pipeline: ContextVar[Pipeline | None] = ContextVar("pipeline", default=None)
 read_ahead: ContextVar[ReadAhead | None] = ContextVar("read_ahead", default=None)
 
 
+def open_pipeline() -> Pipeline | None:
+    """The pipeline of the present call on many tasks, if there is one."""
+    pipeline = _pipeline.get()
+    is_open = pipeline and pipeline.is_open and not wishes.get().seconds and forks.allows_threads()
+    return pipeline if is_open else None
+
+
 def send_soon(link: Link, send: Send) -> None:
     """Run *send*. In a call on many tasks, only the end of the call waits for it."""
-    pipeline = _pipeline.get()
-    if pipeline and pipeline.is_open and not wishes.get().seconds and forks.allows_threads():
+    if pipeline := open_pipeline():
         pipeline.add(link, send)
     else:
         link.run(send)

@@ -1,7 +1,7 @@
 """A process's connection to a cluster. All transports and backends in the process share it.
 
-All I/O happens on one real thread. So a time limit, which raises wherever the task is, cannot
-interrupt a frame. A forked process starts its own thread.
+All I/O of a task happens on one real thread. So a time limit, which raises wherever the task is,
+cannot interrupt a frame. A forked process starts its own thread.
 """
 
 from __future__ import annotations
@@ -19,11 +19,13 @@ from kombu.exceptions import OperationalError
 from kombu.utils.functional import retry_over_time
 
 from quorate.celery.address import Address
+from quorate.celery.messages import Object
 from quorate.celery.patience import Patience, Watchdog, wishes
 from quorate.celery.time_limits import has_function_ended, spared
 from quorate.cluster.errors import NotCommitted, OutcomeUnknown
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.credentials import Credentials
+from quorate.gateway.client.direct import DirectCall
 from quorate.gateway.client.errors import RequestRefused
 from quorate.gateway.client.portal import Portal
 from quorate.gateway.client.store import Bucket
@@ -68,6 +70,14 @@ class Link:
     def keep_running(self) -> None:
         """Call it before work is started that goes on in the background."""
         _portal.start()
+
+    def submit_directly(self, task: Object, extras: Mapping[str, object]) -> DirectCall | None:
+        """`Caller.submit_directly`, except with a timeout, and in a task, where `run` repeats."""
+        has_timeout = wishes.get().seconds or (self._patience and self._patience.seconds)
+        if has_timeout or get_current_worker_task() is not None:
+            return None
+        caller = self.client._callers.current().of_loop(_portal.loop_elsewhere())
+        return caller.submit_directly(task, extras) if caller else None
 
     def begin(self, work: Coroutine[Any, Any, T]) -> Future[T]:
         """Start *work* on the thread."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import partial
 from uuid import UUID, uuid5
 
@@ -12,12 +12,13 @@ from celery._state import get_current_worker_task
 
 from quorate.celery.bindings import Bindings
 from quorate.celery.broadcasts import CONTROL, broadcast, is_for_events
-from quorate.celery.groups import send_soon
+from quorate.celery.groups import open_pipeline
 from quorate.celery.link import ClusterUnavailable, Link
 from quorate.celery.messages import RUNS_AS, SENT, Envelope, Object, own_id, submission_of
 from quorate.celery.revocations import Revocations, revoked_by
 from quorate.cluster.errors import QuorateError
 from quorate.gateway import forks
+from quorate.gateway.client.direct import DirectCall
 from quorate.gateway.client.errors import RequestRefused
 from quorate.gateway.wire.preferences import MINIMAL
 from quorate.node.logs import Rarely
@@ -25,6 +26,7 @@ from quorate.node.logs import Rarely
 META_CHARACTERS_MAX = 1_024
 EVENTS_MAX = 1_000  # While this many events are unsent, new ones are dropped.
 FLUSH_SECONDS = 2.0
+_EXTRAS = {"prefer": MINIMAL}
 
 log = logging.getLogger(__name__)
 
@@ -68,17 +70,24 @@ class Publisher:
         running = get_current_worker_task()
         if running is not None and (origin := (running.request.properties or {}).get(RUNS_AS)):
             task["origin"] = origin
-        send = partial(self._store, task, envelope.headers, spare_id)
-        if "key" in task:  # Concurrent requests may change their order when a node fails.
-            self._link.run(send)
-        else:
-            send_soon(self._link, send)
+        link, headers = self._link, envelope.headers
+        # Concurrent requests may change their order when a node fails.
+        if "key" not in task and (pipeline := open_pipeline()):
+            pipeline.add(link, partial(self._store, task, headers, spare_id))
+            return
+        task_id = own_id(headers)
+        sent = link.submit_directly(task | {"id": task_id}, _EXTRAS) if task_id else None
+        if sent is None or not sent.success:
+            with sent or nullcontext():
+                link.run(self._store, task, headers, spare_id, sent)
 
-    async def _store(self, task: Object, headers: Object, spare_id: str) -> None:
-        call, extras = self._link.client._caller.call, {"prefer": MINIMAL}
+    async def _store(
+        self, task: Object, headers: Object, spare_id: str, sent: DirectCall | None = None
+    ) -> None:
+        call = partial(self._link.client._caller.call, "submit", extras=_EXTRAS)
         if task_id := own_id(headers):
             try:
-                await call("submit", task | {"id": task_id}, extras=extras)
+                await call(task | {"id": task_id}, sent=sent)
             except RequestRefused as error:
                 if error.code != "id_conflict":
                     raise
@@ -87,7 +96,7 @@ class Publisher:
         if "id" in headers:
             shown = str(headers["id"])[:META_CHARACTERS_MAX]
             task = task | {"meta": {**task.get("meta", {}), "celery_id": shown}}
-        await call("submit", task | {"id": spare_id}, extras=extras)
+        await call(task | {"id": spare_id})
 
     async def _control(self, envelope: Envelope) -> None:
         link = self._link

@@ -71,6 +71,19 @@ def test_a_caller_without_retries_does_not_notice_a_change_of_the_leader(cluster
     assert len(site.tasks()) == 2
 
 
+@pytest.mark.parametrize("fault", ["killed", "frozen"])
+def test_a_busy_producer_stores_each_task_once_while_the_leader_goes(cluster, make_site, fault):
+    site = make_site(cluster.urls, task_publish_retry=False)
+    leader, job = site.client.cluster()["leader"], site.job("add", 1, 1)
+    ids = [job.delay().id for _ in range(30)]
+
+    cluster.run(cluster.kill(leader)) if fault == "killed" else cluster.freeze(leader)
+    ids += [job.delay().id for _ in range(30)]
+
+    assert sorted(task["id"] for task in site.tasks()) == sorted(ids)
+    cluster.run(cluster.kill_all())
+
+
 @pytest.mark.parametrize("count", [1, 3], ids=["task", "group"])
 def test_the_retry_policy_outlasts_an_outage_and_doubles_nothing(cluster, make_site, count):
     failures = []

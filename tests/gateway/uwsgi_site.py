@@ -9,9 +9,14 @@ from quorate import BlockingClient, Client, Submission
 QUEUE = os.environ["QUEUE"]
 
 
+def after_others(submit):
+    """A busy client submits from the caller's own thread."""
+    return lambda: [submit(queue) for queue in [f"{QUEUE}-others"] * 12 + [QUEUE]][-1]
+
+
 def blocking():
     client = BlockingClient()
-    return lambda: client.submit("noop", queue=QUEUE).id
+    return after_others(lambda queue: client.submit("noop", queue=queue).id)
 
 
 def on_a_loop():
@@ -28,7 +33,7 @@ def celery():
 
     url = os.environ["QUORATE_URL"].replace("http", "quorate")
     app = Celery(broker=url, backend=url)
-    return lambda: app.send_task("noop", queue=QUEUE).id
+    return after_others(lambda queue: app.send_task("noop", queue=queue).id)
 
 
 def outbox():

@@ -195,6 +195,8 @@ from quorate import BlockingClient
 
 first = BlockingClient(sys.argv[1])
 second = BlockingClient(sys.argv[1].replace("127.0.0.1", "localhost"))
+for _ in range(12):  # Without gevent, the client would now use the caller's thread.
+    first.submit("echo", "one of many")
 late = first.submit("echo", "of the first", delay=0.5)
 waiting = gevent.spawn(late.result)
 meanwhile = second.submit("echo", "of the second").result()

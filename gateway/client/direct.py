@@ -1,0 +1,294 @@
+"""Sends a blocking caller's submission from its own thread, which saves two switches of threads.
+
+It decides nothing about failover. A `DirectConnection` is an HTTP connection beside the WebSocket
+to the same node, and ends with it. Unless a call succeeds at once, the WebSocket adopts it as one
+of its own (`Connection.call`), so the usual timeouts and retries apply.
+
+`http.client` would take three times the processor time of all the rest. So this module reads only
+the responses that nodes write, and takes any other for a lost one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import re
+import socket
+import ssl
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any
+from urllib.parse import urlsplit
+
+import msgpack
+import msgspec
+
+from quorate.cluster.errors import ConfigurationError
+from quorate.cluster.system.clocks import monotonic_seconds
+from quorate.gateway.client.connection import Answer, AnswerLost, Connection
+from quorate.gateway.client.credentials import Credentials
+from quorate.gateway.conversion.values import simplified
+
+WAIT_SECONDS = 0.1  # How long the caller's thread waits for a response by itself.
+OPEN_SECONDS = 0.5  # For each step of opening the connection.
+# A connection that was idle for longer is not used, because a router may have forgotten it.
+IDLE_SECONDS = 30.0
+CHECK_SECONDS = 0.5  # After a longer pause, look whether the server has closed the connection.
+CALLS_BEFORE_OPENING = 8  # For fewer calls in a row, the handshake would cost more than it saves.
+CALLS_AFTER_FAILURE = 1_000  # How many calls use the WebSocket after this connection has failed.
+BODY_BYTES_MAX = 16 << 10  # It fits into the socket's buffer, so sending never waits.
+HEADER_CHARACTERS_MAX = 512
+_RESPONSE_BYTES_MAX = 1 << 20
+_READ_BYTES = 16 << 10
+_NOT_YET = (TimeoutError, BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
+_STATUS = re.compile(rb"http/1\.1 (\d{3}) ")
+_LENGTH = re.compile(rb"\r\ncontent-length: (\d+)")
+_INDEX = re.compile(rb"\r\nquorate-applied-index: (\d+)")
+
+
+def submit_beside(
+    connection: Connection,
+    credentials: Credentials,
+    task: Mapping[str, object],
+    extras: Mapping[str, Any],
+) -> DirectCall | None:
+    """Send a task to the node of *connection*, and wait briefly. None: nothing was sent."""
+    if (direct := connection.direct) is None:
+        # The sockets of gevent and similar libraries cannot pass from one thread to another.
+        is_usual = socket.socket.__module__ == "socket" and "@" not in connection.url
+        if not is_usual or not connection.is_newest or connection.address is None:
+            return None
+        if connection.leadership is not None and not connection.leadership.has_room:
+            return None
+        direct = connection.direct = DirectConnection(connection, credentials)
+    return direct.submit(task, extras)
+
+
+class DirectConnection:
+    """Serves one call at a time, from any thread. Concurrent calls share the WebSocket instead."""
+
+    def __init__(self, beside: Connection, credentials: Credentials) -> None:
+        self.beside = beside
+        url = beside.url
+        self._credentials = credentials
+        self._parts = parts = urlsplit(url)
+        headers = credentials.headers(url) | {
+            "Host": parts.netloc,
+            "Content-Type": "application/msgpack",
+            "Accept": "application/msgpack",
+        }
+        self._head = f"POST {parts.path}/tasks HTTP/1.1\r\n{_lines(headers)}"
+        # Whoever removes the item owns the socket, or may open one if it is None.
+        self._idle: list[socket.socket | None] = [None]
+        self._is_closed = False
+        self._used_at = monotonic_seconds()
+        self._calls_to_skip = CALLS_BEFORE_OPENING
+
+    def submit(self, task: Mapping[str, object], extras: Mapping[str, Any]) -> DirectCall | None:
+        """See `submit_beside`."""
+        try:
+            stream = self._idle.pop()
+        except IndexError:
+            return None
+        call = None
+        try:
+            stream = self._usable(stream)
+            if stream is not None and (request := self._request(task, extras)) is not None:
+                call = DirectCall(self, stream)
+                call.exchange(request)
+        except BaseException:  # Such as Ctrl-C. The node cancels a call whose connection ends.
+            self.discard(stream)
+            raise
+        if call is None:
+            self.take_back(stream)
+        elif call.answer is not None:
+            call.release()
+        return call
+
+    def discard(self, stream: socket.socket | None) -> None:
+        """Close a socket that has failed, and leave the next calls to the WebSocket."""
+        if stream is not None:
+            stream.close()
+        self._calls_to_skip = CALLS_AFTER_FAILURE
+        self.take_back(None)
+
+    def take_back(self, stream: socket.socket | None) -> None:
+        """Keep the socket for the next call."""
+        self._idle.append(stream)
+        if self._is_closed:
+            self.close()
+
+    def close(self) -> None:
+        """Close the socket now, or after the call that is using it."""
+        self._is_closed = True
+        with suppress(IndexError):
+            if (stream := self._idle.pop()) is not None:
+                stream.close()
+
+    def _usable(self, stream: socket.socket | None) -> socket.socket | None:
+        now, before = monotonic_seconds(), self._used_at
+        self._used_at = now
+        if now - before > IDLE_SECONDS:
+            self._calls_to_skip = max(self._calls_to_skip, CALLS_BEFORE_OPENING)
+        must_check = now - before > CHECK_SECONDS
+        if stream is not None and (self._calls_to_skip or (must_check and not _is_open(stream))):
+            stream.close()
+            stream = None
+        if self._calls_to_skip:
+            self._calls_to_skip -= 1
+            return None
+        try:
+            return stream or self._open()
+        except (OSError, ConfigurationError):
+            self._calls_to_skip = CALLS_AFTER_FAILURE
+            return None
+
+    def _open(self) -> socket.socket:
+        assert self.beside.address is not None
+        with socket.create_connection(self.beside.address, OPEN_SECONDS) as plain:
+            plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            if self._parts.scheme != "https":
+                stream = plain.dup()
+            else:
+                context = self._credentials.tls_context
+                stream = context.wrap_socket(plain, server_hostname=self._parts.hostname)
+        stream.settimeout(WAIT_SECONDS)
+        return stream
+
+    def _request(self, task: Mapping[str, object], extras: Mapping[str, Any]) -> bytes | None:
+        """None if the WebSocket should send the call, or explain why it cannot be sent."""
+        for text in extras.values():
+            if type(text) is not str or len(text) > HEADER_CHARACTERS_MAX or not text.isprintable():
+                return None
+        try:
+            body = msgpack.packb(task, default=simplified)
+            head = f"{self._head}{_lines(extras)}Content-Length: {len(body)}\r\n\r\n".encode(
+                "ascii"
+            )
+        except (TypeError, ValueError, OverflowError):
+            return None
+        return head + body if len(body) <= BODY_BYTES_MAX else None
+
+
+class DirectCall:
+    """A call that may have reached the node. The end of its `with` block releases it."""
+
+    def __init__(self, connection: DirectConnection, stream: socket.socket) -> None:
+        self.answer: Answer | None = None
+        self.beside = connection.beside
+        self._connection = connection
+        self._owned = [stream]  # Whoever removes the socket must release it.
+        self._received = b""
+        self._failure = ""
+        self._is_last = False  # Whether the server closes the connection after the response.
+
+    def __enter__(self) -> None:
+        return None
+
+    def __exit__(self, *_raised: object) -> None:
+        self.release()
+
+    @property
+    def success(self) -> Answer | None:
+        """The answer, if the task is stored. Otherwise pass this object to `Caller.call`."""
+        return self.answer if self.answer is not None and self.answer.status < 300 else None
+
+    def exchange(self, request: bytes) -> None:
+        """Send *request*, and wait up to `WAIT_SECONDS` for each part of the response."""
+        (stream,) = self._owned
+        try:
+            stream.sendall(request)
+        except OSError as error:
+            self._failure = f"{type(error).__name__}: {error}"
+        self._read(stream)
+
+    def release(self) -> None:
+        """Free the socket, unless `follow` has taken it."""
+        with suppress(IndexError):
+            self._give_back(self._owned.pop())
+
+    def follow(self, response: asyncio.Future[Answer]) -> None:
+        """Complete *response* on the running loop. If it ends otherwise, stop waiting."""
+        if self._settle(response):
+            return
+        try:
+            stream = self._owned.pop()
+        except IndexError:  # The caller was interrupted.
+            response.cancel()
+            return
+        loop = response.get_loop()
+
+        def on_readable() -> None:
+            self._read(stream)
+            self._settle(response)
+
+        def on_done(_response: object) -> None:
+            loop.remove_reader(stream.fileno())
+            stream.settimeout(WAIT_SECONDS)
+            self._give_back(stream)
+
+        stream.setblocking(False)
+        loop.add_reader(stream.fileno(), on_readable)
+        response.add_done_callback(on_done)
+        on_readable()
+
+    def _settle(self, response: asyncio.Future[Answer]) -> bool:
+        if not response.done():
+            if self.answer is not None:
+                response.set_result(self.answer)
+            elif self._failure:
+                response.set_exception(AnswerLost(self.beside.url, self._failure))
+        return response.done()
+
+    def _give_back(self, stream: socket.socket) -> None:
+        if self.answer is None or self._is_last:
+            self._connection.discard(stream)
+        else:
+            self._connection.take_back(stream)
+
+    def _read(self, stream: socket.socket) -> None:
+        try:
+            while self.answer is None and not self._failure:
+                data = stream.recv(_READ_BYTES)
+                if not data:
+                    raise ConnectionError("closed by the server")
+                self._received += data
+                self._parse()
+        except _NOT_YET:
+            return
+        except (OSError, ValueError, msgspec.DecodeError) as error:
+            self._failure = f"{type(error).__name__}: {error}"
+
+    def _parse(self) -> None:
+        """Set `answer` if the response is complete. Raises `ValueError` if it is not a node's."""
+        if len(self._received) > _RESPONSE_BYTES_MAX:
+            raise ValueError(f"the response has more than {_RESPONSE_BYTES_MAX:,} bytes")
+        head, is_complete, body = self._received.partition(b"\r\n\r\n")
+        if not is_complete:
+            return
+        head = head.lower()
+        status, length, index = _STATUS.match(head), _LENGTH.search(head), _INDEX.search(head)
+        is_problem = b"\r\ncontent-type: application/problem+json" in head
+        if not status or not length or not (index or is_problem):
+            raise ValueError(f"the response is not a node's: {self._received[:40]!r}")
+        if len(body) >= int(length[1]):
+            value = json.loads(body) if is_problem else msgspec.msgpack.decode(body)
+            self._is_last = b"\r\nconnection: close" in head
+            self.answer = Answer(int(status[1]), value, int(index[1]) if index else 0)
+
+
+def _lines(headers: Mapping[str, str]) -> str:
+    return "".join([f"{name}: {value}\r\n" for name, value in headers.items()])
+
+
+def _is_open(stream: socket.socket) -> bool:
+    """An open connection has nothing to read between two calls."""
+    stream.setblocking(False)
+    try:
+        stream.recv(1)
+    except _NOT_YET:
+        stream.settimeout(WAIT_SECONDS)
+        return True
+    except OSError:
+        return False
+    return False
