@@ -395,6 +395,9 @@ class Connection:
         try:
             await self._socket.close()
         finally:  # The end of `asyncio.run` may cancel a connection that is closing.
+            # TLS would wait for the node's last message, but the loop may stop before that comes.
+            with suppress(RuntimeError, AttributeError):
+                self._socket.transport.abort()
             await self._session.close()
         await asyncio.gather(*self._senders, return_exceptions=True)
 
