@@ -61,6 +61,10 @@ class VirtualCluster(ExitStack):
     def client(self):
         return Client(self._urls)
 
+    @property
+    def leader_address(self):
+        return self._leader, HTTP_PORT
+
     def start_worker(self, handler):
         async def start():
             worker = Worker([handler], WorkerSettings(urls=self._urls, name="worker"))
