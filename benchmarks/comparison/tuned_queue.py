@@ -16,12 +16,12 @@ from quorate import Client, task
 SLOTS = 64
 
 
-@task
+@task("benchmark.note")
 async def note(number: int, text: str) -> int:
     return task_log.note(number, text)
 
 
-@task
+@task("benchmark.bill")
 async def bill(number: int, order: Order) -> Invoice:
     return task_log.bill(number, order)
 
