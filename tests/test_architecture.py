@@ -105,6 +105,7 @@ SEAMS_OF_TIME = {
     "node/worker/context.py": "names the type of a schedule's moment",
     "node/worker/steps/inputs.py": "names the types that a digest leaves out",
     "gateway/conversion/sorted_sets.py": "sorts dates",
+    "gateway/conversion/shapes/direct.py": "writes dates; reads no clock",
     "gateway/wire/ids.py": "a UUIDv7 begins with the time when it was made",
     "gateway/client/sendable.py": "names the types for type checkers",
     "gateway/client/store.py": "an entry has the date of its expiry; reads no clock",
@@ -129,6 +130,8 @@ SEAMS_OF_RANDOMNESS = {
     "gateway/tracing/sampling.py": "the ids of traces",
     "node/worker/steps/inputs.py": "names the type of ids",
     "node/worker/steps/hash_order.py": "names the type of ids",
+    "gateway/conversion/values.py": "names the type of ids",
+    "gateway/conversion/shapes/direct.py": "names the type of ids",
     "gateway/wire/ids.py": "the ids of tasks, workers and requests",
 }
 

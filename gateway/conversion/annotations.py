@@ -162,6 +162,8 @@ class Annotation:
             return value
         if (conversion := self._conversion) is None:
             return self._unconverted(value)
+        if (direct := conversion.direct_form(value)) is not None:
+            return direct
         first: Misfit | None = None
         for written in conversion.forms_of(value):
             try:

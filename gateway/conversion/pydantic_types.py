@@ -26,6 +26,7 @@ import msgpack
 import typing_extensions
 from pydantic import (
     AfterValidator,
+    BaseModel,
     BeforeValidator,
     ConfigDict,
     EncodedBytes,
@@ -42,6 +43,7 @@ from quorate.gateway.conversion.hints import modules_of, with_missing_names
 from quorate.gateway.conversion.shapes.members import members_of
 
 _ANYTHING: TypeAdapter[Any] = TypeAdapter(Any)
+_dump = _ANYTHING.serializer.to_python  # The same as `dump_python`, which takes twice as long.
 _CONFIG = ConfigDict(coerce_numbers_to_str=True)
 _SCHEMA_HOOK = "__get_pydantic_core_schema__"
 _CHANGING = (
@@ -60,11 +62,12 @@ def converter(hint: Any, *, inner: Sequence[type]) -> Callable[[object], Any]:
         Exception: pydantic does not support the type.
     """
     adapter = _adapter(hint, inner)
+    validate = adapter.validator.validate_python
 
     def convert(value: object) -> Any:
         try:
             try:
-                return adapter.validate_python((value,))[0]
+                return validate((value,))[0]
             except ValidationError as error:
                 return _despite_strictness(adapter, value, error)
         except ValidationError as error:
@@ -80,12 +83,38 @@ def changes_values(note: object) -> bool:
     return isinstance(note, _CHANGING)
 
 
+def has_pydantics_equality(model: type) -> bool:
+    """Whether `==` compares the classes, all fields and the private attributes."""
+    return getattr(model, "__eq__", None) is BaseModel.__eq__
+
+
 def dump_model(value: object) -> Any:
     """Convert a pydantic object to dicts and lists, which may still contain dates or bytes."""
     try:
-        return _ANYTHING.dump_python(value, by_alias=True, round_trip=True)
+        return _dump(value, by_alias=True, round_trip=True)
     except TypeError:  # A set of models cannot become a set of dicts.
-        return _ANYTHING.dump_python(value, mode="json", by_alias=True, round_trip=True)
+        return _dump(value, mode="json", by_alias=True, round_trip=True)
+
+
+def dumps_fields_as_they_are(kind: Any) -> bool:
+    """Whether `dump_model` changes nothing in this class and those inside, but models' keys."""
+    found = [kind.__pydantic_core_schema__]
+    for each in found:
+        if type(each) is list or type(each) is tuple:
+            found += each
+        elif type(each) is dict and type(each.get("type")) is not str:  # Such as fields by name.
+            found += each.values()
+        elif type(each) is dict:
+            if _changes_dump(each):
+                return False
+            found += [part for key, part in each.items() if key not in ("default", "metadata")]
+    return type(found[0]) is dict  # It is a placeholder until the class is fully defined.
+
+
+def _changes_dump(schema: dict[str, Any]) -> bool:
+    options = {key for key, part in schema.items() if key.startswith("serialization") and part}
+    allowed = {"serialization_alias"} if schema["type"] == "model-field" else set()
+    return schema["type"] == "json" or not options <= allowed
 
 
 def dump_simple(value: object) -> Any:
@@ -94,7 +123,7 @@ def dump_simple(value: object) -> Any:
     Raises:
         ValueError: the value has no JSON form.
     """
-    return _ANYTHING.dump_python(value, mode="json")
+    return _dump(value, mode="json")
 
 
 def _adapter(hint: Any, inner: Sequence[type]) -> TypeAdapter[Any]:

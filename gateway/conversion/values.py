@@ -13,11 +13,13 @@ from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Set, ValuesView
 from contextvars import ContextVar
 from dataclasses import fields, is_dataclass
+from decimal import Decimal
 from enum import Enum
 from functools import lru_cache, partial
 from operator import attrgetter
 from types import NoneType
 from typing import Any, NoReturn
+from uuid import UUID
 
 import msgpack
 
@@ -41,7 +43,7 @@ def plain(value: object) -> Any:
         TypeError, ValueError, OverflowError: a part of *value* cannot be converted.
     """
     packed = msgpack.packb(value, default=simplified)
-    return msgpack.unpackb(packed, strict_map_key=False, object_pairs_hook=_with_text_keys)
+    return msgpack.unpackb(packed, strict_map_key=False, object_pairs_hook=with_text_keys)
 
 
 def to_text(value: object) -> str:
@@ -77,14 +79,18 @@ def simplified(value: Any) -> Any:
     Raises:
         TypeError: there is no obvious form in JSON.
     """
-    while not isinstance(value, _PLAIN):
-        value = _simplifier(value.__class__)(value)
+    while (simplify := _simplifier(value.__class__)) is not None:
+        value = simplify(value)
     return value
 
 
 @lru_cache(maxsize=1024)
-def _simplifier(kind: type) -> Callable[[Any], Any]:
-    """The function that makes values of this class one step simpler."""
+def _simplifier(kind: type) -> Callable[[Any], Any] | None:
+    """The function that makes values of this class one step simpler; None if they are plain."""
+    if issubclass(kind, _PLAIN):
+        return None
+    if kind in (Decimal, UUID):
+        return str
     if issubclass(kind, Enum):
         return attrgetter("value")
     if issubclass(kind, Set):
@@ -163,7 +169,7 @@ def _tagged(value: object) -> dict[str, str]:
 
 
 def _escaped(pairs: list[tuple[object, object]]) -> dict[str, object]:
-    members = _with_text_keys(pairs)
+    members = with_text_keys(pairs)
     if len(members) == 1 and _BYTES_TAG.fullmatch(key := next(iter(members))):
         return {f"${key}": members[key]}
     return members
@@ -184,7 +190,8 @@ _ENCODER = json.JSONEncoder(
 _DECODER = json.JSONDecoder(object_hook=_unescaped)
 
 
-def _with_text_keys(pairs: list[tuple[object, object]]) -> dict[str, object]:
+def with_text_keys(pairs: list[tuple[object, object]]) -> dict[str, object]:
+    """Make a dict of plain keys and values, in which the keys are strings."""
     members = {key if type(key) is str else _text_key(key): value for key, value in pairs}
     if len(members) < len(pairs):
         raise ValueError("two keys of a dict have the same text in JSON")

@@ -48,7 +48,7 @@ def _dropped(shape: Shape, value: Any) -> Iterator[str]:
 def _may_take(shape: Shape, value: Any) -> bool:
     if not shape.may_be(value):
         return False
-    if not isinstance(shape, Record) or _is_root(shape) or _decides_itself(shape):
+    if not isinstance(shape, Record) or shape.is_root or _decides_itself(shape):
         return True
     required = (member for member, _ in _members(shape) if member.is_required)
     return all(
@@ -60,7 +60,7 @@ def _may_take(shape: Shape, value: Any) -> bool:
 def _of_record(record: Record, value: Any) -> Iterator[str]:
     if _decides_itself(record):
         return
-    if _is_root(record):
+    if record.is_root:
         yield from _dropped(record.members[0][1], value)
     elif isinstance(value, dict):
         yield from _of_object(record, value)
@@ -73,10 +73,6 @@ def _of_object(record: Record | Items, value: dict[Any, Any]) -> Iterator[str]:
             yield f"{record.kind.__name__}.{key}"
         elif (shape := shapes[key]) is not None:
             yield from _dropped(shape, each)
-
-
-def _is_root(record: Record) -> bool:
-    return bool(getattr(record.kind, "__pydantic_root_model__", False))
 
 
 @lru_cache(maxsize=4_096)

@@ -92,6 +92,13 @@ def test_every_figure_of_a_check_is_measured() -> None:
     assert len(json.loads(done.stdout)["results"]) == 3
 
 
+def test_every_conversion_of_typed_values_is_compared_with_the_release() -> None:
+    done = run("typed_arguments.py", "--released", sys.prefix, "--rounds", "1")
+
+    assert done.stdout, done.stderr
+    assert len(json.loads(done.stdout)) == 6
+
+
 def test_celery_is_measured() -> None:
     done = run("celery_brokers.py", "--systems", "quorate", "--rounds", "1", "--tasks", "20")
 

@@ -26,14 +26,15 @@ class Items(Composite):
         return [self._shape_of(each) for each in get_args(self.hint) or [Any] if each is not ...]
 
     @cached_property
-    def _is_fixed(self) -> bool:
+    def is_fixed(self) -> bool:
+        """Whether each item has a type of its own."""
         return hasattr(self.kind, "_fields") or len(self.parts) > 1
 
     def _shapes(self) -> Iterable[Shape]:
-        return self.parts if self._is_fixed else repeat(self.parts[0])
+        return self.parts if self.is_fixed else repeat(self.parts[0])
 
     def _fits(self, items: Collection[Any]) -> bool:
-        return not self._is_fixed or len(items) == len(self.parts)
+        return not self.is_fixed or len(items) == len(self.parts)
 
     def holds(self, value: Any) -> bool:
         if not (isinstance(value, self.kind) and isinstance(value, COLLECTIONS)):

@@ -8,8 +8,11 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Set
 from enum import Enum
+from functools import cached_property
 from types import NoneType, UnionType
 from typing import Annotated, Any, Literal, Union, get_args, get_origin
+
+import msgspec
 
 from quorate.gateway.conversion.pydantic_types import changes_values, converter
 from quorate.gateway.conversion.shapes.base import (
@@ -21,6 +24,7 @@ from quorate.gateway.conversion.shapes.base import (
     Validated,
 )
 from quorate.gateway.conversion.shapes.containers import COLLECTIONS, Entries, Items
+from quorate.gateway.conversion.shapes.direct import Writer, equality_suffices, writer_of
 from quorate.gateway.conversion.shapes.members import config_of, has_members
 from quorate.gateway.conversion.shapes.records import Record
 from quorate.gateway.conversion.shapes.unions import Choice
@@ -31,6 +35,8 @@ from quorate.gateway.conversion.values import Ambiguous, plain
 _THOUSANDS = re.compile(r"\s*[+-]?[1-9]\d{0,2}\.000\s*")
 _NO_UNIX_TIME = re.compile(r"[+-]?\d{1,8}(\.\d*)?|(19|20)\d{10}(\d\d)?")
 _NUMBER = re.compile(r"\s*[+-]?\d[\d.]*\s*")
+
+_encode = msgspec.msgpack.Encoder().encode
 
 
 class Conversion:
@@ -63,6 +69,19 @@ class Conversion:
                     _refuse_guess(text, self._field(value, key), place=f"{key}: ")
         return value
 
+    def direct_form(self, value: Any) -> Any:
+        """The first of `forms_of`, if *value* is a usual one and arrives unchanged. Else None."""
+        try:
+            write, trusts_equality = self._direct_way
+            data = write(value)
+            _encode(data)  # It refuses huge integers and invalid strings.
+            arrived = self.read(data)
+            if not (trusts_equality and value == arrived):
+                self.shape.check(value, arrived)
+        except Exception:  # noqa: BLE001 - The general way finds another form, or explains why not.
+            return None
+        return data
+
     def forms_of(self, value: Any) -> Iterator[Any]:
         """Yield plain forms of *value*. The best comes first, but may not say enough.
 
@@ -84,6 +103,10 @@ class Conversion:
         except Changed as changed:
             return changed
         return None
+
+    @cached_property
+    def _direct_way(self) -> tuple[Writer, bool]:
+        return writer_of(self.shape), equality_suffices(self.shape)
 
     def _field(self, value: Any, key: str) -> Any:
         if isinstance(value, Mapping):

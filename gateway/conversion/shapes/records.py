@@ -40,8 +40,8 @@ class Record(Composite):
         self.is_dict = is_typed_dict(self.kind)
         self.has_own_keys = self.is_pydantic or shape_of.alias_generator is not None
         self._class: Any = dict if self.is_dict else self.kind
-        self._is_model = is_model(self.kind)
-        self._is_root = getattr(self.kind, "__pydantic_root_model__", False)
+        self.is_model = is_model(self.kind)
+        self.is_root = getattr(self.kind, "__pydantic_root_model__", False)
 
     @cached_property
     def members(self) -> list[tuple[Member, Shape]]:
@@ -84,7 +84,7 @@ class Record(Composite):
         )
 
     def may_be(self, data: Any) -> bool:
-        if self._is_root:
+        if self.is_root:
             return self.members[0][1].may_be(data)
         return type(data) is dict and all(
             shape.may_be(data[key])
@@ -94,7 +94,7 @@ class Record(Composite):
         )
 
     def prepared(self, data: Any) -> Any:
-        if self._is_root:
+        if self.is_root:
             return self.members[0][1].prepared(data)
         if not self.needs_preparing or type(data) is not dict:
             return data
@@ -110,12 +110,12 @@ class Record(Composite):
     def trimmed(self, value: Any, data: Any, *, keeps_unset: bool, is_option: bool = False) -> Any:
         if not self.has_models or not isinstance(value, self._class):
             return data
-        if self._is_root:
+        if self.is_root:
             return self.members[0][1].trimmed(value.root, data, keeps_unset=keeps_unset)
         if type(data) is not dict:
             return data
         fields = self._fields_of(value)
-        given = value.__pydantic_fields_set__ if self._is_model else fields
+        given = value.__pydantic_fields_set__ if self.is_model else fields
         trimmed, moved = dict(data), []
         for member, shape in self.members:
             name, key = member.name, member.written_as
@@ -126,7 +126,7 @@ class Record(Composite):
             if name not in given:
                 is_tag = is_option and isinstance(shape, Constants) and shape.is_single
                 is_needed = is_tag or (keeps_unset and fields[name] is not None)
-                if not is_needed and _is_default(member.field, fields[name], trimmed[key]):
+                if not is_needed and is_default(member.field, fields[name], trimmed[key]):
                     del trimmed[key]
                     continue
             if self.is_irregular and key not in member.keys:
@@ -152,7 +152,7 @@ class Record(Composite):
             except Changed as changed:
                 changed.path.insert(0, name)
                 raise
-        if self._is_model and (sent.__pydantic_extra__ or sent.__pydantic_private__):
+        if self.is_model and (sent.__pydantic_extra__ or sent.__pydantic_private__):
             self._check_beside_fields(sent, arrived)
 
     @cached_property
@@ -176,12 +176,12 @@ class Record(Composite):
     def _fields_of(self, value: Any) -> Mapping[str, Any]:
         if self.is_dict:
             return cast("dict[str, Any]", value)
-        if self._is_model:  # `getattr` would warn about deprecated fields.
+        if self.is_model:  # `getattr` would warn about deprecated fields.
             return cast("dict[str, Any]", vars(value))
         return {member.name: getattr(value, member.name, _NOTHING) for member, _ in self.members}
 
 
-def _is_default(field: Any, value: Any, trimmed: Any) -> bool:
+def is_default(field: Any, value: Any, trimmed: Any) -> bool:
     """Whether a model that is made later, by another program, gives the field this value."""
     factory = field.default_factory
     if factory is None:

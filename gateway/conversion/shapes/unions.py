@@ -29,13 +29,14 @@ class Choice(Composite):
         return [part for s in shapes for part in (s.parts if isinstance(s, Choice) else [s])]
 
     @cached_property
-    def _options(self) -> list[Shape]:
+    def options(self) -> list[Shape]:
+        """The types other than None."""
         return [shape for shape in self.parts if shape.hint is not NoneType]
 
     @cached_property
     def _is_mixed(self) -> bool:
         """Whether pydantic may prefer an option that `may_be` excludes, such as a NamedTuple."""
-        return len(self._options) > 1 and not all(isinstance(s, Record) for s in self._options)
+        return len(self.options) > 1 and not all(isinstance(s, Record) for s in self.options)
 
     @cached_property
     def _takes_text(self) -> bool:
@@ -47,8 +48,8 @@ class Choice(Composite):
 
     @property
     def is_irregular(self) -> bool:
-        unusual = [shape for shape in self._options if shape.hint not in SCALARS]
-        if len(self._options) < 2 or not unusual:
+        unusual = [shape for shape in self.options if shape.hint not in SCALARS]
+        if len(self.options) < 2 or not unusual:
             return False
         if self._shape_of.is_result:
             return True
@@ -65,7 +66,7 @@ class Choice(Composite):
             return data
         if type(data) in SCALARS and self.holds(data):
             return data
-        options = [shape for shape in self._options if shape.may_be(data)]
+        options = [shape for shape in self.options if shape.may_be(data)]
         if len(options) == 1 and not self._is_mixed:
             return options[0].prepared(data)
         if type(data) is dict:
@@ -88,7 +89,7 @@ class Choice(Composite):
         # A dataclass that gets its aliases from the model around it cannot be tried alone.
         # Pydantic also reads an object as a NamedTuple.
         is_untried = any(shape.has_own_keys and not shape.is_pydantic for shape in records)
-        has_tuple = any(hasattr(shape.hint, "_fields") for shape in self._options)
+        has_tuple = any(hasattr(shape.hint, "_fields") for shape in self.options)
         if (len(records) > 1 and (is_untried or not found)) or (is_untried and has_tuple):
             raise ValueError("several classes of the union have these fields")
         if not found:  # Perhaps another version of the program has written it.
@@ -107,9 +108,9 @@ class Choice(Composite):
     def trimmed(self, value: Any, data: Any, *, keeps_unset: bool) -> Any:
         if not self.has_models or value is None:
             return data
-        if len(self._options) == 1:
-            return self._options[0].trimmed(value, data, keeps_unset=keeps_unset)
-        held = [shape for shape in self._options if shape.holds(value)]
+        if len(self.options) == 1:
+            return self.options[0].trimmed(value, data, keeps_unset=keeps_unset)
+        held = [shape for shape in self.options if shape.holds(value)]
         shape = next((each for each in held if each.hint is type(value)), held[0] if held else None)
         if isinstance(shape, Record):
             return shape.trimmed(value, data, keeps_unset=keeps_unset, is_option=True)
@@ -118,8 +119,8 @@ class Choice(Composite):
     def check(self, sent: Any, arrived: Any) -> None:
         if sent is None and arrived is None:
             return
-        if len(self._options) == 1 and sent is not None:
-            self._options[0].check(sent, arrived)
+        if len(self.options) == 1 and sent is not None:
+            self.options[0].check(sent, arrived)
             return
         if type(arrived) is str and self._takes_text and plain(sent) == arrived:
             return  # In a union with `str`, text stays text.
