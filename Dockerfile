@@ -14,17 +14,10 @@ COPY scripts/image.py scripts/image.py
 RUN ["python", "scripts/image.py", "compiler"]
 # Dependencies seldom change. They are installed first, so that a change of the source does not
 # install them again.
-COPY pyproject.toml README.md LICENSE ./
+COPY pyproject.toml ./
 RUN ["/opt/quorate/bin/python", "scripts/image.py", "dependencies"]
-COPY hatch_build.py ./
-COPY quorate quorate
-COPY cluster cluster
-COPY gateway gateway
-COPY node node
-COPY chaos chaos
-COPY former_names former_names
-# dist/ may not exist. A pattern may match nothing, as long as another source exists.
-COPY LICENSE dis[t] dist/
+# .dockerignore lists the files.
+COPY . .
 RUN ["/opt/quorate/bin/python", "scripts/image.py", "quorate"]
 RUN ["/opt/quorate/bin/python", "-m", "pip", "uninstall", "--yes", "setuptools", "pip"]
 

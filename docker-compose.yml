@@ -11,8 +11,8 @@ x-image: &image
   build:
     context: .
     args:
-      BASE_IMAGE: ${BASE_IMAGE:-python:3.12-slim}
-      QUORATE_COMPILED: ${QUORATE_COMPILED:-auto} # With 0, the first start takes minutes less.
+      BASE_IMAGE: ${BASE_IMAGE:-python:3.15-slim}
+      QUORATE_COMPILED: ${QUORATE_COMPILED:-0} # To compile, see docs/operating/docker.md.
       WHEEL: ${QUORATE_WHEEL:-}
   init: true
   read_only: true
@@ -109,6 +109,13 @@ services:
       http:
       raft:
         aliases: [node3-raft]
+
+  # For experiments with five nodes. `quorate chaos` adds their ids, ports, volumes and networks.
+  node4: &spare-node
+    <<: *node
+    environment: *node-environment
+    profiles: [chaos]
+  node5: *spare-node
 
   worker:
     <<: *image

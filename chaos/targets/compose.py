@@ -9,6 +9,8 @@ import asyncio
 import ipaddress
 import json
 import os
+import shutil
+import subprocess
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -16,12 +18,15 @@ from typing import Any, NamedTuple
 from quorate.chaos.lab.setting import USUAL, Setting
 from quorate.chaos.targets.target import Unsupported
 from quorate.cluster.settings import ELECTION_SECONDS
+from quorate.node.local.ports import HOST
 
 SOURCES = Path(__file__).resolve().parents[2]  # Not a clone if Quorate came from a wheel.
 FILE = "docker-compose.yml"
-NODES_MAX = 3  # The number of nodes in docker-compose.yml.
+NODES_MAX = 5  # The number of nodes in docker-compose.yml.
+SPARE_NODES = ("node4", "node5")  # That file has only the settings which all nodes share.
 RAFT_PORT, HTTP_PORT = 7600, 5000  # The ports inside every container.
 UP_SECONDS = 300.0
+SAID_CHARACTERS_MAX = 2_000  # An error quotes the end of compose's output.
 # The nodes' fixed addresses start at this index in the subnet. The lower addresses are left for
 # Docker to assign.
 _FIRST_HOST = 9
@@ -58,7 +63,7 @@ class Compose:
             Unsupported: compose is not available or fails; the message has its output.
         """
         if not self._command:
-            self._command = await _find_command()
+            self._command = await asyncio.to_thread(find_command)
             self._overrides.write_text(json.dumps(overrides(self._plan)))
         scaled = [f"--scale={service}={count}" for service, count in scales.items()]
         # When scaling, leave the dependencies alone. They were started earlier, and any that a
@@ -81,6 +86,31 @@ class Compose:
             raise Unsupported(f"compose {' '.join(arguments)} failed: {said}")
 
 
+def build(clone: Path, *, tag: str, base_image: str) -> None:
+    """Build the image of docker-compose.yml under another *tag*. The call blocks.
+
+    Raises:
+        Unsupported: compose is not available or fails; the message has its output.
+    """
+    # Bugs can be planted only in the sources, so a `.env` file must not ask for compiled modules.
+    settings = {"QUORATE_COMPILED": "0", "QUORATE_WHEEL": ""}
+    settings |= {"QUORATE_IMAGE": tag, "BASE_IMAGE": base_image}
+    options = ("--file", str(clone / FILE), "--project-name", "quorate-chaos")
+    done = _call([*find_command(), *options, "build", "node1"], _inherited() | settings)
+    if done.returncode:
+        raise Unsupported(f"the image cannot be built: {done.stdout[-SAID_CHARACTERS_MAX:]}")
+
+
+def find_command() -> Sequence[str]:
+    """Return the command that runs compose, or raise `Unsupported`. The call blocks."""
+    for command in COMMANDS:
+        if shutil.which(command[0]) and _call([*command, "version"], os.environ).returncode == 0:
+            return command
+    raise Unsupported(
+        "neither `docker compose` nor `docker-compose` is installed; --target local needs neither"
+    )
+
+
 def find_clone(sources: Path = SOURCES) -> Path:
     """Return the clone that Quorate runs from, or else the one with the working directory.
 
@@ -101,27 +131,25 @@ def find_clone(sources: Path = SOURCES) -> Path:
 def overrides(plan: Plan) -> dict[str, Any]:
     """Return the contents of a compose file that overrides docker-compose.yml for this project."""
     members = ",".join(f"{node}={node}-raft:{RAFT_PORT}" for node in plan.nodes)
-    changed: dict[str, dict[str, Any]] = {}
-    for node in plan.nodes:
-        changed[node] = {"environment": {"QUORATE_CLUSTER": members}}
+    # Addresses are fixed, so that no other container gets the address of a stopped node.
+    addresses = list(ipaddress.ip_network(plan.raft_subnet).hosts())[_FIRST_HOST:]
+    nodes: dict[str, dict[str, Any]] = {}
+    for node, port, address in zip(plan.nodes, plan.ports, addresses, strict=False):
+        raft = {"ipv4_address": str(address), "aliases": [f"{node}-raft"]}
+        nodes[node] = {
+            "environment": {"QUORATE_ID": node, "QUORATE_CLUSTER": members},
+            "networks": {"http": {}, "raft": raft},
+        }
+        if node in SPARE_NODES:
+            nodes[node]["ports"] = [f"{HOST}:{port}:{HTTP_PORT}"]
+            nodes[node]["volumes"] = [f"{node}:/data", "secret:/secret:ro"]
         if plan.setting.bug:
-            changed[node]["entrypoint"] = ["python", "-m", *plan.setting.program_of(node)]
-    hosts = ipaddress.ip_network(plan.raft_subnet).hosts()
-    addresses = dict(zip(plan.nodes, list(hosts)[_FIRST_HOST:], strict=False))
+            nodes[node]["entrypoint"] = ["python", "-m", *plan.setting.program_of(node)]
     urls = ",".join(f"http://{node}:{HTTP_PORT}" for node in plan.nodes)
     worker = {"command": ["worker", *plan.setting.modules], "environment": {"QUORATE_URL": urls}}
     return {
-        "services": {
-            # Addresses are fixed, so that no other container gets the address of a stopped node.
-            node: changed[node]
-            | {
-                "networks": {
-                    "raft": {"ipv4_address": str(addresses[node]), "aliases": [f"{node}-raft"]}
-                }
-            }
-            for node in plan.nodes
-        }
-        | {"worker": worker},
+        "services": nodes | {"worker": worker},
+        "volumes": {node: {} for node in nodes},
         # Repeat all settings of the network, because docker-compose does not merge this definition
         # with the one in docker-compose.yml.
         "networks": {
@@ -131,15 +159,10 @@ def overrides(plan: Plan) -> dict[str, Any]:
 
 
 def environment(plan: Plan) -> dict[str, str]:
-    """Return the environment for compose, without the caller's QUORATE_ and COMPOSE_ variables."""
-    kept = {
-        name: value
-        for name, value in os.environ.items()
-        if not name.startswith(("QUORATE_", "COMPOSE_"))
-    }
+    """Return the environment in which compose runs the project."""
     ports = {f"QUORATE_PORT{number}": str(port) for number, port in enumerate(plan.ports, start=1)}
     return (
-        kept
+        _inherited()
         | ports
         | {
             "QUORATE_IMAGE": plan.image,
@@ -150,17 +173,20 @@ def environment(plan: Plan) -> dict[str, str]:
     )
 
 
-async def _find_command() -> Sequence[str]:
-    for command in COMMANDS:
-        try:
-            status, _said = await _say([*command, "version"], dict(os.environ))
-        except FileNotFoundError:
-            continue
-        if status == 0:
-            return command
-    raise Unsupported(
-        "neither `docker compose` nor `docker-compose` is installed; --target local needs neither"
-    )
+def _inherited() -> dict[str, str]:
+    """Return the caller's environment without its QUORATE_ and COMPOSE_ variables."""
+    return {
+        name: value
+        for name, value in os.environ.items()
+        if not name.startswith(("QUORATE_", "COMPOSE_"))
+    }
+
+
+def _call(command: Sequence[str], variables: Mapping[str, str]) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(  # noqa: S603 - commands of ours.
+        command, env=variables, check=False, text=True, errors="replace",
+        stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+    )  # fmt: skip
 
 
 async def _say(command: Sequence[str], environment: Mapping[str, str]) -> tuple[int, str]:
@@ -183,4 +209,4 @@ async def _say(command: Sequence[str], environment: Mapping[str, str]) -> tuple[
             what = " ".join(command)
             raise TimeoutError(f"timed out after {UP_SECONDS:g} s: {what}") from None
         raise
-    return process.returncode or 0, said.decode(errors="replace")[-2000:]
+    return process.returncode or 0, said.decode(errors="replace")[-SAID_CHARACTERS_MAX:]

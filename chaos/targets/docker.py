@@ -43,7 +43,7 @@ class Cable(NamedTuple):
 
 
 class DockerTarget(Impairing):
-    """A cluster of up to three nodes and its workers, each in a container."""
+    """A cluster of up to five nodes and its workers, each in a container."""
 
     name = "docker"
 

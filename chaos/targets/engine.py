@@ -11,18 +11,18 @@ import hashlib
 import os
 import subprocess
 import warnings
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from quorate.chaos.targets import compose
 from quorate.chaos.targets.target import Unsupported
 from quorate.cluster.errors import QuorateError
 
 PROJECT, SERVICE, NUMBER = (
     f"com.docker.compose.{name}" for name in ("project", "service", "container-number")
 )
-SOURCES = "quorate.sources"  # Image label with the hash of the source files.
-BASE_IMAGE, LOCAL_BASE_IMAGE = "python:3.12-slim", "quorate-base:local"
+BASE_IMAGE, LOCAL_BASE_IMAGE = "python:3.15-slim", "quorate-base:local"
 ANSWER_SECONDS = 60
 PAUSES = 5
 # How many times to try to remove a project. Its containers, networks and volumes may briefly still
@@ -237,8 +237,9 @@ class Engine:
     # Images.
 
     def image_of(self, sources: Path) -> str:
-        """Return the name of an image built from *sources*. Rebuild it only if the files changed.
+        """Return the name of an image that Compose has built from *sources*.
 
+        After `docker compose up`, all its layers are in the cache, unless files have changed.
         If QUORATE_IMAGE is set, that image is used as it is.
 
         Raises:
@@ -247,32 +248,16 @@ class Engine:
         asked = os.environ.get("QUORATE_IMAGE")
         if asked:
             return asked
-        digest = _digest(sources)
+        # The tag is not that of `docker compose up`, whose image may be compiled or in use.
         tag = f"quorate:chaos-{hashlib.sha256(str(sources).encode()).hexdigest()[:8]}"
-        docker = _docker()
-        before = None
-        with contextlib.suppress(docker.errors.ImageNotFound):
-            before = self._client.images.get(tag)
-            if before.labels.get(SOURCES) == digest:
-                return tag
-        try:
-            self._client.images.build(
-                path=str(sources),
-                tag=tag,
-                rm=True,
-                labels={SOURCES: digest},
-                # Compiling takes minutes, and bugs can be planted only in the sources.
-                buildargs={"BASE_IMAGE": self._base_image(sources), "QUORATE_COMPILED": "0"},
-            )
-        except docker.errors.BuildError as error:
-            said = [line["stream"] for line in error.build_log if "stream" in line]
-            raise Unsupported(f"the image cannot be built: {error.msg} {''.join(said)}") from None
-        if before is not None:
-            self._unless_refused(self._client.images.remove, before.id)
+        former = self._api.images(tag, quiet=True)
+        compose.build(sources, tag=tag, base_image=self.base_image(sources))
+        for image in {*former} & {*self._api.images(quiet=True, filters={"dangling": True})}:
+            self._unless_refused(self._client.images.remove, image)
         return tag
 
-    def _base_image(self, sources: Path) -> str:
-        """Return the base image: $BASE_IMAGE if it is set, or else the Dockerfile's default.
+    def base_image(self, sources: Path) -> str:
+        """Return the base image: $BASE_IMAGE if it is set, or else that of docker-compose.yml.
 
         If the default cannot be pulled, build an image with the host's Python.
         """
@@ -337,25 +322,6 @@ def _docker() -> Any:
             f"the Docker SDK is not installed: pip install 'quorate[chaos]'; {INSTEAD}"
         ) from None
     return docker
-
-
-def _digest(sources: Path) -> str:
-    """Return a hash of all files that the image is built from."""
-    digest = hashlib.sha256()
-    for path in sorted(_built_from(sources)):
-        digest.update(f"{path.relative_to(sources)}\0".encode())
-        digest.update(path.read_bytes())
-    return digest.hexdigest()
-
-
-def _built_from(sources: Path) -> Iterator[Path]:
-    """Yield the Dockerfile, .dockerignore, and the files that the `!` lines in it include."""
-    yield from (sources / "Dockerfile", sources / ".dockerignore")
-    for line in (sources / ".dockerignore").read_text().splitlines():
-        if line.startswith("!"):
-            path = sources / line.removeprefix("!")
-            files = path.rglob("*") if path.is_dir() else (path,)
-            yield from (file for file in files if file.is_file() and file.suffix != ".pyc")
 
 
 def _first_line(error: Exception) -> str:

@@ -1,5 +1,5 @@
 # The application with Quorate, for the web server and the workers. compose.yml builds it.
-ARG BASE_IMAGE=python:3.12-slim
+ARG BASE_IMAGE=python:3.15-slim
 FROM ${BASE_IMAGE}
 RUN ["python", "-m", "venv", "/opt/app"]
 ENV PATH=/opt/app/bin:/usr/local/bin:/usr/bin:/bin PYTHONUNBUFFERED=1

@@ -9,7 +9,7 @@ x-app: &app
     context: .
     dockerfile: examples/newsletter/Dockerfile
     args:
-      BASE_IMAGE: ${BASE_IMAGE:-python:3.12-slim}
+      BASE_IMAGE: ${BASE_IMAGE:-python:3.15-slim}
   init: true
   environment:
     QUORATE_URL: http://node1:5000,http://node2:5000,http://node3:5000

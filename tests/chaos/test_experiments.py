@@ -13,7 +13,7 @@ import pytest
 from quorate.chaos.checkers.verdicts import Status
 from quorate.chaos.experiments import SHEETS
 from quorate.chaos.lab.bug_injection import LESSONS
-from quorate.chaos.lab.runner import Outcome, run_locally
+from quorate.chaos.lab.runner import LOCAL, ClusterSite, Outcome, run
 from quorate.chaos.simulation.bugs.catalogue import bugs
 from tests.chaos.explanations import explain
 
@@ -21,16 +21,10 @@ IN_THE_GATE = "kill-the-leader"
 TRIES = 3  # An inconclusive run is repeated, because the host may have been too busy.
 
 
-async def concluded(name: str, port: int, *, is_broken: bool) -> Outcome:
+async def concluded(name: str, place: ClusterSite, *, is_broken: bool) -> Outcome:
     """The first run with a conclusive verdict. If there is none, the last run."""
     for _ in range(TRIES):
-        outcome = await run_locally(
-            SHEETS[name],
-            lambda _told: None,
-            is_broken=is_broken,
-            http_port=port,
-            raft_port=port,
-        )
+        outcome = await run(SHEETS[name], lambda _told: None, is_broken=is_broken, place=place)
         if outcome.status is not Status.INCONCLUSIVE:
             break
     return outcome
@@ -44,7 +38,7 @@ async def concluded(name: str, port: int, *, is_broken: bool) -> Outcome:
     ],
 )
 async def test_an_experiment_holds(name: str, free_port: int) -> None:
-    outcome = await concluded(name, free_port, is_broken=False)
+    outcome = await concluded(name, ClusterSite(LOCAL, free_port, free_port), is_broken=False)
 
     assert outcome.status is Status.HELD, explain(outcome, outcome.sheet.promises)
 
@@ -52,7 +46,7 @@ async def test_an_experiment_holds(name: str, free_port: int) -> None:
 @pytest.mark.search
 @pytest.mark.parametrize("name", SHEETS)
 async def test_what_is_said_to_break_an_experiment_does(name: str, free_port: int) -> None:
-    outcome = await concluded(name, free_port, is_broken=True)
+    outcome = await concluded(name, ClusterSite(LOCAL, free_port, free_port), is_broken=True)
 
     assert outcome.status is Status.BROKEN, explain(outcome, outcome.sheet.promises)
 

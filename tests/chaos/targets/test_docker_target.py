@@ -4,20 +4,24 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 from pathlib import Path
 
 import pytest
+import yaml
 
+from quorate.chaos.experiments import SHEETS
 from quorate.chaos.lab.setting import Setting
 from quorate.chaos.targets import compose, packets
 from quorate.chaos.targets.addresses import free_address, free_subnet
 from quorate.chaos.targets.compose import Plan, environment, overrides
 from quorate.chaos.targets.docker import DockerTarget
-from quorate.chaos.targets.engine import Engine
+from quorate.chaos.targets.engine import BASE_IMAGE, Engine
 from quorate.chaos.targets.network_namespaces import IMAGE_VARIABLE, interfaces_of
 from quorate.chaos.targets.target import Condition, Unsupported
 
 PLAN = Plan("quorate-chaos-1", "quorate:here", (5300, 5301), "10.222.7.0/24")
+SERVICES = yaml.safe_load((compose.find_clone() / compose.FILE).read_text())["services"]
 
 
 def make(nodes: int = 3) -> DockerTarget:
@@ -59,6 +63,8 @@ async def test_a_compose_that_fails_is_quoted(
 
     with pytest.raises(Unsupported, match="no space left"):
         await compose.Compose(PLAN, tmp_path / "overrides.json").up("node1")
+    with pytest.raises(Unsupported, match="the image cannot be built: no space left"):
+        compose.build(compose.find_clone(), tag="quorate:here", base_image=BASE_IMAGE)
 
 
 def test_an_installed_wheel_uses_the_clone_of_the_working_directory(monkeypatch, tmp_path):
@@ -82,8 +88,36 @@ def test_no_container_waits_for_another_to_be_healthy():
 
 
 def test_more_nodes_than_the_file_has_are_refused() -> None:
-    with pytest.raises(Unsupported, match="has 3 nodes, but the experiment needs 5"):
-        make(nodes=5)
+    with pytest.raises(Unsupported, match="has 5 nodes, but the experiment needs 6"):
+        make(nodes=6)
+
+
+def test_the_file_has_the_nodes_of_every_experiment():
+    most = max(each.nodes for sheet in SHEETS.values() for each in (sheet.setting, sheet.broken))
+
+    assert set(make(nodes=most).nodes) <= SERVICES.keys()
+
+
+def test_a_fourth_node_gets_all_that_the_file_gives_the_third():
+    third, plan = SERVICES["node3"], PLAN._replace(ports=range(5300, 5304))
+
+    added = overrides(plan)["services"]["node4"]
+
+    assert {*SERVICES["node4"], *added} == {*third, "profiles"}
+    assert {*SERVICES["node4"]["environment"], *added["environment"]} == {*third["environment"]}
+    assert added["volumes"] == [each.replace("node3", "node4") for each in third["volumes"]]
+    assert added["ports"] == ["127.0.0.1:5303:5000"]
+
+
+def test_compose_builds_uncompiled_on_the_newest_python_and_experiments_do_the_same():
+    project = (compose.find_clone() / "pyproject.toml").read_text()
+    newest = re.findall(r"Python :: (3\.\d+)", project)[-1]
+
+    arguments = SERVICES["node1"]["build"]["args"]
+
+    assert arguments["QUORATE_COMPILED"] == "${QUORATE_COMPILED:-0}"
+    assert arguments["BASE_IMAGE"] == f"${{BASE_IMAGE:-{BASE_IMAGE}}}"
+    assert f"python:{newest}-slim" == BASE_IMAGE
 
 
 def test_fewer_nodes_know_each_other_alone() -> None:
