@@ -6,6 +6,7 @@ Exit status: 0 success, 1 failure, 2 wrong usage. Expected errors print one line
 from __future__ import annotations
 
 import errno
+import gc
 import importlib
 import importlib.metadata
 import io
@@ -199,6 +200,9 @@ def quorate() -> None:
 
     Try it with `quorate up --demo`. `quorate COMMAND --help` describes a command.
     """
+    # Click has now imported the command, but nothing of the user's. Python would spend a fifth of a
+    # short command's time on freeing these modules at its exit.
+    gc.freeze()
 
 
 def run() -> int:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 from pathlib import Path
 from typing import Any
@@ -182,7 +183,9 @@ def node(*, node_id: str, log_level: str, **options: Any) -> int:
     """Run one node of a cluster, until SIGTERM or Ctrl-C."""
     configure_logging(node_id, level=log_level)
     arm_from_environment(os.environ)
-    return run(run_node(_settings(node_id, **options)))
+    status = run(run_node(_settings(node_id, **options)))
+    gc.freeze()  # Otherwise Python frees all objects one by one before it exits.
+    return status
 
 
 # The options that are passed on unchanged, as the fields of `ReplicaSettings` with the same names.
