@@ -6,6 +6,7 @@ process with `CommandLine.run_fresh`.
 
 from __future__ import annotations
 
+import atexit
 import gc
 import importlib
 import json
@@ -136,8 +137,21 @@ def load() -> Any:
     return cli.main
 
 
+def _exit_early(statuses: list[int]) -> None:
+    """Skip the freeing of all modules, which takes ten times as long as a short command."""
+    if statuses:
+        sys.stdout.flush()
+        sys.stderr.flush()
+        os._exit(statuses[0])
+
+
 if __name__ == "__main__":
+    statuses: list[int] = []
+    atexit.register(_exit_early, statuses)  # The first to be registered is the last to run.
     main = load()
     with socket.socket(fileno=int(sys.argv[1])) as connection:
         serve(connection)
-    main()
+    try:
+        main()
+    except SystemExit as done:
+        statuses.append(done.code)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import gc
 import json
 import os
@@ -37,6 +38,7 @@ from tests.suites import (  # noqa: F401 - pytest finds its hooks here.
     pytest_addoption,
     pytest_collection_modifyitems,
     pytest_configure,
+    pytest_ignore_collect,
 )
 
 # In background jobs of a shell, SIGINT is ignored, and child processes would inherit this.
@@ -74,8 +76,28 @@ NO_AUTHORITIES = {"SSL_CERT_FILE": os.devnull}
 StartCluster = Callable[..., Awaitable[LocalCluster]]
 
 
-def pytest_collection_finish():
-    gc.freeze()  # The collected tests stay to the end.
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    """Look for no garbage among the collected tests, which stay to the end."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector):
+    """Let one process at a time import a file, so that the others find its bytecode."""
+    if not isinstance(collector, pytest.Module | pytest.Dir):
+        return (yield)
+    descriptor = os.open(collector.path, os.O_RDONLY)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        return (yield)
+    finally:
+        os.close(descriptor)
 
 
 @pytest.hookimpl(wrapper=True)

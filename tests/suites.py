@@ -1,4 +1,4 @@
-"""The five suites. Every test belongs to exactly one, and `pytest --suite=NAME,NAME` selects them.
+"""The six suites. Every test belongs to exactly one, and `pytest --suite=NAME,NAME` selects them.
 
 The closest marker decides: that of the case, the function, the module, and then the folder. So the
 quick test of an integration is marked `slow`, in a module or folder of the suite `integration`.
@@ -6,11 +6,14 @@ quick test of an integration is marked `slow`, in a module or folder of the suit
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 QUICK = "quick"  # The tests without a marker, which `make test` runs.
 MARKERS = {
-    "slow": "takes seconds; `.ci/run` and `make test SLOW=1` run it",
+    "scan": "reads the source or the manual, and runs neither; `make check` runs it",
+    "slow": "takes long; `.ci/run` and `make test SLOW=1` run it",
     "faults": "injects faults into real processes; `make search` and `make test SLOW=1` run it",
     "integration": "a long test with another product; `make integrations` runs it",
     "search": "looks for rare bugs, or takes minutes; `make search` runs it",
@@ -22,6 +25,7 @@ FOLDERS = {
     "benchmarks": "integration",
     "docker": "integration",
 }
+MARKED_MODULE = re.compile(rf"^pytestmark = .*\bmark\.({'|'.join(MARKERS)})\b", re.MULTILINE)
 
 
 def others_in_search(first, *others):
@@ -32,7 +36,7 @@ def others_in_search(first, *others):
 def pytest_addoption(parser):
     parser.addoption(
         "--suite",
-        default="quick,slow,faults,integration",
+        default="quick,scan,slow,faults,integration",
         help=f"Run only these suites, separated by commas: {', '.join(SUITES)}. By default, all "
         "but search.",
     )
@@ -44,6 +48,16 @@ def pytest_configure(config):
     for name in config.getoption("suite").split(","):
         if name not in SUITES:
             raise pytest.UsageError(f"--suite: unknown suite {name!r}; choose from {SUITES}")
+
+
+def pytest_ignore_collect(collection_path, config):
+    """For the quick suite, do not import folders and modules that belong to another suite."""
+    if config.getoption("suite") != QUICK:
+        return None
+    is_other = collection_path.name in FOLDERS or (
+        collection_path.match("test_*.py") and MARKED_MODULE.search(collection_path.read_text())
+    )
+    return True if is_other else None  # False would overrule `--ignore`.
 
 
 @pytest.hookimpl(tryfirst=True)
