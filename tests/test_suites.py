@@ -48,5 +48,18 @@ def test_the_closest_marker_decides_and_then_the_folder(tmp_path, suite, tests):
     assert {line.partition("::test_")[2] for line in lines if "::" in line} == tests
 
 
+@pytest.mark.parametrize(
+    ("name", "marker"),
+    [("browser/test_page.py", ""), ("test_long.py", "pytestmark = pytest.mark.slow")],
+    ids=["folder", "module"],
+)
+def test_the_quick_suite_imports_no_module_of_another_suite(tmp_path, name, marker):
+    (tmp_path / name).parent.mkdir(exist_ok=True)
+    (tmp_path / name).write_text(f"import missing_library\n{marker}\n")
+
+    assert collect(tmp_path, "--suite=quick").returncode == 0
+    assert "missing_library" in collect(tmp_path, "--suite=slow").stdout
+
+
 def test_an_unknown_suite_is_refused(tmp_path):
     assert "unknown suite 'fast'" in collect(tmp_path, "--suite=quick,fast").stderr
