@@ -54,9 +54,10 @@ cover: $(VENV)/.for-development ## Run the state machine's tests, which must cov
 		tests/cluster/state_machine
 	@$(bin)/python -m coverage report
 
-check: $(VENV)/.for-development ## Check lint rules, formatting and types
+check: $(VENV)/.for-development ## Check lint rules, formatting, the rules of the source and types
 	@$(bin)/ruff check .
 	@$(bin)/ruff format --check .
+	@$(bin)/python -m pytest --suite=scan $$(grep -rl --include='test_*.py' 'mark\.scan' tests)
 	@$(bin)/mypy
 	@if [ -x $(bin)/biome ]; then $(bin)/biome check --error-on-warnings; fi
 

@@ -12,6 +12,8 @@ from typing import NamedTuple
 
 import pytest
 
+pytestmark = pytest.mark.scan
+
 ROOT = Path(__file__).resolve().parent.parent
 # Each package may import only the ones before it.
 PACKAGES = ("cluster", "gateway", "node", "chaos")

@@ -92,6 +92,7 @@ def test_the_help_of_a_context_describes_each_field_and_hides_the_workers():
     assert not re.search(r"_source|_workflow", shown)
 
 
+@pytest.mark.slow
 def test_what_a_module_of_handlers_imports_loads_neither_a_node_nor_the_worker():
     names = ", ".join(sorted(exports.HOMES.keys() - {"Worker", "WorkerSettings"}))
     program = (

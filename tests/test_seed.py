@@ -113,6 +113,7 @@ def test_calculate_doubles_its_number(curl: Curl, number: float, twice: float) -
     assert result == {"input": number, "result": twice}
 
 
+@pytest.mark.slow
 def test_high_goes_before_normal(curl: Curl) -> None:
     curl("curl -X POST http://localhost:5000/queues/default/pause")
     normal = [submitted(curl, "noop", n) for n in range(5)]

@@ -26,6 +26,7 @@ def run() -> Any:
     return StagedRun(seed=7).run(400)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("seed", "rules", "losses"),
     [
@@ -278,6 +279,7 @@ PLANTED: dict[str, tuple[str, Callable[[Any], dict[str, Any]]]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("what", PLANTED)
 def test_a_planted_anomaly_is_found_and_shown(run: Any, what: str) -> None:
     name, plant = PLANTED[what]

@@ -5,6 +5,8 @@ from __future__ import annotations
 import random
 import tracemalloc
 
+import pytest
+
 from quorate.cluster.replication.recent_events import PLAIN_EVENTS, History
 from quorate.cluster.state_machine.events import Event, Position
 
@@ -46,6 +48,7 @@ def test_events_from_before_a_restart_do_not_replace_later_ones():
     assert [history[number] for number in range(history.first, history.end)] == groups[100:]
 
 
+@pytest.mark.slow(compiled=True)
 def test_an_old_event_of_a_batch_takes_little_memory():
     ids = [f"t{number}" for number in range(500)]
     history = History(Position(0, 0))

@@ -59,6 +59,7 @@ async def ledger(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Ledg
         await nodes.close()
 
 
+@pytest.mark.scan
 async def test_there_are_points_enough_and_each_has_one_name() -> None:
     texts = [file.read_text() for file in _SOURCES.rglob("*.py")]
     calls = [name for text in texts for name in _CALL.findall(text)]

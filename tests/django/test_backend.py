@@ -41,6 +41,7 @@ def tasks_setting(**given: Any) -> dict[str, Any]:
     return {"default": {**settings.TASKS["default"], "OPTIONS": given}}
 
 
+@pytest.mark.slow
 def test_arguments_that_are_not_json_are_refused(shop: MemoryCluster) -> None:
     with pytest.raises(TypeError, match="datetime"):
         tasks.pack.enqueue(datetime(2030, 1, 1))  # noqa: DTZ001
@@ -49,6 +50,7 @@ def test_arguments_that_are_not_json_are_refused(shop: MemoryCluster) -> None:
         assert list(client.tasks()) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_outbox", [False, True])
 def test_keys_that_are_not_strings_arrive_as_from_a_database(shop, work, has_outbox):
     basket = {17: {None: 2, 1.5: (), True: "tea"}}
@@ -72,6 +74,7 @@ def test_arguments_that_the_cluster_cannot_store_are_refused_with_the_task_s_nam
         tasks.pack.submission(item)
 
 
+@pytest.mark.slow
 def test_data_from_http_that_is_no_object_does_not_become_the_arguments(shop, work):
     work()
 
@@ -305,6 +308,7 @@ def test_the_settings_are_checked() -> None:
     ]
 
 
+@pytest.mark.slow
 def test_quorate_does_not_import_django() -> None:
     program = """
 import json, sys, quorate, quorate.node.commands.worker

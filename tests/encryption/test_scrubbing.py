@@ -51,6 +51,7 @@ def test_decrypted_values_are_masked_as_messages_quote_them(value, text, expecte
     assert secrets.scrub(text) == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("handler", bank.FAILING, ids=lambda each: each.name)
 def test_no_failure_shows_a_secret(quorate_cluster, client, caplog, handler):
     quorate_cluster.serve(handler)

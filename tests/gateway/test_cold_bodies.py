@@ -215,6 +215,7 @@ async def test_a_repeated_id_is_compared_across_formats(node, http, queue, name,
         assert response.status == status
 
 
+@pytest.mark.slow
 async def test_a_bulk_action_searches_files(node, queue):
     ids = await node.submit(*[large(name, 400_000) for name in ("needle", "hay") * 4])
 

@@ -46,6 +46,7 @@ async def nothing_is_left(replica):
     await wait_until(is_empty, what="the uploads to be dropped", timeout_seconds=10)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("written_in", Format)
 async def test_plain_requests_carry_large_data_and_results(http, url, queue, written_in):
     _, task = await post(http, "/tasks", {"data": LARGE, "type": "t", "queue": queue}, written_in)
@@ -64,6 +65,7 @@ async def test_plain_requests_carry_large_data_and_results(http, url, queue, wri
     assert listed["result_bytes"] == answers[1][1]["result_bytes"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["id", "idempotency_key"])
 async def test_a_submission_can_be_repeated_with_the_same_data_only(http, replica, name):
     body = {"type": "t", name: new_id(), "data": LARGE}
@@ -103,6 +105,7 @@ async def test_the_client_uploads_the_large_tasks_of_a_batch(url, replica):
     await nothing_is_left(replica)
 
 
+@pytest.mark.slow
 async def test_the_client_refuses_what_no_worker_could_read(url):
     async with Client(url) as client:
         with pytest.raises(ValueError, match="data has 67,108,869 bytes, the limit is 67,108,864"):
@@ -126,6 +129,7 @@ async def test_an_older_client_is_told_of_a_large_result(http, url, queue):
     assert (status, "upgrade it" in problem["detail"]) == (413, True)
 
 
+@pytest.mark.slow
 async def test_the_proxy_passes_large_values_on(url):
     proxy = await serve(create_proxy({"node1": url}), "127.0.0.1", 0)
     try:
@@ -137,6 +141,7 @@ async def test_the_proxy_passes_large_values_on(url):
         await proxy.cleanup()
 
 
+@pytest.mark.slow
 async def test_a_request_that_breaks_off_frees_its_place_and_its_upload(replica, monkeypatch):
     monkeypatch.setattr(transfers, "STREAMS_MAX", 1)
     runner = await serve_replica(replica)

@@ -181,6 +181,7 @@ async def test_each_call_times_out_at_its_own_deadline(connection: Connection, q
     assert (await patient).value["status"] == "cancelled"
 
 
+@pytest.mark.slow
 async def test_who_waits_no_longer_keeps_no_place_at_the_node(url: str, queue: str) -> None:
     connection = await Connection.open(url)
     body = {"type": "t", "data": 1, "queue": queue}

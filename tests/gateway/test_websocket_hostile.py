@@ -120,6 +120,7 @@ async def test_text_is_not_read(http: aiohttp.ClientSession) -> None:
     assert "binary" in reason
 
 
+@pytest.mark.slow
 async def test_a_message_of_sixteen_million_empty_lists_is_refused_in_time(
     http: aiohttp.ClientSession, other: Connection
 ) -> None:
@@ -192,6 +193,7 @@ async def close_frame(reader: asyncio.StreamReader) -> tuple[int, str]:
     return int.from_bytes(content[:2]), content[2:].decode()
 
 
+@pytest.mark.slow
 async def test_calls_beyond_what_may_be_in_flight_are_refused_one_by_one(
     url: str, other: Connection
 ) -> None:

@@ -17,6 +17,8 @@ from tests.manual.fragments import check_python
 from tests.manual.pages import PAGES, ROOT, blocks, prose, session, spans
 from tests.manual.shell import check_command, check_script, find_route, variables
 
+pytestmark = pytest.mark.scan
+
 
 def check_session(text):
     check_script("\n".join(command for command, _ in session(text)))

@@ -2,7 +2,11 @@
 
 import re
 
+import pytest
+
 from tests.manual.pages import PAGES, ROOT, anchors, prose
+
+pytestmark = pytest.mark.scan
 
 
 def links(page):

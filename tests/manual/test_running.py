@@ -69,6 +69,7 @@ def echoing(*names):
     return {name: task(name)(echo) for name in names}
 
 
+@pytest.mark.slow
 def test_the_workflow_of_the_readme_waits_for_two_weeks(run, quorate_cluster):
     handle = run("README.md").onboard.submit("World")
     handle.signal("plan", "pro")
@@ -80,6 +81,7 @@ def test_the_workflow_of_the_readme_waits_for_two_weeks(run, quorate_cluster):
     assert handle.result() == "pro"
 
 
+@pytest.mark.slow
 def test_the_limit_of_the_readme_is_for_each_customer(run, quorate_cluster):
     page = run("README.md")
 
@@ -99,6 +101,7 @@ def flow_control(quorate_cluster):  # noqa: ARG001 - The page submits to the def
     return SimpleNamespace(**page)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("units", "seconds"), [(1, 6), (3, 18)])
 def test_a_rate_spreads_its_tasks_evenly(flow_control, quorate_cluster, units, seconds):
     quorate_cluster.serve(flow_control.summarise)
@@ -111,6 +114,7 @@ def test_a_rate_spreads_its_tasks_evenly(flow_control, quorate_cluster, units, s
     assert seconds - 0.1 < (second - first).total_seconds() < 2 * seconds
 
 
+@pytest.mark.slow
 def test_a_key_waits_for_retries_and_holds_up_no_other_key(flow_control, quorate_cluster):
     @task("import_orders")
     def fail(_file: str) -> None:
@@ -123,6 +127,7 @@ def test_a_key_waits_for_retries_and_holds_up_no_other_key(flow_control, quorate
     assert flow_control.tuesday.task()["waiting_for"] == "key"
 
 
+@pytest.mark.slow
 def test_the_tenants_take_turns(flow_control, quorate_cluster):
     started = []
 
@@ -143,6 +148,7 @@ def test_the_second_report_is_the_first(flow_control):
     )
 
 
+@pytest.mark.slow
 def test_a_large_photo_is_shown_by_its_size_and_read_on_request(run, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     photo = bytes(2_000_000)
@@ -193,6 +199,7 @@ def test_the_token_of_the_shop_only_submits_to_its_queues(command_line):
     assert [each.status_code for each in answers] == [201, 403, 403, 401]
 
 
+@pytest.mark.slow
 def test_the_recipes(run, quorate_cluster, tmp_path):
     page = run("recipes", without=["sentry_sdk"])
     answers = [httpx.Response(200, text="ok"), *(httpx.Response(429) for _ in range(5))]
@@ -211,6 +218,7 @@ def test_the_recipes(run, quorate_cluster, tmp_path):
     assert (statuses, len(quorate_cluster.submitted(page.reindex))) == ([202, 202], 1)
 
 
+@pytest.mark.slow
 def test_the_recipe_for_a_burst_runs_after_its_longest_wait_and_at_its_end(run, quorate_cluster):
     page = run("recipes", without=["sentry_sdk"])
 
@@ -248,6 +256,7 @@ def test_the_recipe_for_inserts(run, quorate_cluster, tmp_path):
         assert database.execute("SELECT count(*) FROM visits").fetchone() == (3,)
 
 
+@pytest.mark.slow
 def test_the_batches(run):
     page = run("batches")
 
@@ -257,6 +266,7 @@ def test_the_batches(run):
     assert (good.result(), bad.ended()["error"]) == (7, "not a number: x")
 
 
+@pytest.mark.slow
 def test_the_chain_and_the_chord(run):
     page = run("from-celery", without=["# Celery"])
 
@@ -265,6 +275,7 @@ def test_the_chain_and_the_chord(run):
     assert page.book.submit(["one two", "three"]).result() == 3
 
 
+@pytest.mark.slow
 def test_retries_end_in_a_dead_letter_that_does_not_expire(run, quorate_cluster):
     page = run("workers", bank=SimpleNamespace(is_closed=lambda: True))
     handles = [page.charge.submit(-1), page.charge.submit(1)]

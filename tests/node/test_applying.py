@@ -157,6 +157,7 @@ async def test_earlier_rules_get_the_settings_without_owners(tmp_path, caplog):
     assert "the cluster records no owners" in caplog.text
 
 
+@pytest.mark.slow
 def test_the_command_prints_each_change(command_line, quorate_cluster, tmp_path):
     (tmp_path / "limits.py").write_text("import quorate\ncrm = quorate.Limit('crm', rate='1/s')")
 

@@ -132,6 +132,7 @@ async def with_lost_bodies(cluster):
     return node
 
 
+@pytest.mark.slow
 async def test_incomplete_backups_neither_replace_nor_count_as_whole_ones(cluster, tmp_path):
     node, folder = await with_lost_bodies(cluster), tmp_path / "backups"
     folder.mkdir()
@@ -187,6 +188,7 @@ async def test_a_failure_is_logged_and_tried_again(
     assert backups.age_seconds < 20
 
 
+@pytest.mark.slow
 def test_the_metrics_of_a_node_have_the_age_of_its_backup(
     command_line: CommandLine, free_port: int, tmp_path: Path
 ) -> None:

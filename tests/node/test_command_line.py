@@ -29,6 +29,7 @@ def node_options(*, http: int, raft: int, data: Path) -> list[str]:
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("option", "line"),
     [
@@ -181,6 +182,7 @@ def test_a_taken_port_is_one_clear_sentence(
     )
 
 
+@pytest.mark.slow
 def test_a_node_in_cluster_that_is_no_member_is_reported(
     command_line: CommandLine, free_port: int, tmp_path: Path
 ) -> None:
@@ -205,6 +207,7 @@ def test_a_data_directory_that_cannot_be_used_is_one_sentence(command_line: Comm
     assert done.stderr == "quorate: --data /dev/null/quorate cannot be used: Not a directory\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("module", "message"),
     [("no_such_module", "there is no module 'no_such_module'"), ("idle", "has no @task handler")],
@@ -364,6 +367,7 @@ def test_a_task_is_shown_by_its_id(command_line: CommandLine, small_cluster: lis
     assert (task["id"], task["result"]["result"]) == (task_id, 42)
 
 
+@pytest.mark.slow
 def test_waiting_for_a_task_that_nobody_serves_says_so(
     command_line: CommandLine, small_cluster: list[str]
 ) -> None:
@@ -418,6 +422,7 @@ def test_lists_are_tables_for_people_and_lines_for_machines(
     assert lines
 
 
+@pytest.mark.slow
 def test_the_example_in_the_help_of_the_package_runs(
     command_line: CommandLine, small_cluster: list[str], tmp_path: Path
 ) -> None:

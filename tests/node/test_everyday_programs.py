@@ -65,6 +65,7 @@ def count(context: Context) -> None:
 """
 
 
+@pytest.mark.slow
 def test_a_module_that_configures_logging_hides_no_failure(
     quorate_cluster: MemoryCluster, command_line: CommandLine
 ) -> None:
@@ -189,6 +190,7 @@ atexit.register(lambda: print(client.submit("noop").status()))
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "program",
     [
@@ -215,6 +217,7 @@ def test_an_exit_hook_may_submit_a_task(quorate_cluster: MemoryCluster, program:
 
 
 # HEPData/hepdata#319: workers in a directory that was deleted.
+@pytest.mark.slow
 def test_a_worker_runs_in_a_directory_that_was_deleted(
     quorate_cluster: MemoryCluster, tmp_path: Path
 ) -> None:
@@ -247,6 +250,7 @@ def package(tmp_path: Path) -> Path:
     return folder
 
 
+@pytest.mark.slow
 def test_a_file_may_be_imported_under_two_names(
     quorate_cluster: MemoryCluster, command_line: CommandLine, package: Path
 ) -> None:
@@ -302,6 +306,7 @@ def flaky(context: Context) -> int:
 """
 
 
+@pytest.mark.slow
 def test_a_retry_runs_though_the_worker_was_restarted(
     quorate_cluster: MemoryCluster, command_line: CommandLine
 ) -> None:

@@ -55,6 +55,7 @@ async def client(url: str) -> AsyncIterator[Client]:
         yield client
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "handler",
     [order_on_a_thread, order_async, process_handlers.order_in_a_process],

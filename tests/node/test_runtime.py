@@ -14,6 +14,13 @@ from quorate.node.runtime import OLD_MAX, YOUNG_MIN, Tidier, tidied
 PATIENCE_SECONDS = 20.0
 
 
+@pytest.fixture(autouse=True)
+def _frozen_again():
+    """These tests thaw all objects of the process, which would slow down each later collection."""
+    yield
+    gc.freeze()
+
+
 class Ring:
     """An object that refers to itself, so only the garbage collector frees it."""
 

@@ -198,6 +198,7 @@ def test_rows_wait_for_the_end_of_maintenance_and_for_their_type(outbox, engine,
     )
 
 
+@pytest.mark.slow
 def test_a_refused_row_is_kept_with_its_reason_and_can_be_retried(outbox, engine, client):
     taken = client.submit("other", 0, id=new_id()).id
 
@@ -316,6 +317,7 @@ def test_the_fixture_runs_the_tasks_of_an_engine_in_memory(sqlite, quorate_clust
     of_test.dispose()
 
 
+@pytest.mark.slow
 def test_the_fixture_runs_the_tasks_that_handlers_add(outbox, engine, quorate_cluster):
     done = []
 

@@ -23,6 +23,7 @@ POSIX = (
 )  # fmt: skip
 
 
+@pytest.mark.scan
 def test_no_other_module_asks_for_the_system():
     asking = {
         path.resolve().relative_to(ROOT).as_posix()

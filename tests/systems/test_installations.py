@@ -104,7 +104,7 @@ def test_the_example_runs_with_the_lowest_versions_and_the_node_asks_for_newer_o
 @pytest.mark.timeout(1200)
 def test_the_tests_pass_with_the_lowest_versions(tmp_path):
     uv("pip", "install", "--target", tmp_path, *lowest())
-    options = ("-q", "-p", "no:cacheprovider", "--suite=quick", "-k", f"not {NEEDS_NEW_NODE}")
+    options = ("-q", "-p", "no:cacheprovider", "--suite=quick,slow", "-k", f"not {NEEDS_NEW_NODE}")
 
     done = subprocess.run(
         [sys.executable, "-m", "pytest", *options, *(f"tests/{each}" for each in WITH_LOWEST)],

@@ -77,6 +77,7 @@ def test_events_that_were_not_read_to_their_end_contradict_nothing(
     assert check(evidence)["conservation"].status.word == status
 
 
+@pytest.mark.slow
 def test_a_place_that_cannot_be_written_is_said_before_anything_runs(
     command_line: CommandLine,
 ) -> None:

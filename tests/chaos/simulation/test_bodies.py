@@ -38,6 +38,7 @@ DAMAGED = replace(
 FULL = replace(ALONE, faults=(Fault(1.0, "refuse_packs", ("node1",)),))
 
 
+@pytest.mark.slow
 def test_a_new_member_and_a_node_that_lost_its_packs_get_all_bodies():
     report = simulate(DAMAGED)
 
@@ -46,6 +47,7 @@ def test_a_new_member_and_a_node_that_lost_its_packs_get_all_bodies():
     assert wanted <= {name for name, count in report.happened.items() if count}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("plan", "bug", "rule"),
     [

@@ -23,6 +23,7 @@ def stage(request: pytest.FixtureRequest) -> Iterator[Stage]:
     made.close()
 
 
+@pytest.mark.slow
 def test_workers_are_suspended_and_resumed_in_time(stage: Stage) -> None:
     leader = stage.form()
     follower = stage.others(leader)[0]

@@ -55,6 +55,7 @@ def test_followers_whose_patience_ends_at_once_do_not_split_the_vote(stage: Stag
     stage.verify()
 
 
+@pytest.mark.slow
 def test_a_follower_whose_link_breaks_again_and_again_deposes_nobody(stage: Stage) -> None:
     leader = stage.form()
     term = stage.newest_term()

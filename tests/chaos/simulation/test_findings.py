@@ -155,6 +155,7 @@ def test_a_snapshot_newer_than_the_beginning_of_the_log_keeps_the_tail(stage):
     stage.verify()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("harm", ["emptied", "missing", "flipped"])
 def test_a_damaged_snapshot_stops_the_node_and_is_named(make_stage, harm):
     """R12 (D6). A node's snapshot is unreadable, and its log alone cannot rebuild the state.
@@ -199,6 +200,7 @@ def test_a_damaged_snapshot_stops_the_node_and_is_named(make_stage, harm):
 # Truncation.
 
 
+@pytest.mark.slow
 def test_entries_sent_again_truncate_nothing(make_stage, monkeypatch):
     """R2 (D2). Two rejections make the leader send the same entries twice. Then the leader dies.
 
@@ -238,6 +240,7 @@ def test_entries_sent_again_truncate_nothing(make_stage, monkeypatch):
     stage.verify()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("batch", "latency"),
     [
@@ -316,6 +319,7 @@ def test_divergent_entries_rejoin_within_two_seconds(stage, entries):
 # Votes and terms.
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "how", [pytest.param("cut_power", id="R3"), pytest.param("kill", id="R3b")]
 )
@@ -376,6 +380,7 @@ def test_a_leader_without_a_majority_stops_in_time(stage):
     stage.verify()
 
 
+@pytest.mark.slow
 def test_a_leader_that_is_deaf_is_succeeded_in_time(stage):
     """R17. The leader can send but not receive.
 
@@ -398,6 +403,7 @@ def test_a_leader_that_is_deaf_is_succeeded_in_time(stage):
     stage.verify()
 
 
+@pytest.mark.slow
 def test_a_follower_that_is_deaf_to_its_leader_deposes_nobody(stage):
     """R17. One follower does not hear the leader, but hears all other nodes.
 
@@ -416,6 +422,7 @@ def test_a_follower_that_is_deaf_to_its_leader_deposes_nobody(stage):
     stage.verify()
 
 
+@pytest.mark.slow
 def test_a_ring_of_one_way_cuts_inflates_no_term(stage):
     """R17 (D12). Each node can send to one neighbour only, and receive only from the other.
 
@@ -432,6 +439,7 @@ def test_a_ring_of_one_way_cuts_inflates_no_term(stage):
     stage.verify()
 
 
+@pytest.mark.slow
 def test_a_node_in_silent_isolation_inflates_no_term_and_deposes_nobody(stage):
     """R17. A follower is isolated for 20 s, with its connections open, and returns.
 
@@ -509,6 +517,7 @@ def test_a_stale_leader_hears_of_the_newer_term_from_whoever_it_reaches(stage, m
 # Proposals.
 
 
+@pytest.mark.slow
 def test_a_forwarded_command_ends_whatever_happens_to_the_link(stage):
     """R4 (D8). The link breaks with a command in flight, returns after 0.1 s, then fails forever.
 
@@ -695,6 +704,7 @@ def test_a_poisonous_command_halts_all_nodes_and_wedges_none(stage, monkeypatch)
     stage.verify()
 
 
+@pytest.mark.slow
 def test_an_answer_to_an_earlier_request_reaches_no_later_one_after_a_restart(make_stage):
     """R18 (D10). A follower restarts while the paused leader still has its old command.
 
@@ -759,6 +769,7 @@ def test_a_forwarded_command_whose_leader_died_is_told_its_true_end(stage, reach
 # Members and disks.
 
 
+@pytest.mark.slow
 def test_members_change_one_at_a_time(make_stage):
     """R8 (D3). A leader in the minority of a partition is asked to remove the majority's nodes.
 
@@ -824,6 +835,7 @@ def test_a_change_asked_of_a_follower_is_no_surer_than_its_leader(stage):
     stage.verify()
 
 
+@pytest.mark.slow
 def test_no_commit_index_is_trusted_beyond_the_log(make_stage):
     """R11 (D5). All nodes lose power after a batch of entries is written but before it is synced.
 
@@ -856,6 +868,7 @@ def test_no_commit_index_is_trusted_beyond_the_log(make_stage):
         stage.verify()
 
 
+@pytest.mark.slow
 def test_a_wiped_disk_neither_votes_nor_counts(stage):
     """An isolated node and a node with a wiped disk are not a majority of three.
 

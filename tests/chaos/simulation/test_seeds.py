@@ -63,6 +63,7 @@ def test_a_seed_gives_the_same_run_whatever_strings_hash_to(seeds) -> None:
     assert not runs[0].stderr + runs[1].stderr
 
 
+@pytest.mark.slow
 def test_every_checker_of_real_runs_has_something_to_check_in_a_simulated_run() -> None:
     plan = replace(draw(0, nodes=3), faults=(), workers=2, seconds=4.0)
     simulation = Simulation(replace(plan, workflow_users=3, step_workers=2))
@@ -73,6 +74,7 @@ def test_every_checker_of_real_runs_has_something_to_check_in_a_simulated_run() 
     assert [name for name, verdict in verdicts.items() if not verdict.checked] == []
 
 
+@pytest.mark.slow
 def test_an_alarm_of_a_checker_of_real_runs_breaks_the_run(monkeypatch) -> None:
     monkeypatch.setitem(LEGAL, None, frozenset())
 
@@ -94,6 +96,7 @@ def test_a_planted_bug_is_gone_afterwards() -> None:
     assert simulate(draw(0)).verdict is Verdict.HELD
 
 
+@pytest.mark.scan
 @pytest.mark.parametrize("bug", sorted(bugs()))
 def test_every_bug_has_something_to_replace(bug: str) -> None:
     with plant(bug):

@@ -38,6 +38,7 @@ def test_workflows_survive_an_upgrade_and_the_leader(version):
     assert kinds >= {"step", "blocked", "restarted", "cancel_requested", "output"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("bug", "rules"),
     [
@@ -53,6 +54,7 @@ def test_a_short_run_breaks_the_rule_that_a_bug_removes(bug, rules):
     assert [violation.rule for violation in simulate(SHORT, bug=bug).violations] == rules
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("bug", "rules"), [(None, []), ("step-backoffs-ignored", ["a function has its own backoff"])]
 )

@@ -53,6 +53,7 @@ def replay_elsewhere(hash_seed, **variables):
     return json.loads(done.stdout)
 
 
+@pytest.mark.slow(compiled=True)
 def test_the_same_log_gives_the_same_bytes_twice(log, replayed):
     assert replay(log) == replayed
 
@@ -121,6 +122,7 @@ def test_a_copy_taken_after_any_entry_goes_on_as_the_machine_does(seed, units):
         assert [list(dump(copy)) for copy in copies] == [end] * len(copies)
 
 
+@pytest.mark.slow(compiled=True)
 def test_a_copy_goes_on_through_a_long_history(log):
     machine = StateMachine()
     copies = []

@@ -10,6 +10,7 @@ import os
 from dataclasses import replace
 from functools import partial
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
@@ -65,6 +66,8 @@ from tests.cluster.state_machine.questions import (
     SUSPENSIONS,
 )
 from tests.cluster.state_machine.reference import Reference
+
+pytestmark = pytest.mark.slow(compiled=True)
 
 EXAMPLES = int(os.environ.get("QUORATE_TEST_EXAMPLES", "30"))
 STEPS = 40

@@ -126,6 +126,7 @@ async def test_the_manual_lists_every_action():
     assert [name for name in AUDITED_ACTIONS if f"`{name}`" not in manual] == []
 
 
+@pytest.mark.slow
 async def test_every_audited_route_leaves_a_record_without_content(user, web, replica):
     await act_on_single_tasks(user)
     for action, body in SETTINGS:

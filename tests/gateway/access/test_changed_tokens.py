@@ -181,6 +181,7 @@ async def test_a_connection_ends_with_its_calls_and_its_offer(guarded, web, repl
     await connection.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lose", [revoked, without_role])
 async def test_the_download_of_a_backup_is_cut_off(guarded, web, replica, queue, lose):
     token = Issued(guarded, web, "admin", ["admin"])

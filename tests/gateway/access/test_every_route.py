@@ -63,6 +63,7 @@ async def test_only_checks_of_the_process_are_open_to_everybody() -> None:
     assert {way.path for way in WAYS if not way.roles} == {"/livez", "/readyz"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", WAYS, ids=lambda way: f"{way.method} {way.path}")
 async def test_a_route_takes_the_roles_that_it_names_and_no_others(
     way: Way, web: aiohttp.ClientSession, tokens: dict[Role, str]
@@ -77,6 +78,7 @@ async def test_a_route_takes_the_roles_that_it_names_and_no_others(
             assert way.method == "HEAD" or f"does not have the role {way.roles[0]}" in text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", WAYS, ids=lambda way: f"{way.method} {way.path}")
 async def test_a_route_with_a_role_needs_a_token_that_is_valid_now(
     way: Way, web: aiohttp.ClientSession, guarded: Guarded
@@ -101,6 +103,7 @@ async def test_a_route_with_a_role_needs_a_token_that_is_valid_now(
         assert revoked not in text
 
 
+@pytest.mark.slow
 async def test_calls_over_connect_need_the_same_roles(
     guarded: Guarded, tokens: dict[Role, str]
 ) -> None:

@@ -32,6 +32,7 @@ def test_anything_else_is_refused_instead_of_lasting_forever(written):
         tokens.read(ENTRY + written)
 
 
+@pytest.mark.slow
 def test_the_command_takes_only_a_date_in_the_future(command_line):
     future, past = (
         command_line.run("token", "new", "a", "--role", "read", "--expires", day)
@@ -67,6 +68,7 @@ async def test_all_that_a_token_has_opened_ends_at_its_date(guarded, web, monkey
             await client.queues()
 
 
+@pytest.mark.slow
 @with_node
 async def test_the_command_line_says_when_its_token_expired(guarded, command_line):
     token = guarded.issue("former", ["read"], expires="2020-01-01")

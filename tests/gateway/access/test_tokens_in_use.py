@@ -292,6 +292,7 @@ async def test_the_caller_can_ask_what_it_may_do(
         }
 
 
+@pytest.mark.slow
 async def test_tokens_appear_nowhere(
     guarded: Guarded,
     web: aiohttp.ClientSession,

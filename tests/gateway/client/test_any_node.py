@@ -54,6 +54,7 @@ async def call(http: aiohttp.ClientSession, method: str, url: str, **body: objec
         return answer.headers, await answer.json()
 
 
+@pytest.mark.slow
 async def test_a_write_on_one_node_is_read_on_every_other(urls: list[str], queue: str) -> None:
     async with aiohttp.ClientSession() as http:
         for writer in urls:
@@ -133,6 +134,7 @@ async def test_leases_that_were_lost_with_an_answer_are_given_again_through_anot
     assert again["tasks"] == given["tasks"]
 
 
+@pytest.mark.slow
 async def test_a_reader_of_events_may_change_nodes_after_each_one(
     urls: list[str], queue: str
 ) -> None:

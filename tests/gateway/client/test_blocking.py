@@ -134,6 +134,7 @@ def test_an_iteration_may_outlive_its_client(small_cluster: list[str]) -> None:
         next(tasks)
 
 
+@pytest.mark.slow
 def test_a_handle_keeps_its_client_open(small_cluster: list[str]) -> None:
     handle = BlockingClient(small_cluster).submit("echo", 1)
     gc.collect()
@@ -141,6 +142,7 @@ def test_a_handle_keeps_its_client_open(small_cluster: list[str]) -> None:
     assert handle.result(timeout=30) == 1
 
 
+@pytest.mark.slow
 def test_a_forgotten_client_leaves_no_thread(small_cluster: list[str]) -> None:
     before = threading.active_count()
     client = BlockingClient(small_cluster)
@@ -206,6 +208,7 @@ second.close()  # The other one is closed at the exit.
 """
 
 
+@pytest.mark.slow
 def test_programs_with_gevent_may_have_several_clients(small_cluster: list[str]) -> None:
     done = subprocess.run(
         [sys.executable, "-P", "-c", WITH_GEVENT, small_cluster[0]],

@@ -52,6 +52,7 @@ async def test_a_forgotten_client_closes_its_connection():
     assert not running
 
 
+@pytest.mark.slow
 def test_loops_that_were_closed_abruptly_leave_no_sockets_and_no_warnings(caplog):
     client = Client()
 
@@ -101,6 +102,7 @@ stopped.run_until_complete(client.call("cluster", patience_seconds=0))
 """
 
 
+@pytest.mark.slow
 def test_a_program_that_forks_and_closes_nothing_exits_quietly(quorate_cluster):
     done = subprocess.run(
         [sys.executable, "-P", "-W", "ignore:This process", "-c", NEVER_CLOSES],

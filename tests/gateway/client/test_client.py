@@ -98,6 +98,7 @@ async def test_nobody_reached_means_that_it_did_not_happen(free_port: int) -> No
     assert str(nobody.value) == f"request to {url} failed: connection refused"
 
 
+@pytest.mark.slow
 async def test_each_loop_has_its_own_limit_of_calls(free_port: int) -> None:
     client = Client(f"http://127.0.0.1:{free_port}", patience_seconds=0.1)
 

@@ -40,6 +40,7 @@ def client(quorate_cluster):
         yield client
 
 
+@pytest.mark.slow
 def test_a_burst_runs_once_after_its_last_submission(quorate_cluster):
     quorate_cluster.serve(reindex)
     handles = []
@@ -63,6 +64,7 @@ def test_a_key_counts_within_one_type_queue_and_tenant(client):
     assert (len(set(ids)), ids[5:]) == (5, ids[:5])
 
 
+@pytest.mark.slow
 def test_a_blocked_workflow_keeps_its_data_and_the_next_task_waits_for_it(quorate_cluster):
     quorate_cluster.serve(publish)
     handles = []
@@ -75,6 +77,7 @@ def test_a_blocked_workflow_keeps_its_data_and_the_next_task_waits_for_it(quorat
     assert [each.result() for each in handles] == ["a", "b"]
 
 
+@pytest.mark.slow
 def test_a_batch_gets_the_last_data_of_each_key(quorate_cluster):
     @batch_task("embed", size=2)
     def embed(texts: list[str]) -> list[str]:
@@ -88,6 +91,7 @@ def test_a_batch_gets_the_last_data_of_each_key(quorate_cluster):
     assert [each.result() for each in handles] == ["a2", "b2"] * 2
 
 
+@pytest.mark.slow
 def test_large_and_small_data_replace_each_other(client):
     for text in ("a", "b" * (2 << 20), "c" * (2 << 20), "d" * 600, "e"):
         assert client.data(debounced.submit(text).id) == text
@@ -102,6 +106,7 @@ def test_a_call_with_a_name_can_be_repeated_after_newer_data(client, name):
     assert [client.data(each) for each in ids] == ["c"]
 
 
+@pytest.mark.slow
 def test_http_goes_by_arrival_and_recognizes_a_repeated_id(quorate_cluster):
     def post(data, **more):
         body = {"type": "reindex", "data": data, "debounce": 30, "unique_key": "home", **more}

@@ -113,6 +113,7 @@ async def test_a_handler_submits_without_blocking(quorate_cluster):
     assert await handle.result(timeout=30) == "Ann"
 
 
+@pytest.mark.slow
 async def test_handlers_of_all_kinds_submit_with_the_worker_s_token(tmp_path):
     token, tokens_file = new_token(), tmp_path / "tokens.toml"
     tokens_file.write_text(described(token_of("shop", digest_of(token), ["work", "submit"], [])))

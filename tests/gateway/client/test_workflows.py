@@ -55,6 +55,7 @@ async def test_a_blocking_handle_signals_forces_and_retries_from_a_step(url, htt
     assert await asyncio.to_thread(use) == {"signal:paid#1": "1.5", "signal:paid#2": "1.5"}
 
 
+@pytest.mark.slow
 async def test_a_signal_to_a_full_task_is_not_retried(url, queue):
     async with Client(url, patience_seconds=86_400) as client:
         handle = await client.submit("t", queue=queue)

@@ -338,6 +338,7 @@ def test_values_of_generated_types_arrive_equal_or_are_refused(seed):
         assert classes_in(arrived) == classes_in(value)
 
 
+@pytest.mark.slow
 @given(st.integers(0, 2**32))
 @example(2102)
 @example(2471)

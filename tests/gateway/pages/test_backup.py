@@ -45,6 +45,7 @@ async def serving(send_backup, livez=None):
         await runner.cleanup()
 
 
+@pytest.mark.slow
 async def test_the_client_saves_what_was_acknowledged(url: str, tmp_path: Path) -> None:
     async with Client(url) as client:
         handle = await client.submit("later", delay=1000)
@@ -178,6 +179,7 @@ def impatient(monkeypatch):
     monkeypatch.setattr(backup, "PROBE_SECONDS", 0.5)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("impatient")
 async def test_a_frozen_node_is_named_and_the_next_one_is_asked(url, tmp_path, caplog) -> None:
     with socket.create_server(("127.0.0.1", 0)) as never_accepting:
@@ -189,6 +191,7 @@ async def test_a_frozen_node_is_named_and_the_next_one_is_asked(url, tmp_path, c
     assert f"no backup from {frozen}, trying again: it does not respond" in caplog.text
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("impatient")
 async def test_a_node_that_freezes_while_it_sends_is_given_up(url, tmp_path) -> None:
     async def freeze(_request):

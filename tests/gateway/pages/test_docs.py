@@ -96,6 +96,7 @@ def test_limits_are_those_that_are_checked() -> None:
     assert listing["status"]["enum"] == list(STATUSES)
 
 
+@pytest.mark.slow
 def test_a_body_may_be_omitted_if_an_empty_object_is_valid() -> None:
     components, operations = docs.document()["components"], described()
     for route in ROUTES:

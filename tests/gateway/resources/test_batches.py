@@ -196,6 +196,7 @@ async def test_lines_are_for_batches_alone(http: aiohttp.ClientSession) -> None:
         assert answer.status == 415
 
 
+@pytest.mark.slow
 async def test_a_batch_may_be_larger_than_a_task(http: aiohttp.ClientSession, queue: str) -> None:
     large = task(queue=queue, data="x" * 1_000_000)
 
@@ -208,6 +209,7 @@ async def test_a_batch_may_be_larger_than_a_task(http: aiohttp.ClientSession, qu
         assert (status, answer["count"]) == (201, 12)
 
 
+@pytest.mark.slow
 async def test_one_task_that_is_too_large_is_named(http: aiohttp.ClientSession) -> None:
     status, problem = await batch(http, task(), task(data="x" * 1_048_576))
 
@@ -235,6 +237,7 @@ async def test_too_many_values_are_not_read(
     assert "1,000,000 values" in problem["detail"]
 
 
+@pytest.mark.slow
 async def test_signs_within_strings_are_no_values() -> None:
     prose = {"tasks": ["a, [b], {c} \\" * 400_000]}
 

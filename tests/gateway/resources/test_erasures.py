@@ -10,6 +10,7 @@ from quorate.node.local.cluster import wait_until
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 
+@pytest.mark.slow
 async def test_an_erasure_refuses_its_tenant_and_names_the_files_that_it_leaves(
     url, replica, queue
 ):

@@ -77,6 +77,7 @@ async def test_settings_that_are_left_out_are_removed(
     assert none["settings"] == UNSET
 
 
+@pytest.mark.slow
 async def test_a_page_of_queues_with_many_tenants_is_shorter(http: aiohttp.ClientSession) -> None:
     weights = {f"{place:03}" + "日" * 125: 2 for place in range(1_000)}
     names = [f"weighted-{place:02}" for place in range(16)]

@@ -69,6 +69,7 @@ async def test_an_error_message_reads_only_what_it_shows_of_a_value(wrap) -> Non
     assert refused.value.errors == (("", f"must be true or false, not {value!r:.64}"),)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("http")
 async def test_schedules_of_one_message_are_not_all_checked_in_one_turn(url) -> None:
     def hard(number):
@@ -167,6 +168,7 @@ async def test_searches_of_one_message_do_not_all_start_in_one_turn(url, name, m
     assert ten < 3 * one
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("http", "no_time")
 async def test_a_long_page_of_the_log_is_written_in_several_turns(url) -> None:
     async with Client(url) as client:

@@ -108,6 +108,7 @@ async def test_a_reader_that_missed_values_is_told_where_to_go_on(http, queue):
     assert [item["value"] for item in page["items"]] == [HALF, "kept"]
 
 
+@pytest.mark.slow
 async def test_bad_requests_are_refused(http, queue):
     task = await Running(http, queue).start()
     assert (await task.emit(0))[1]["errors"][0]["field"] == "values"

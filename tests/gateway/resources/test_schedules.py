@@ -197,6 +197,7 @@ async def test_schedules_are_listed_in_pages(http: aiohttp.ClientSession) -> Non
     assert found == sorted(found)
 
 
+@pytest.mark.slow
 async def test_a_page_of_large_schedules_is_shorter(http: aiohttp.ClientSession) -> None:
     task = {"type": "t", "data": "x" * (1 << 20 - 1)}
     for number in range(16):

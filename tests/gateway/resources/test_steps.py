@@ -78,6 +78,7 @@ async def test_the_response_continues_at_the_cursor(run):
     assert (page["after"], names(page)) == (cursor, ["signal:go#1", "nap#1"])
 
 
+@pytest.mark.slow
 async def test_several_large_results_fit_into_one_request_and_come_in_pages(run):
     _, page = await run.add(*({"name": f"a#{n}", "result": LARGE[2:]} for n in (1, 2, 3)))
 

@@ -122,6 +122,7 @@ async def test_a_watch_begins_with_the_present_and_goes_on_at_another_node(repli
     ]
 
 
+@pytest.mark.slow
 async def test_more_keys_than_one_request_takes_are_watched_listed_and_cleared(http, bucket):
     keys = [f"k{number:04}" for number in range(1_001)]
     waiting = asyncio.create_task(bucket.changes(dict.fromkeys(keys, 0), wait=60))
@@ -139,6 +140,7 @@ async def test_more_keys_than_one_request_takes_are_watched_listed_and_cleared(h
     assert await bucket.count() == 0
 
 
+@pytest.mark.slow
 async def test_large_values_are_read_in_several_responses(http, bucket):
     values = {key: key * 1_000_000 for key in "abcdef"}
     for key, value in values.items():

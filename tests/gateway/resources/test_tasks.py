@@ -175,6 +175,7 @@ async def test_filters_hold_together(http: aiohttp.ClientSession, queue: str) ->
     assert [task["id"] for task in page["tasks"]] == [wanted["id"]]
 
 
+@pytest.mark.slow
 async def test_a_page_of_large_tasks_ends_early_and_goes_on(
     http: aiohttp.ClientSession, queue: str
 ) -> None:
@@ -434,6 +435,7 @@ async def test_head_goes_with_get(http: aiohttp.ClientSession) -> None:
         assert await answer.read() == b""
 
 
+@pytest.mark.slow
 async def test_a_hundred_submissions_at_once_are_a_hundred_tasks(
     http: aiohttp.ClientSession, queue: str, replica: Replica
 ) -> None:

@@ -1,6 +1,7 @@
 """`wanted_slots` tells an autoscaler when to start the first worker."""
 
 import aiohttp
+import pytest
 
 from quorate import BlockingClient, Client, batch_task, task
 from quorate.node.testing.cluster import MemoryCluster
@@ -37,6 +38,7 @@ async def nap(context) -> None:
     await context.sleep("nap", 3_600)
 
 
+@pytest.mark.slow
 def test_a_sleep_and_a_schedule_want_slots_after_the_last_worker_has_left(quorate_cluster):
     quorate_cluster.serve(nap)
     nap.submit()
@@ -60,6 +62,7 @@ def test_a_sleep_and_a_schedule_want_slots_after_the_last_worker_has_left(quorat
 def index(_pages: list[int]) -> None: ...
 
 
+@pytest.mark.slow
 def test_debounced_items_want_a_slot_for_each_batch_before_any_worker_has_run(
     quorate_cluster, command_line
 ):

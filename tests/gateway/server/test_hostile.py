@@ -210,6 +210,7 @@ async def test_a_wrong_method_is_told_the_right_ones(http: aiohttp.ClientSession
         assert set(answer.headers["Allow"].split(",")) == {"GET", "HEAD", "POST"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("route", ROUTES, ids=lambda route: f"{route.method} {route.path}")
 @pytest.mark.parametrize(
     "body", [b"\x00", b"[]", b'{"unknown": 1}', b"[" * 500], ids=["nul", "list", "field", "deep"]
@@ -223,6 +224,7 @@ async def test_no_route_fails_on_a_body_that_it_does_not_want(
         assert answer.status < 500
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("route", "field"),
     [
@@ -262,6 +264,7 @@ async def test_a_write_takes_nothing_from_its_address(
     assert (answer.status, problem["errors"][0]["field"]) == (422, "nope")
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("healthy")
 async def test_a_hundred_thousand_mistakes_are_told_of_the_first(
     http: aiohttp.ClientSession,

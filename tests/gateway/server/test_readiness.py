@@ -106,6 +106,7 @@ async def test_a_node_is_ready_once_it_holds_what_was_committed_without_it(
     assert back.status().applied_index >= missed
 
 
+@pytest.mark.slow
 async def test_a_node_that_falls_far_behind_is_no_longer_ready(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -127,6 +128,7 @@ async def test_a_node_that_falls_far_behind_is_no_longer_ready(
     assert behind == CATCHING_UP
 
 
+@pytest.mark.slow
 async def test_all_nodes_are_ready_after_they_were_restarted_at_once(cluster: Cluster) -> None:
     for node_id in cluster.addresses:
         await cluster.start(node_id)
@@ -175,6 +177,7 @@ async def test_counters_never_go_back_when_a_node_restarts(tmp_path: Path) -> No
     assert told["quorate_tasks_submitted_total"] == 4
 
 
+@pytest.mark.slow
 async def test_a_leader_whose_disk_is_stuck_is_not_ready(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

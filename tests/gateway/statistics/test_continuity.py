@@ -60,6 +60,7 @@ async def completed(client, span):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("later_ms", "in_a_day"), [(2 * DAY_MS, 1), (-2 * DAY_MS, 3)])
 async def test_a_restored_cluster_adds_to_the_backups_figures(nodes, tmp_path, later_ms, in_a_day):
     host = WrongHost()

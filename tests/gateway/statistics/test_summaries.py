@@ -43,6 +43,7 @@ async def test_tasks_keep_waiting_in_steps_without_entries(driver):
     assert [each["totals"] for each in shown["queues"]] == [shown["totals"]]
 
 
+@pytest.mark.slow
 async def test_a_steady_load_has_no_trend(driver):
     for minute in range(132):
         driver.submit(f"t{minute}")

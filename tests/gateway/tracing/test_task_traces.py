@@ -144,6 +144,7 @@ async def test_a_submission_belongs_to_the_current_span(
     }
 
 
+@pytest.mark.slow
 def test_each_attempt_has_a_span(
     quorate_cluster: MemoryCluster, recorded: InMemorySpanExporter
 ) -> None:

@@ -41,6 +41,7 @@ values = st.recursive(
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("written_in", list(Format))
 @given(value=values)
 def test_a_value_reads_back_as_it_was_written(written_in: Format, value: object) -> None:
@@ -214,6 +215,7 @@ def test_the_size_of_json_is_never_overestimated(
     assert json_bytes_min(written.encode()) <= len(compact)
 
 
+@pytest.mark.slow
 @given(value=values)
 def test_data_is_packed_into_the_same_bytes_as_on_older_nodes(value: object) -> None:
     """The state machine recognizes a repeated submission by its bytes."""

@@ -62,6 +62,7 @@ def test_a_message_is_split_into_the_very_frames_that_it_was_made_of(
     assert frames.split(frames.message_of(packed_calls)) == packed_calls
 
 
+@pytest.mark.slow
 @given(calls)
 def test_a_call_whose_body_is_not_read_has_its_number(called: Called) -> None:
     assert frames.call_number(packed(called)) == called.number
@@ -87,6 +88,7 @@ def test_what_takes_a_call_back_reads_back(number: int) -> None:
     assert frames.read_calls(message) == [Cancelled(number)]
 
 
+@pytest.mark.slow
 @given(some.lists(replies | pushes, max_size=8))
 def test_what_a_server_says_reads_back(said: list[Replied | Pushed]) -> None:
     assert list(frames.read_told(frames.message_of(list(map(told, said))))) == said

@@ -45,6 +45,7 @@ def test_no_step_counts_many_values():
     assert lists < LISTS_MAX
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("write", [canonical, lambda value: encode(value, Format.JSON)])
 def test_no_step_encodes_many_values(write):
     value = [0.5] * 30_000
@@ -80,6 +81,7 @@ def use_tiny_pieces(monkeypatch):
     monkeypatch.setattr(pieces, "PIECE_BYTES_MAX", 24)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("written_in", Format)
 def test_pieces_give_the_same_values_and_errors_as_one_call(written_in, monkeypatch):
     rng, bodies = random.Random(1), []

@@ -29,6 +29,7 @@ PRIVATE = pyrage.x25519.Identity.generate()
 PUBLIC = PRIVATE.to_public()
 
 
+@pytest.mark.slow
 def test_an_encrypted_backup_is_restored_and_resubmitted_with_any_of_its_keys(
     command_line, small_cluster, quorate_cluster, key, tmp_path
 ):

@@ -24,6 +24,7 @@ def test_an_operator_holds_the_cluster_and_refuses_a_type(command_line, quorate_
     assert said("maintenance", "accept", "bad") == "maintenance mode is off\n"
 
 
+@pytest.mark.slow
 def test_cancelling_an_operation_fails_if_it_comes_too_late(command_line, quorate_cluster):
     url = {"QUORATE_URL": quorate_cluster.url}
     started = command_line.run("queues", "purge", new_id(), "--yes", "--no-wait", **url)

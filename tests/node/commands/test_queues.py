@@ -70,6 +70,7 @@ def test_a_file_s_tasks_are_submitted_in_order(quorate: Quorate, queue: str) -> 
     assert quorate.told("queues", "purge", queue, "--yes")[0]["done"] == 3
 
 
+@pytest.mark.slow
 def test_each_row_of_a_csv_file_is_a_task(quorate: Quorate, queue: str) -> None:
     file = "\ufeffcity;zip\r\nHelsinki;00100\r\n"
 
@@ -79,6 +80,7 @@ def test_each_row_of_a_csv_file_is_a_task(quorate: Quorate, queue: str) -> None:
     assert (task["type"], task["data"]) == ("a", {"city": "Helsinki", "zip": "00100"})
 
 
+@pytest.mark.slow
 def test_a_wrong_line_is_named_and_nothing_of_its_batch_is_taken(
     quorate: Quorate, queue: str
 ) -> None:
@@ -127,6 +129,7 @@ def test_a_paused_queue_is_shown_as_such_until_it_is_resumed(quorate: Quorate, q
     assert quorate.told("queues", "resume", queue)[0]["paused"] is False
 
 
+@pytest.mark.slow
 def test_a_queue_s_settings_are_shown_as_they_are_set(quorate: Quorate, queue: str) -> None:
     rate = ("--rate", "10/60", "--burst", "3")
     shown = quorate.run("queues", "set", queue, "--max-concurrency", "5", *rate)
@@ -141,6 +144,7 @@ def test_a_queue_s_settings_are_shown_as_they_are_set(quorate: Quorate, queue: s
     assert reset["settings"]["max_concurrency"] is None
 
 
+@pytest.mark.slow
 def test_the_settings_that_a_change_removes_are_named(command_line, quorate_cluster):
     quorate = Quorate(command_line, quorate_cluster.url)
     rate = {"count": 10, "seconds": 60, "burst": 3}
@@ -156,6 +160,7 @@ def test_the_settings_that_a_change_removes_are_named(command_line, quorate_clus
     assert limit.stderr == f"{said}--concurrency 1 --burst 3 --per tenant\n"
 
 
+@pytest.mark.slow
 def test_a_paused_limit_is_listed_and_resumed(command_line: CommandLine) -> None:
     with MemoryCluster() as cluster, BlockingClient(cluster.url) as client:
         quorate = Quorate(command_line, cluster.url)
@@ -175,6 +180,7 @@ def test_a_paused_limit_is_listed_and_resumed(command_line: CommandLine) -> None
         assert [task["id"] for task in found] == [child.id]
 
 
+@pytest.mark.slow
 def test_a_limit_is_set_listed_and_deleted(quorate: Quorate) -> None:
     made = quorate.run("limits", "set", "openai", "--rate", "100/60", "--per", "tenant")
     listed = quorate.run("limits", "list").stdout.splitlines()
@@ -190,6 +196,7 @@ def test_a_limit_is_set_listed_and_deleted(quorate: Quorate) -> None:
     assert (wrong.returncode, quorate.told("limits")) == (2, [])
 
 
+@pytest.mark.slow
 def test_a_skipped_task_is_a_failure_only_with_strict(command_line) -> None:
     with MemoryCluster() as cluster, BlockingClient(cluster.url) as client:
         quorate = Quorate(command_line, cluster.url)
@@ -208,6 +215,7 @@ def test_a_skipped_task_is_a_failure_only_with_strict(command_line) -> None:
     assert "1 task skipped" in purges[0].stderr
 
 
+@pytest.mark.slow
 def test_a_deletion_reports_a_running_task_and_an_erasure_removes_it(command_line) -> None:
     with MemoryCluster() as cluster, BlockingClient(cluster.url) as client:
         quorate = Quorate(command_line, cluster.url)
@@ -231,6 +239,7 @@ def test_a_deletion_reports_a_running_task_and_an_erasure_removes_it(command_lin
     assert "no task had the tenant 'acmee'" in mistyped.stderr
 
 
+@pytest.mark.slow
 def test_a_task_is_submitted_with_flow_control(quorate: Quorate, queue: str) -> None:
     options = ("--key", "a", "--key-on-failure", "hold", "--tenant", "acme", "--limit", "db=2")
     (task,) = quorate.told("submit", "t", "--queue", queue, *options, "--unique", "60")
@@ -289,6 +298,7 @@ def test_dead_letters_are_listed_put_back_and_removed(quorate: Quorate) -> None:
     assert quorate.told("queues", "resume", "default")
 
 
+@pytest.mark.slow
 def test_one_that_is_refused_does_not_keep_the_others(quorate: Quorate, queue: str) -> None:
     (task,) = quorate.told("submit", "a", "1", "--queue", queue)
 
@@ -299,6 +309,7 @@ def test_one_that_is_refused_does_not_keep_the_others(quorate: Quorate, queue: s
     assert "'nobody' is not a valid id" in done.stderr
 
 
+@pytest.mark.slow
 def test_a_timeline_is_a_line_a_transition(quorate: Quorate) -> None:
     (task,) = quorate.told("submit", "echo", "1", "--wait")
 
@@ -315,6 +326,7 @@ def test_a_timeline_is_a_line_a_transition(quorate: Quorate) -> None:
     )
 
 
+@pytest.mark.slow
 def test_a_drained_worker_is_no_active_one(
     command_line: CommandLine, quorate_cluster: MemoryCluster
 ) -> None:

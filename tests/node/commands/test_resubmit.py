@@ -3,6 +3,8 @@
 import gzip
 import json
 
+import pytest
+
 from quorate import BlockingClient
 from quorate.cluster.body_frames import is_bodies
 from quorate.cluster.snapshots.file import FrameReader, frames
@@ -11,6 +13,7 @@ from tests.intervals import DECADE
 from tests.runs_by_hand import child, run_next
 
 
+@pytest.mark.slow
 def test_only_the_missing_tasks_of_the_chosen_queue_come_back(command_line, small_cluster):
     def run(*arguments):
         done = command_line.run(*arguments, "--url", small_cluster[0])
@@ -54,6 +57,7 @@ def test_a_compressed_backup_is_not_called_damaged(command_line, tmp_path):
     assert done.stderr == "quorate: the backup is compressed; unpack it with gunzip first\n"
 
 
+@pytest.mark.slow
 def test_steps_run_again_only_on_request(command_line, small_cluster, quorate_cluster):
     type_ = new_id()
     with BlockingClient(small_cluster[0]) as client:
@@ -81,6 +85,7 @@ def test_steps_run_again_only_on_request(command_line, small_cluster, quorate_cl
         assert [step["result"] for step in client.steps(begun)] == [b"yes"]
 
 
+@pytest.mark.slow
 def test_the_intact_tasks_of_a_backup_come_back(command_line, small_cluster, quorate_cluster):
     queue, path = new_id(), command_line.directory / "b"
     with BlockingClient(small_cluster[0]) as client:

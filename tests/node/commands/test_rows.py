@@ -142,6 +142,7 @@ def test_mistakes_are_listed_with_their_lines(text, message):
         data_in("whole", text)
 
 
+@pytest.mark.slow
 def test_the_command_checks_all_rows_before_it_submits_one(command_line):
     (command_line.directory / "shop.py").write_text(f"from {invoicing.__name__} import *")
     table = "Zip Code;Total;Due;Dry run;Count\n007;1,5;31.01.2030;FALSCH;1\n1;2;1.2.2030;;1.000\n"

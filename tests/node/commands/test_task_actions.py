@@ -36,6 +36,7 @@ def test_tasks_are_found_counted_and_changed_by_filters(
     assert quorate.told("failures", "--queue", queue) == []
 
 
+@pytest.mark.slow
 def test_a_question_that_nobody_can_answer_names_the_option(
     quorate: Quorate,  # noqa: F811 - The fixture.
     queue: str,  # noqa: F811 - The fixture.
@@ -64,6 +65,7 @@ def test_a_task_can_be_submitted_for_a_time(
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [

@@ -47,6 +47,7 @@ def cells(done):
     return [re.split(r"(?<=\S)  +", line) for line in done.stdout.splitlines()[1:]]
 
 
+@pytest.mark.slow
 def test_steps_are_listed_with_what_the_task_waits_for(run, ids):
     done = run("task", ids.order, "--steps")
 
@@ -60,6 +61,7 @@ def test_steps_are_listed_with_what_the_task_waits_for(run, ids):
     assert "waits for the signal 'ok'" in run("task", ids.order, "--wait-timeout", "0").stderr
 
 
+@pytest.mark.slow
 def test_the_tree_has_dependencies_and_descendants_even_if_they_are_gone(run, ids):
     run("delete", "--parent", ids.order, "--status", "failed", "--yes")
 
@@ -72,6 +74,7 @@ def test_the_tree_has_dependencies_and_descendants_even_if_they_are_gone(run, id
     ]
 
 
+@pytest.mark.slow
 def test_a_waiting_task_is_found_and_gets_a_repeated_signal_once(run, client, ids):
     found = json.loads(run("tasks", "--signal", "ok", "--json").stdout)["id"]
 
@@ -82,6 +85,7 @@ def test_a_waiting_task_is_found_and_gets_a_repeated_signal_once(run, client, id
     assert client.steps(ids.order)[-1]["result"] == {"by": "Ann"}
 
 
+@pytest.mark.slow
 def test_a_task_is_cancelled_by_force_and_retried_from_a_step(run, client, ids):
     asked = run("cancel", ids.order)
     forced = run("cancel", ids.order, "--force")
@@ -93,6 +97,7 @@ def test_a_task_is_cancelled_by_force_and_retried_from_a_step(run, client, ids):
     assert [step["task_id"] for step in client.steps(ids.order)] == [ids.quote]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("flags", "told"),
     [
@@ -110,6 +115,7 @@ def test_a_retry_from_a_step_names_the_later_signals(run, client, ids, flags, to
     assert retried.stderr == f"quorate: {ids.order} {told}\n"
 
 
+@pytest.mark.slow
 def test_a_terminal_asks_before_a_retry_reuses_a_signal(quorate_cluster, client, ids):
     client.signal(ids.order, "ok")
     client.cancel(ids.order, force=True)
@@ -127,6 +133,7 @@ def test_a_terminal_asks_before_a_retry_reuses_a_signal(quorate_cluster, client,
     assert client.task(ids.order)["status"] == "cancelled"
 
 
+@pytest.mark.slow
 def test_a_failed_child_is_no_dead_letter(run, ids):
     refused = run("dlq", "retry", ids.pay)
 
@@ -148,6 +155,7 @@ def test_the_monitor_names_the_task_that_gets_steps(client, ids):
     assert any(re.search(f"add_steps task_id={ids.ship} .*label#1", line) for line in lines)
 
 
+@pytest.mark.slow
 def test_a_task_is_submitted_with_a_dependency_and_a_notification(run, client):
     first = client.submit("quote").id
     flags = ("--depends-on", first, "--on-dependency", "run", "--notify", "alert=failed,expired")
@@ -179,6 +187,7 @@ def test_wrong_usage_is_explained(run, arguments, message):
     assert (done.returncode, message in done.stderr) == (2, True)
 
 
+@pytest.mark.slow
 def test_blocked_workflows_are_woken_by_id_and_by_filters(run, client, ids):
     assert run("wake", "--all", "--dry-run").stdout == "2 tasks would be woken\n"
     assert run("wake", ids.ship).stdout == f"{ids.ship}  pending\n"
@@ -189,6 +198,7 @@ def test_blocked_workflows_are_woken_by_id_and_by_filters(run, client, ids):
     assert client.task(ids.order)["status"] == "pending"
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("ids")
 def test_blocked_workflows_are_counted_by_type_and_step(run):
     assert sorted(row[:4] for row in cells(run("workflows"))) == [

@@ -200,6 +200,7 @@ async def test_a_node_comes_back_on_what_it_had(start_cluster: StartCluster) -> 
         assert (await client.task(task.id))["status"] == "pending"
 
 
+@pytest.mark.slow
 async def test_waiting_for_a_process_that_died_ends_with_its_last_words(
     tmp_path: Path, free_port: int
 ) -> None:
@@ -229,6 +230,7 @@ async def test_children_die_with_a_parent_that_is_killed(
         await until_gone(children)
 
 
+@pytest.mark.slow
 async def test_ctrl_c_stops_everything_and_is_a_good_end(
     command_line: CommandLine, free_port: int
 ) -> None:
@@ -269,6 +271,7 @@ async def test_a_second_ctrl_c_ends_at_once_and_clears_the_temporary_data_away(
     assert not names_in(tmp_path)
 
 
+@pytest.mark.slow
 async def test_a_taken_port_is_told_in_one_sentence(
     command_line: CommandLine, free_port: int
 ) -> None:

@@ -133,6 +133,7 @@ def leader_of(peers: Peers) -> str:
         return asker.query_coordinator(b"who").decode().rpartition(" ")[2]
 
 
+@pytest.mark.slow
 def test_any_peer_takes_requests_and_one_handles_them_in_order(peers: Peers) -> None:
     answers = []
     for number in range(3):

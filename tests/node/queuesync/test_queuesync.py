@@ -143,6 +143,7 @@ def test_the_example_runs_with_only_its_imports_changed(tmp_path: Path, free_por
     assert updates.rstrip().endswith("Stopped")
 
 
+@pytest.mark.slow
 def test_the_example_runs_as_one_program_too(tmp_path: Path, free_port: int) -> None:
     source = EXAMPLE_CLASSES + EXAMPLE_COORDINATOR + EXAMPLE_WORKER + "coordinator.stop()\n"
     with program(tmp_path, with_port(source, free_port)) as both:
@@ -152,6 +153,7 @@ def test_the_example_runs_as_one_program_too(tmp_path: Path, free_port: int) -> 
     assert "Received response: b'Custom response data'" in output
 
 
+@pytest.mark.slow
 def test_a_coordinator_of_a_daemon_thread_does_not_hold_its_program(
     tmp_path: Path, free_port: int
 ) -> None:

@@ -154,6 +154,7 @@ def test_a_dead_letter_without_an_exception_raises_task_failed(quorate_cluster):
         quorate_cluster.run_until_idle()
 
 
+@pytest.mark.slow
 def test_a_task_that_never_ends_is_an_error(quorate_cluster, monkeypatch):
     monkeypatch.setattr(idleness, "RUNS_MAX", 5)
     quorate_cluster.serve(charge)
@@ -183,6 +184,7 @@ def test_advance_runs_only_the_retries_of_that_time(quorate_cluster):
     assert (handle.status(), handle.task()["attempts"]) == ("retrying", 2)
 
 
+@pytest.mark.slow
 def test_advance_runs_each_occurrence_of_a_schedule(quorate_cluster):
     quorate_cluster.serve(hourly)
 

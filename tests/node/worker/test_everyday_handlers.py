@@ -43,6 +43,7 @@ def worker_process(url: str, *options: str) -> Iterator[subprocess.Popen[str]]:
             worker.communicate(timeout=END_SECONDS)
 
 
+@pytest.mark.slow
 def test_a_handler_may_use_a_pool_of_forked_processes(quorate_cluster: MemoryCluster) -> None:
     with (
         worker_process(quorate_cluster.url) as worker,
@@ -85,6 +86,7 @@ def until_begun(handle: BlockingHandle[Any]) -> None:
         time.sleep(0.01)
 
 
+@pytest.mark.slow
 def test_a_run_in_a_process_may_finish_when_the_whole_service_is_stopped(
     quorate_cluster: MemoryCluster,
 ) -> None:
@@ -99,6 +101,7 @@ def test_a_run_in_a_process_may_finish_when_the_whole_service_is_stopped(
         assert handle.result(timeout=END_SECONDS) == "done"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "handler", [forking_handlers.runs_program, forking_handlers.runs_program_in_process]
 )
@@ -119,6 +122,7 @@ def test_a_run_whose_program_is_stopped_with_the_service_is_not_charged(
         assert (task["status"], task["attempts"]) == ("pending", 0)
 
 
+@pytest.mark.slow
 def test_a_thread_that_prints_does_not_disturb_the_exit(quorate_cluster: MemoryCluster) -> None:
     with (
         worker_process(quorate_cluster.url, "--drain-seconds", "0.1") as worker,
@@ -131,6 +135,7 @@ def test_a_thread_that_prints_does_not_disturb_the_exit(quorate_cluster: MemoryC
         assert handle.status() == "pending"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("handler", [forking_handlers.prints, forking_handlers.prints_in_process])
 def test_a_printed_line_arrives_while_the_handler_runs(
     quorate_cluster: MemoryCluster, handler: Any

@@ -90,6 +90,7 @@ def post(cluster: MemoryCluster, type_: str, data: Any) -> str:
         return task_id
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("handler", [everything, everything_in_process])
 def test_everyday_values_travel_to_the_handler_and_back(
     client: BlockingClient, handler: Handler[[Everything], Everything]
@@ -304,6 +305,7 @@ def test_none_fits_a_parameter_whose_default_it_is(client: BlockingClient) -> No
     assert client.submit(sloppy, [1, 2], None).result(timeout=30) == [[1, 2], [1, 2], None]
 
 
+@pytest.mark.slow
 def test_plain_values_do_not_load_pydantic() -> None:
     program = """
 import sys
@@ -372,5 +374,6 @@ def test_an_argument_that_cannot_be_sent_is_named(hint: Any, value: Any, message
         handler_of(hint).encode(value)
 
 
+@pytest.mark.slow
 def test_an_annotation_that_is_not_supported_leaves_the_data_as_it_is() -> None:
     assert handler_of(threading.Event).read({"it": {"a": 1}}) == {"it": {"a": 1}}

@@ -165,6 +165,7 @@ async def ends_early_async(_context: Context, rows: list[int]) -> int:
     return next(iter(rows))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "handler", [ends_early, ends_early_async, process_handlers.ends_early], ids=lambda one: one.name
 )

@@ -47,6 +47,7 @@ def worker_of(url, *resources):
     return Worker([double], WorkerSettings(urls=url), resources=resources)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("handler", [on_loop, on_thread, in_process], ids=lambda one: one.name)
 async def test_each_run_has_resources_middleware_and_variables_of_its_own(
     quorate_cluster, notes, handler
@@ -139,6 +140,7 @@ async def test_resources_that_do_not_close_well_keep_no_other_open(caplog):
     assert ".failing could not be closed" in caplog.text
 
 
+@pytest.mark.slow
 async def test_a_replaced_resource_is_not_opened_in_the_worker_or_its_processes(
     quorate_cluster, notes
 ):

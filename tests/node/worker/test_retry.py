@@ -59,6 +59,7 @@ async def retrying(client, handle):
     return await client.task(handle.id)
 
 
+@pytest.mark.slow
 @in_module_loop
 @each_kind
 async def test_a_retry_replaces_the_backoff_and_uses_an_attempt(client, handler):
@@ -118,6 +119,7 @@ async def test_a_limit_that_cannot_be_paused_leaves_the_rest_of_the_retry(client
     assert "is retried without a pause" in caplog.text
 
 
+@pytest.mark.slow
 @in_module_loop
 async def test_under_older_rules_the_cluster_chooses_the_delay(tmp_path, caplog):
     async with served(tmp_path, newest_version=3) as old:
@@ -129,6 +131,7 @@ async def test_under_older_rules_the_cluster_chooses_the_delay(tmp_path, caplog)
     assert "quorate cluster upgrade" in caplog.text
 
 
+@pytest.mark.slow
 def test_a_test_need_not_wait_for_a_snooze_and_its_pause(quorate_cluster):
     quorate_cluster.serve(on_thread)
     with BlockingClient(quorate_cluster.url) as client:

@@ -26,6 +26,7 @@ def tell_moment_in_process(context: Context) -> datetime | None:
     return context.scheduled_for
 
 
+@pytest.mark.slow
 def test_a_handler_learns_the_moment(quorate_cluster: MemoryCluster) -> None:
     quorate_cluster.serve(tell_moment, tell_moment_in_process)
     with BlockingClient(quorate_cluster.url) as client:

@@ -41,6 +41,7 @@ def test_the_type_is_named_after_the_module_and_the_function():
     assert (welcome.name, divide.name) == (f"{__name__}.welcome", f"{__name__}.divide")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("start", [["shop/work.py"], ["-m", "shop.work"]])
 def test_a_script_names_its_types_as_the_worker_that_imports_it_does(tmp_path, start):
     (tmp_path / "shop").mkdir()
@@ -109,6 +110,7 @@ def test_calling_a_handler_without_a_context_just_runs_it():
     assert welcome(address="World") == "Hello World"
 
 
+@pytest.mark.slow
 def test_workers_run_all_kinds_of_handlers_without_a_context():
     with MemoryCluster() as cluster, BlockingClient(cluster.url) as client:
         cluster.serve(welcome, divide, double, tick)

@@ -44,6 +44,7 @@ def assert_nothing_leaks(stored):
     assert not [text for text in ("hidden", "127.0.0.1", OLD[6:]) if text in json.dumps(stored)]
 
 
+@pytest.mark.slow
 def test_each_secret_verifies_a_delivery(deliver, receiver):
     stored = deliver({"data": "Grüße 😀", "file": b"\0"}, secrets=[OLD, NEW.rstrip("=") + "\n"])
 
@@ -59,6 +60,7 @@ def test_each_secret_verifies_a_delivery(deliver, receiver):
 
 
 # Python 3.15 warns when it formats a traceback of code that `runpy` has run.
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:Module globals is missing a __spec__.loader")
 def test_the_examples_of_the_manual_run(quorate_cluster, receiver, monkeypatch, tmp_path):
     page = (Path(__file__).parents[3] / "docs/guide/webhooks.md").read_text()
@@ -78,6 +80,7 @@ def test_the_examples_of_the_manual_run(quorate_cluster, receiver, monkeypatch, 
     assert alerted.result == "export has failed: OSError: the disk is full"
 
 
+@pytest.mark.slow
 def test_one_message_is_tried_twelve_times_in_two_to_three_days(deliver, receiver):
     receiver.answers = [500] * 13
 
@@ -89,6 +92,7 @@ def test_one_message_is_tried_twelve_times_in_two_to_three_days(deliver, receive
     assert len({(body, headers["webhook-id"]) for body, headers in receiver.requests}) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("answer", "requests", "error"),
     [
@@ -129,6 +133,7 @@ async def test_a_success_counts_despite_unusual_headers_or_an_unreadable_body(re
     assert len(receiver.requests) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("asked", "hours"),
     [
@@ -176,6 +181,7 @@ def test_a_refused_connection_is_explained(deliver, receiver):
     assert_nothing_leaks(stored)
 
 
+@pytest.mark.slow
 def test_an_unknown_certificate_is_refused(deliver, receiver):
     tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     trustme.CA().issue_cert("127.0.0.1").configure_cert(tls)

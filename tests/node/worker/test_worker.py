@@ -59,6 +59,7 @@ async def test_slots_bound_what_runs_at_once(url: str, client: Client) -> None:
     assert most == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lease_ahead", [True, False])
 async def test_tasks_that_wait_behind_a_slow_one_go_to_another_worker(
     url: str, client: Client, lease_ahead: bool
@@ -145,6 +146,7 @@ async def test_a_result_that_cannot_be_said_fails_for_good(url: str, client: Cli
     assert "the result cannot be reported" in ended["error"]
 
 
+@pytest.mark.slow
 async def test_a_lost_lease_stops_the_run_and_the_task_runs_again(url: str, client: Client) -> None:
     begun, stopped = asyncio.Event(), asyncio.Event()
 
@@ -267,6 +269,7 @@ async def until_begun(client: Client, task_id: str) -> None:
     await wait_until(begun, what=f"task {task_id} to begin", timeout_seconds=END_SECONDS)
 
 
+@pytest.mark.slow
 async def test_a_cancelled_task_stops_its_run_long_before_a_heartbeat(
     url: str, client: Client, hang: Handler[..., Any]
 ) -> None:
@@ -315,6 +318,7 @@ async def test_the_next_run_goes_on_from_the_checkpoint_of_the_last(
     assert ended["result"] == [4, 3]
 
 
+@pytest.mark.slow
 async def test_a_process_that_dies_fails_its_attempt_alone(url: str, client: Client) -> None:
     async with working(url, process_handlers.dies, process_handlers.tell, slots=1):
         backoff: Backoff = {"initial": 0.05, "jitter": 0}
@@ -419,6 +423,7 @@ async def test_a_worker_that_the_cluster_does_not_take_says_why(url: str) -> Non
             await worker.run()
 
 
+@pytest.mark.slow
 async def test_a_cancelled_task_whose_handler_returns_a_part_ends_as_cancelled(url, client):
     @task("partial")
     def partial(context):

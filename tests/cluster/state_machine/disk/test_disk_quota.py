@@ -296,6 +296,7 @@ def test_the_invariants_find_wrong_counts(driver):
     assert "the histories of the queues" in found
 
 
+@pytest.mark.slow(compiled=True)
 def test_every_body_that_a_snapshot_keeps_is_counted():
     machine, most = StateMachine(), 0
 

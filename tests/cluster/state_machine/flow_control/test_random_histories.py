@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import random
 
+import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
@@ -278,6 +279,7 @@ class History:
             assert not free, f"{task.id} waits, but {free} are free"
 
 
+@pytest.mark.slow(compiled=True)
 @settings(max_examples=EXAMPLES, deadline=None)
 @given(st.integers(0, 2**32))
 @example(24949420)  # The rate of an empty queue changes, and then the state is copied.
@@ -287,6 +289,7 @@ def test_limits_keys_and_unique_tasks_are_exact(seed):
         history.step()
 
 
+@pytest.mark.slow(compiled=True)
 @settings(max_examples=EXAMPLES, deadline=None)
 @given(st.integers(0, 2**32))
 def test_no_tenant_starts_twice_while_another_one_waits(seed):

@@ -1,5 +1,6 @@
 """The task index: all tasks in the order of submission, on pages that a search can skip."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -54,6 +55,7 @@ wanted = st.builds(
 )
 
 
+@pytest.mark.slow(compiled=True)
 @given(
     st.lists(tasks, max_size=20, unique_by=lambda task: task.number),
     st.lists(st.sampled_from(STATUSES), max_size=20),

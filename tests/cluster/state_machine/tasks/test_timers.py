@@ -1,5 +1,7 @@
 """Due actions: expiry, removal, and the deadlines reported for them."""
 
+import pytest
+
 from quorate.cluster.state_machine.commands import Tick, Ticked
 from quorate.cluster.state_machine.tasks.commands import Cancel, Release
 from quorate.cluster.state_machine.tasks.queries import GetCounts
@@ -102,6 +104,7 @@ def test_a_tick_tells_how_much_was_due(driver):
     assert driver.do(Tick()) == Ticked(2)
 
 
+@pytest.mark.slow(compiled=True)
 def test_an_entry_does_a_thousand_things_that_are_due(driver):
     for batch in range(2):
         driver.submit(*(f"{batch}-{n}" for n in range(1_000)), ttl_ms=100)

@@ -57,6 +57,7 @@ async def test_a_handler_runs_in_a_process_that_serves_the_next_run_too() -> Non
     assert first == second != os.getpid()
 
 
+@pytest.mark.slow
 async def test_a_process_is_replaced_after_its_last_run() -> None:
     async with processes(runs_max=2) as pool:
         pids = [await pool.run(where, Context(), {"_data": None}) for _ in range(3)]
@@ -64,6 +65,7 @@ async def test_a_process_is_replaced_after_its_last_run() -> None:
     assert pids[0] == pids[1] != pids[2]
 
 
+@pytest.mark.slow
 async def test_a_process_that_leaks_memory_is_replaced() -> None:
     async with processes(memory_bytes_max=200 << 20) as pool:
         before = await pool.run(where, Context(), {"_data": None})
@@ -79,6 +81,7 @@ def test_a_limit_below_one_is_refused() -> None:
         Processes("test", runs_max=0)
 
 
+@pytest.mark.slow
 async def test_runs_at_the_same_time_have_a_process_each() -> None:
     async with processes() as pool:
         runs = [pool.run(where, Context(), {"_data": None}) for _ in range(2)]
@@ -86,6 +89,7 @@ async def test_runs_at_the_same_time_have_a_process_each() -> None:
         assert len(set(await asyncio.gather(*runs))) == 2
 
 
+@pytest.mark.slow
 async def test_a_process_knows_its_run_and_tells_of_it() -> None:
     told: list[Any] = []
     context = Context(
@@ -102,6 +106,7 @@ async def test_a_process_knows_its_run_and_tells_of_it() -> None:
     assert (result, told) == (["a", "t", 2, [1]], [0, 1, {"row": 2}])
 
 
+@pytest.mark.slow
 async def test_what_is_left_of_an_earlier_run_says_nothing_of_the_next() -> None:
     told: list[Any] = []
     async with processes() as pool:
@@ -112,6 +117,7 @@ async def test_what_is_left_of_an_earlier_run_says_nothing_of_the_next() -> None
     assert told == ["of this run"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("handler", "argument", "error"),
     [
@@ -141,6 +147,7 @@ async def test_however_a_handler_fails_the_next_run_is_served(
     assert str(raised.value) == str(error)
 
 
+@pytest.mark.slow
 async def test_a_process_outlives_what_its_handler_raised() -> None:
     async with processes() as pool:
         before = await pool.run(where, Context(), {"_data": None})
@@ -150,6 +157,7 @@ async def test_a_process_outlives_what_its_handler_raised() -> None:
         assert await pool.run(where, Context(), {"_data": None}) == before
 
 
+@pytest.mark.slow
 async def test_a_result_that_cannot_be_told_is_given_up() -> None:
     async with processes() as pool:
         with pytest.raises(GiveUp, match=r"the result cannot be reported: .*object"):
@@ -194,6 +202,7 @@ def _is_running(pid: int) -> bool:
         return False
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_noticed", [True, False])
 async def test_an_idle_process_that_died_is_replaced_and_fails_no_run(is_noticed):
     async def reaped():
@@ -229,6 +238,7 @@ def changing():
 """
 
 
+@pytest.mark.slow
 async def test_a_process_that_cannot_import_the_handler_has_not_started_the_task(
     tmp_path, monkeypatch
 ):

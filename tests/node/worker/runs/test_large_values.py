@@ -10,6 +10,7 @@ from tests.node.working import working
 PHOTO = bytes(range(256)) * 4_200
 
 
+@pytest.mark.slow
 def test_large_values_pass_through_a_workflow(quorate_cluster):
     quorate_cluster.serve(album, longer)
 

@@ -95,6 +95,7 @@ async def test_a_node_that_takes_no_heartbeat_is_told_of_and_passed_over(
         assert await ear.heard.get() == ("orders", worker_id, (41,))
 
 
+@pytest.mark.slow
 async def test_heartbeats_go_where_the_worker_is_connected(
     quorate_cluster: MemoryCluster, client: Client
 ) -> None:
@@ -155,6 +156,7 @@ def test_a_heartbeat_is_waited_for_until_its_node_gives_up_and_another_can_be_as
     assert beat.interval_seconds + beat.answer_seconds < lease_seconds
 
 
+@pytest.mark.slow
 async def test_heartbeats_go_on_while_the_loop_stands_still(
     quorate_cluster: MemoryCluster, client: Client
 ) -> None:
@@ -188,6 +190,7 @@ async def test_a_pulse_that_was_never_needed_ends() -> None:
 linux_only = pytest.mark.skipif(sys.platform != "linux", reason="looks for processes in /proc")
 
 
+@pytest.mark.slow
 @linux_only
 async def test_a_heartbeat_process_that_was_killed_is_replaced(
     quorate_cluster: MemoryCluster, client: Client

@@ -55,6 +55,7 @@ async def lines_of(client, handle):
     return (await client.call("task_logs", {"id": handle.id}))["lines"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tell", [tell_async, tell_plain, tell_process], ids=lambda each: each.name)
 async def test_values_and_logs_are_stored_before_any_outcome(url, client, tell):
     values = [*range(2_500), None, b"\xff", {"a": [1.5]}]
@@ -106,6 +107,7 @@ async def test_kept_lines_have_their_extra_fields_and_their_run(url, client):
     assert lines == [(1, run, "hello request_id=R9\nKeyError: 'k'") for run in (1, 2)]
 
 
+@pytest.mark.slow
 async def test_the_newest_logs_are_kept_with_their_tracebacks(url, client):
     @task("chatty")
     def chatty(context: Context) -> None:
@@ -210,6 +212,7 @@ async def test_a_blocking_reader_is_told_on_its_own_thread(url):
     assert (got, statuses) == (["attempt 1", thread, "attempt 2"], ["completed"])
 
 
+@pytest.mark.slow
 async def test_an_async_handler_that_floods_loses_only_its_oldest_values(url, client):
     count = UNSENT_BYTES_MAX // len(LARGE) + 10
 

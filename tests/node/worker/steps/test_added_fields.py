@@ -62,6 +62,7 @@ def ended_after(cluster, old, new):
     return handle.task()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("modes", [(None, None), ("inputs", "inputs"), (None, "inputs")])
 @pytest.mark.parametrize("kind", [Longer, OtherDefault, Model])
 def test_a_new_field_or_default_neither_warns_nor_repeats_a_step(quorate_cluster, kind, modes):
@@ -73,6 +74,7 @@ def test_a_new_field_or_default_neither_warns_nor_repeats_a_step(quorate_cluster
     assert (ended["status"], ended["warnings"], "".join(charged)) == ("completed", [], "abaac")
 
 
+@pytest.mark.slow
 def test_a_new_field_does_not_hide_a_changed_order(quorate_cluster):
     handle = started(quorate_cluster, version(Item, None, "ab"))
     deployed(quorate_cluster, version(Longer, None, "ba"))

@@ -18,6 +18,7 @@ def offline():
     raise OSError("offline")
 
 
+@pytest.mark.slow
 def test_each_of_many_functions_gets_exactly_its_attempts(quorate_cluster):
     calls = Counter()
 
@@ -92,6 +93,7 @@ def test_a_function_is_tried_again_while_another_one_runs(quorate_cluster):
     assert (ended["result"], ended["deliveries"]) == (3, 1)
 
 
+@pytest.mark.slow
 def test_middleware_can_turn_the_exception_of_a_function_into_a_snooze(quorate_cluster):
     @middleware
     def snooze(_context):
@@ -113,6 +115,7 @@ def test_middleware_can_turn_the_exception_of_a_function_into_a_snooze(quorate_c
     assert attempts == [1, 1, 1, 1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_async", [True, False])
 def test_a_step_that_times_out_keeps_its_key_for_a_retry(quorate_cluster, is_async):
     keys = []
@@ -165,6 +168,7 @@ def test_a_sleep_takes_no_options():
         Context().sleep("rest", 1).using(timeout=1)
 
 
+@pytest.mark.slow
 def test_a_function_whose_result_cannot_be_stored_keeps_its_key_for_a_retry(quorate_cluster):
     keys = []
 

@@ -25,6 +25,7 @@ async def undoing(context, name, calls):
         raise
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("replay", [False, True])
 def test_children_compensate_before_their_parent(quorate_cluster, replay):
     calls = []
@@ -41,6 +42,7 @@ def test_children_compensate_before_their_parent(quorate_cluster, replay):
     assert (handle.status(), calls) == ("cancelled", ["aaa", "aa", "a"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("force", [False, True])
 def test_no_descendant_of_a_growing_tree_is_left(quorate_cluster, force):
     runs = []
@@ -60,6 +62,7 @@ def test_no_descendant_of_a_growing_tree_is_left(quorate_cluster, force):
     assert {each.status for each in quorate_cluster.submitted(tree)} == {"cancelled", "completed"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("joined_by", ["gather", "TaskGroup"])
 def test_each_branch_and_the_handler_compensate(quorate_cluster, joined_by):
     calls = []
@@ -84,6 +87,7 @@ def test_each_branch_and_the_handler_compensate(quorate_cluster, joined_by):
     assert (handle.status(), sorted(calls)) == ("cancelled", ["a", "bbb", "r"])
 
 
+@pytest.mark.slow
 def test_a_running_function_is_interrupted_and_does_not_run_again(quorate_cluster):
     calls = []
 
@@ -105,6 +109,7 @@ def test_a_running_function_is_interrupted_and_does_not_run_again(quorate_cluste
     assert (handle.status(), calls) == ("cancelled", ["hang", "a"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("undo", "status"), [(int, "completed"), (object, "failed")])
 def test_the_compensation_decides_how_the_task_ends(quorate_cluster, undo, status):
     @task("flow")

@@ -44,6 +44,7 @@ def order(calls, place=None):
     return flow
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("waits_at", [0, 2, 3])
 @pytest.mark.parametrize("place", range(5))
 def test_a_patch_is_true_unless_old_code_has_passed_it(quorate_cluster, place, waits_at):
@@ -63,6 +64,7 @@ def test_a_patch_is_true_unless_old_code_has_passed_it(quorate_cluster, place, w
     assert sorted(calls) == ["charge", *["check"] * is_new, "ship"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("replay", [False, True])
 def test_a_new_workflow_takes_the_new_path_in_each_branch(quorate_cluster, replay):
     @task("flow")
@@ -78,6 +80,7 @@ def test_a_new_workflow_takes_the_new_path_in_each_branch(quorate_cluster, repla
     assert handle.result(timeout=30) == [True, [True, True], [True, True]]
 
 
+@pytest.mark.slow
 def test_a_step_that_is_made_before_a_patch_and_awaited_after_it_counts(quorate_cluster):
     def version(*, has_patch):
         @task("flow", max_attempts=1)
@@ -96,6 +99,7 @@ def test_a_step_that_is_made_before_a_patch_and_awaited_after_it_counts(quorate_
     assert handle.result(timeout=30) is False
 
 
+@pytest.mark.slow
 def test_a_patch_waits_for_steps_that_the_lease_has_left_out(quorate_cluster):
     def version(*, has_patch):
         @task("flow")
@@ -127,6 +131,7 @@ def test_the_answer_is_saved_before_the_next_function_runs(quorate_cluster):
     assert started(quorate_cluster, flow).result(timeout=30) == {"patch:check": True}
 
 
+@pytest.mark.slow
 def test_a_patch_does_not_keep_a_failure_from_being_retried(quorate_cluster):
     outcomes = [GiveUp("down"), "paid"]
 
@@ -160,6 +165,7 @@ def payment(calls, version):
     return flow
 
 
+@pytest.mark.slow
 def test_old_code_leaves_a_workflow_on_the_new_path_to_new_code(quorate_cluster):
     calls = []
     handle = started(quorate_cluster, payment(calls, "both"))
@@ -172,6 +178,7 @@ def test_old_code_leaves_a_workflow_on_the_new_path_to_new_code(quorate_cluster)
     assert "on the new path of the patch 'bank'" in handle.task()["error"]
 
 
+@pytest.mark.slow
 def test_a_patch_that_is_true_can_be_removed(quorate_cluster):
     calls = []
     handle = started(quorate_cluster, payment(calls, "both"))
@@ -194,6 +201,7 @@ def test_a_patch_must_be_awaited_and_have_a_valid_name():
         Context().patched("a:b")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("match", [None, "inputs", "number"])
 def test_a_renamed_step_gets_what_was_saved_under_its_former_name(quorate_cluster, match):
     calls = []
@@ -217,6 +225,7 @@ def test_a_renamed_step_gets_what_was_saved_under_its_former_name(quorate_cluste
     assert names == ["pay", "after pay", "charge", "after charge"]
 
 
+@pytest.mark.slow
 def test_a_renamed_compensation_counts_as_reached(quorate_cluster):
     calls = []
 
@@ -237,6 +246,7 @@ def test_a_renamed_compensation_counts_as_reached(quorate_cluster):
     assert (handle.status(), calls) == ("completed", ["release"])
 
 
+@pytest.mark.slow
 def test_old_and_new_code_give_a_renamed_step_the_same_key(quorate_cluster):
     keys = []
 
@@ -256,6 +266,7 @@ def test_old_and_new_code_give_a_renamed_step_the_same_key(quorate_cluster):
     assert keys == [keys[0]] * 2
 
 
+@pytest.mark.slow
 def test_a_handler_in_a_process_knows_its_renamed_steps(quorate_cluster):
     @task(renamed_in_process.name)
     def old(context):
@@ -280,6 +291,7 @@ def test_a_former_name_cannot_be_that_of_another_step(quorate_cluster):
     )
 
 
+@pytest.mark.slow
 def test_a_handler_runs_the_tasks_of_its_former_names(quorate_cluster):
     @task("new", former_names=["old"])
     def handler(context):
@@ -291,6 +303,7 @@ def test_a_handler_runs_the_tasks_of_its_former_names(quorate_cluster):
     assert [each.result(timeout=30) for each in handles] == ["old", "new"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("match", [None, "inputs"])
 def test_a_child_whose_type_was_renamed_is_the_same_step(quorate_cluster, match):
     calls = []
@@ -346,6 +359,7 @@ def approval(name):
     return flow
 
 
+@pytest.mark.slow
 def test_new_code_gets_a_signal_that_the_old_code_did_not_wait_for(quorate_cluster):
     handle = started(quorate_cluster, approval("go"))
 
@@ -355,6 +369,7 @@ def test_new_code_gets_a_signal_that_the_old_code_did_not_wait_for(quorate_clust
     assert handle.result(timeout=30) == 7
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("in_bulk", [False, True])
 def test_waking_delivers_a_signal_that_arrived_before_the_new_code(quorate_cluster, in_bulk):
     handle = started(quorate_cluster, approval("go"))
@@ -382,6 +397,7 @@ def test_a_workflow_that_is_woken_for_nothing_keeps_its_wait(quorate_cluster):
     assert (handle.status(), handle.steps(), handle.task()["attempts"]) == ("blocked", before, 0)
 
 
+@pytest.mark.slow
 def test_a_replay_that_does_not_fit_counts_as_a_refused_start(quorate_cluster, command_line):
     handle = started(quorate_cluster, payment([], "both"))
     deployed(quorate_cluster, payment([], "old"))

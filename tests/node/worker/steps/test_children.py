@@ -26,6 +26,7 @@ async def fan(context, delays: list[int]):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("delays", [[], [10], [30, 20, 10]])
 def test_results_have_the_given_order_and_outlive_their_children(quorate_cluster, delays):
     quorate_cluster.serve(fan, double)
@@ -76,6 +77,7 @@ def test_a_retry_runs_only_the_children_that_failed(quorate_cluster):
     assert sorted(number for number, count in calls.items() if count > 1) == [0, 500, 1_000]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["expire", "purge", "delete", "cancel"])
 def test_a_parent_wakes_however_its_child_ends(quorate_cluster, how):
     @task("flow")
@@ -152,6 +154,7 @@ def test_a_failed_child_that_is_caught_fails_no_test(quorate_cluster):
     assert handle.status() == "completed"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("child", [mistyped, mistyped_in_process])
 def test_a_result_of_the_wrong_type_fails_the_child_as_it_does_in_a_test(quorate_cluster, child):
     @task("flow")

@@ -19,6 +19,7 @@ from tests.node.worker.steps.flows import double
 from tests.node.worker.steps.trail import settle, started
 
 
+@pytest.mark.slow
 def test_each_step_has_all_the_attempts(quorate_cluster):
     attempts, keys, undone = [], Counter(), []
 
@@ -54,6 +55,7 @@ def test_a_snooze_in_a_function_uses_no_attempt(quorate_cluster):
     assert started(quorate_cluster, flow).result(timeout=30) == 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("error", [OSError, GiveUp])
 def test_functions_beside_a_failing_one_are_saved_and_do_not_run_again(quorate_cluster, error):
     calls = []
@@ -78,6 +80,7 @@ def test_functions_beside_a_failing_one_are_saved_and_do_not_run_again(quorate_c
     assert (handle.ended(timeout=30)["status"], calls) == ("completed", ["bad", "good", "bad"])
 
 
+@pytest.mark.slow
 def test_a_retry_does_not_resume_behind_a_compensation(quorate_cluster):
     calls, keys = [], set()
 
@@ -159,6 +162,7 @@ async def fails_in_a_group(context):
         group.create_task(context.sleep("rest", 60))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("function", "error"),
     [

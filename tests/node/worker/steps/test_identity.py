@@ -43,6 +43,7 @@ def batch() -> Batch:
     return Batch({"de": frozenset(customers())})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("source", ["step", "nested", "difference", "data", "signal"])
 def test_a_loop_over_a_decoded_set_has_one_order(quorate_cluster, source):
     charged = []
@@ -110,6 +111,7 @@ FORMS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", FORMS)
 def test_a_run_that_swaps_two_steps_leaves_the_task_to_another(quorate_cluster, form):
     used = []
@@ -129,6 +131,7 @@ def test_a_run_that_swaps_two_steps_leaves_the_task_to_another(quorate_cluster, 
     assert error.startswith("steps_changed: step 'work#")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mode", [None, "inputs"])
 def test_a_mix_up_is_proved_under_counted_names_and_for_captured_items(quorate_cluster, mode):
     @task("flow", match_steps=mode)
@@ -151,6 +154,7 @@ def reordering(second, charged, **options):
     return flow
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("second", ["badc", "cdab", "cadb", "acdb"])
 def test_a_loop_that_goes_on_in_another_order_charges_nobody_twice(quorate_cluster, second):
     charged = []
@@ -163,6 +167,7 @@ def test_a_loop_that_goes_on_in_another_order_charges_nobody_twice(quorate_clust
     assert "sorted(" in handle.task()["error"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("modes", [("inputs", "inputs"), (None, "inputs"), ("inputs", None)])
 def test_steps_that_match_by_inputs_may_come_in_any_order(quorate_cluster, modes):
     charged = []
@@ -175,6 +180,7 @@ def test_steps_that_match_by_inputs_may_come_in_any_order(quorate_cluster, modes
     assert (handle.ended(timeout=30)["warnings"], "".join(charged)) == ([], "abcd")
 
 
+@pytest.mark.slow
 def test_the_key_of_a_step_that_matches_by_inputs_follows_its_item(quorate_cluster):
     bank = {}
 
@@ -193,6 +199,7 @@ def test_the_key_of_a_step_that_matches_by_inputs_follows_its_item(quorate_clust
     assert sorted(bank.values()) == [1.5, 2.5, 2.5]
 
 
+@pytest.mark.slow
 def test_steps_that_match_by_number_ignore_their_inputs(quorate_cluster):
     handle = started(quorate_cluster, reordering("bacd", [], match_steps="number"))
 
@@ -201,6 +208,7 @@ def test_steps_that_match_by_number_ignore_their_inputs(quorate_cluster):
     assert (handle.result(timeout=30), handle.task()["warnings"]) == (None, [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("argument", "warnings"),
     [
@@ -230,6 +238,7 @@ def test_inputs_that_change_with_each_run_are_no_mix_up(quorate_cluster, argumen
     assert len(ended["warnings"]) == warnings
 
 
+@pytest.mark.slow
 def test_a_cache_that_functions_fill_is_no_mix_up(quorate_cluster):
     @task("flow")
     async def flow(context):
@@ -258,6 +267,7 @@ async def changes_a_kind_once(context):
     await (context.sleep("a", 0) if context.deliveries == 2 else context.step("a", int))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("function", "error"),
     [
@@ -275,6 +285,7 @@ def test_a_test_of_replays_fails_for_what_would_stop_later(quorate_cluster, func
         quorate_cluster.run_until_idle()
 
 
+@pytest.mark.slow
 def test_a_test_of_replays_passes_with_a_warning(quorate_cluster):
     @task("flow")
     async def flow(context):

@@ -44,6 +44,7 @@ def page(monkeypatch):
     return module
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("order_id", "status", "last"),
     [(7, "completed", "ship"), (DECLINED, "failed", "release"), (7, "cancelled", "release")],
@@ -60,6 +61,7 @@ def test_an_order_is_shipped_or_released(quorate_cluster, page, order_id, status
     assert (handle.status(), page.calls) == (status, ["reserve", last])
 
 
+@pytest.mark.slow
 async def test_the_tests_of_the_approval_pass(quorate_cluster, page):
     await page.test_an_expense_is_approved()
     page.test_the_manager_has_six_days(quorate_cluster)
@@ -75,6 +77,7 @@ def test_a_book_is_counted_by_children_and_by_dependencies(quorate_cluster, page
     assert [each.result(timeout=30) for each in handles] == [3, 3]
 
 
+@pytest.mark.slow
 def test_the_agent_streams_each_answer_once(quorate_cluster, page):
     quorate_cluster.serve(page)
     handle = page.chat.submit()
@@ -87,6 +90,7 @@ def test_the_agent_streams_each_answer_once(quorate_cluster, page):
     assert "".join(handle.output()) == "re: are: b"
 
 
+@pytest.mark.slow
 def test_the_agent_keeps_its_last_messages_when_it_restarts(quorate_cluster, page):
     handle = page.chat.submit()
     for number in range(51):
@@ -98,6 +102,7 @@ def test_the_agent_keeps_its_last_messages_when_it_restarts(quorate_cluster, pag
     assert handle.result(timeout=30)[::2] == [str(number) for number in range(40, 51)]
 
 
+@pytest.mark.slow
 def test_each_overdue_customer_is_reminded(quorate_cluster, page):
     quorate_cluster.serve(page, replay=True)
 
@@ -106,6 +111,7 @@ def test_each_overdue_customer_is_reminded(quorate_cluster, page):
     assert (ended["status"], ended["warnings"], page.calls) == ("completed", [], ["remind"] * 2)
 
 
+@pytest.mark.slow
 def test_a_charge_has_ten_attempts_and_an_alert_is_no_compensation(quorate_cluster, page):
     quorate_cluster.serve(page)
     collecting, labelling = page.collect.submit(DECLINED), page.label.submit(7, {})

@@ -77,6 +77,7 @@ def test_threads_run_branches(cluster):
     assert handle.result(timeout=30) == ["A", "B"]
 
 
+@pytest.mark.slow
 def test_a_thread_that_misses_the_suspension_gets_another_run(cluster):
     def ask(context):
         if context.deliveries == 1:

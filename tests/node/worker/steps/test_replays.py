@@ -66,6 +66,7 @@ def test_what_a_suspended_handler_returns_is_ignored(quorate_cluster):
     assert handle.result(timeout=30) == 7
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("replay", [False, True])
 def test_each_branch_gets_its_own_results_in_any_order(quorate_cluster, replay):
     async def branch(context, name, seconds):
@@ -100,6 +101,7 @@ def test_one_name_in_two_branches_fails_the_task(quorate_cluster, seconds):
     assert "branches use the step name 'same'" in handle.task()["error"]
 
 
+@pytest.mark.slow
 def test_branches_that_follow_each_other_may_share_a_name(quorate_cluster):
     @task("flow")
     async def flow(context):
@@ -114,6 +116,7 @@ def test_branches_that_follow_each_other_may_share_a_name(quorate_cluster):
     assert started(quorate_cluster, flow, replay=True).result(timeout=30) == [0, 1, 2, 3]
 
 
+@pytest.mark.slow
 def test_versions_with_other_steps_take_turns(quorate_cluster):
     calls = []
 
@@ -179,6 +182,7 @@ def test_a_replay_sees_the_same_values_and_failures(quorate_cluster):
     assert seen == 2 * [[price("1.10"), [1], *failure]]
 
 
+@pytest.mark.slow
 def test_changing_a_result_does_not_change_the_next_replay(quorate_cluster):
     @task("flow")
     async def flow(context):
@@ -190,6 +194,7 @@ def test_changing_a_result_does_not_change_the_next_replay(quorate_cluster):
     assert started(quorate_cluster, flow, double).result(timeout=30) == [2, 4, 6]
 
 
+@pytest.mark.slow
 def test_arguments_do_not_count_towards_the_limits(quorate_cluster):
     @task("flow")
     async def flow(context):
@@ -198,6 +203,7 @@ def test_arguments_do_not_count_towards_the_limits(quorate_cluster):
     assert started(quorate_cluster, flow).result(timeout=30) == 80_000_000
 
 
+@pytest.mark.slow
 def test_timeout_and_ttl_do_not_count_a_sleep(quorate_cluster):
     @task("flow", timeout=2, ttl=2)
     async def flow(context):
@@ -209,6 +215,7 @@ def test_timeout_and_ttl_do_not_count_a_sleep(quorate_cluster):
     assert (handle.status(), handle.task()["deliveries"]) == ("completed", 2)
 
 
+@pytest.mark.slow
 def test_a_test_of_replays_finds_names_that_change(quorate_cluster):
     numbers = itertools.count()
 
@@ -245,6 +252,7 @@ def test_middleware_sees_a_normal_end_or_the_exception_of_a_function(quorate_clu
     assert ends == [ZeroDivisionError, None]
 
 
+@pytest.mark.slow
 def test_a_draining_worker_saves_its_step_and_leaves_the_rest(quorate_cluster):
     calls, go = [], threading.Event()
 

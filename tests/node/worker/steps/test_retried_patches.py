@@ -61,6 +61,7 @@ async def dry_answer(handle, from_step=None):
     return run.steps.added["patch:signoff"]["result"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bad", [refusing, raising, waiting_earlier])
 async def test_a_bad_version_does_not_erase_a_wait(quorate_cluster, bad):
     handle = started(quorate_cluster, old)
@@ -77,6 +78,7 @@ async def test_a_bad_version_does_not_erase_a_wait(quorate_cluster, bad):
     assert answers(handle) == {"patch:signoff": False, "patch:later": True}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("force", [False, True])
 def test_a_cancellation_does_not_erase_a_wait(quorate_cluster, force):
     handle = started(quorate_cluster, old)
@@ -90,6 +92,7 @@ def test_a_cancellation_does_not_erase_a_wait(quorate_cluster, force):
     assert (handle.status(), answers(handle)) == ("blocked", {"patch:signoff": False})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_early", [False, True])
 @pytest.mark.parametrize(("from_step", "is_new"), [(None, False), ("pay", False), ("ask", True)])
 async def test_a_retry_forgets_only_what_follows_its_step(
@@ -137,6 +140,7 @@ def test_the_runbook_retries_each_dead_letter_of_refused_starts(quorate_cluster,
     assert [each.status() for each in handles] == ["completed", "completed", "blocked"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["approval", "signoff"])
 def test_the_guides_renamed_signal_reaches_old_and_new_workflows(quorate_cluster, name):
     @task("expenses.review")

@@ -40,6 +40,7 @@ def test_a_timeout_replays_as_one_and_null_is_a_signal(quorate_cluster):
     assert handle.result(timeout=30) == ["timeout", None, 1]
 
 
+@pytest.mark.slow
 def test_an_early_signal_that_is_repeated_is_read_once(quorate_cluster):
     handle = reader.submit()
     for _ in range(2):
@@ -52,6 +53,7 @@ def test_an_early_signal_that_is_repeated_is_read_once(quorate_cluster):
     assert handle.signal("news", "early", id="one")["duplicate"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("seconds", "place"), [(1, 0), (11, 1)])
 def test_the_log_decides_between_a_signal_and_its_timeout(quorate_cluster, seconds, place):
     handle = started(quorate_cluster, reader)
@@ -66,6 +68,7 @@ def test_the_log_decides_between_a_signal_and_its_timeout(quorate_cluster, secon
     assert handle.result(timeout=30).index("sent") == place
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("replay", [False, True])
 def test_a_losing_signal_is_left_for_the_next_race(quorate_cluster, replay):
     @task("flow")
@@ -83,6 +86,7 @@ def test_a_losing_signal_is_left_for_the_next_race(quorate_cluster, replay):
     assert handle.result(timeout=30) == [0, 1, 2, 3]
 
 
+@pytest.mark.slow
 def test_signals_that_arrive_during_restarts_are_read_in_order(quorate_cluster):
     @task("flow")
     async def flow(context):
@@ -97,6 +101,7 @@ def test_signals_that_arrive_during_restarts_are_read_in_order(quorate_cluster):
     assert handle.result(timeout=30) == list(range(30))
 
 
+@pytest.mark.slow
 def test_an_uncaught_timeout_is_a_dead_letter_that_can_wait_again(quorate_cluster):
     @task("flow")
     async def flow(context):
@@ -113,6 +118,7 @@ def test_an_uncaught_timeout_is_a_dead_letter_that_can_wait_again(quorate_cluste
     assert handle.result(timeout=30) is True
 
 
+@pytest.mark.slow
 def test_a_signal_interrupts_the_losers_that_are_running(quorate_cluster):
     calls = []
 
@@ -141,6 +147,7 @@ def test_a_signal_interrupts_the_losers_that_are_running(quorate_cluster):
     assert (handle.result(timeout=30), calls) == ("signal:stop#1", ["begun", "stopped"])
 
 
+@pytest.mark.slow
 def test_a_race_does_not_wait_for_a_thread_that_has_lost(quorate_cluster):
     end = threading.Event()
 
@@ -156,6 +163,7 @@ def test_a_race_does_not_wait_for_a_thread_that_has_lost(quorate_cluster):
     assert handle.task()["error"] == "StepFailed: step 'slow#1' was cancelled"
 
 
+@pytest.mark.slow
 def test_each_child_can_have_its_own_deadline(quorate_cluster):
     @task("flow")
     async def flow(context):
@@ -170,6 +178,7 @@ def test_each_child_can_have_its_own_deadline(quorate_cluster):
     assert [each.status for each in quorate_cluster.submitted(double)] == ["cancelled", "completed"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("replay", [False, True])
 @pytest.mark.parametrize("timeout", [None, 600])
 def test_a_retry_skips_a_signal_that_does_not_fit(quorate_cluster, timeout, replay):
@@ -189,6 +198,7 @@ def test_a_retry_skips_a_signal_that_does_not_fit(quorate_cluster, timeout, repl
     assert handle.result(timeout=30) == [1, 2]
 
 
+@pytest.mark.slow
 def test_a_rejected_signal_is_read_by_new_code_but_not_behind_a_compensation(quorate_cluster):
     hints = [int]
 

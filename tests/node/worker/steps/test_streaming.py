@@ -13,6 +13,7 @@ from tests.node.worker.steps.trail import settle, started
 TEXT = ["hello", *(f"{turn}{part}" for turn in range(100) for part in "ab"), "bye"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("processes", [False, True])
 def test_only_the_values_of_a_step_that_runs_again_are_replaced(quorate_cluster, processes):
     quorate_cluster.serve(streaming, slots=1, processes=processes)
@@ -32,6 +33,7 @@ def test_only_the_values_of_a_step_that_runs_again_are_replaced(quorate_cluster,
     assert notices == [2, "restart"]
 
 
+@pytest.mark.slow
 def test_a_restart_keeps_the_output_and_a_replay_adds_none(quorate_cluster):
     @task("counts")
     async def counts(context: Context) -> None:
@@ -94,6 +96,7 @@ async def chat(context: Context, prompt: str, forwards=True) -> None:
     context.emit("after")
 
 
+@pytest.mark.slow
 def test_a_reader_of_a_workflow_follows_a_child_through_its_retry(quorate_cluster):
     quorate_cluster.serve(chat, model, slots=1)
     rewinds = []
@@ -114,6 +117,7 @@ def test_a_child_forwards_its_output_without_a_cluster_too():
     assert values == ["before", "easy", "answer", "after"]
 
 
+@pytest.mark.slow
 def test_only_a_child_can_forward_its_output_and_only_with_a_boolean(quorate_cluster):
     quorate_cluster.serve(chat, model)
 

@@ -43,6 +43,7 @@ def stubborn(quorate_cluster):  # noqa: ARG001 - The handler must end before the
     stubborn.may_end.set()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("unique", ["unfinished", 3_600])
 def test_a_workflow_that_is_being_cancelled_has_no_duplicates(quorate_cluster, unique):
     @task("flow")
@@ -73,6 +74,7 @@ def test_a_plain_task_that_is_being_cancelled_has_no_duplicates(quorate_cluster,
     assert stubborn.handler.using(unique="unfinished").submit().id != dying.id
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("depth", [1, 2])
 @pytest.mark.parametrize("end", ["cancel", "cancel-running", "force", "delete", "return", "fail"])
 def test_a_key_is_held_until_all_descendants_have_stopped(
@@ -116,6 +118,7 @@ def test_a_key_is_held_until_all_descendants_have_stopped(
     assert second.result(timeout=30) is True
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["children", "functions"])
 def test_twenty_results_just_below_the_size_of_large_ones_fit(quorate_cluster, kind):
     def text() -> str:
@@ -137,6 +140,7 @@ def small_disk(monkeypatch):
     monkeypatch.setattr("quorate.node.testing.cluster.ReplicaSettings", settings)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("small_disk")
 def test_a_workflow_compensates_if_the_disk_has_no_room_for_a_result(quorate_cluster):
     undone = []
@@ -213,6 +217,7 @@ def test_a_retry_from_a_step_names_the_signals_that_it_reuses(article, caplog, s
     assert article.result(timeout=30) == [2, "ann"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("approval", ["ann", 5])
 def test_a_retry_that_discards_signals_waits_for_a_new_approval(quorate_cluster, article, approval):
     article.signal("approved", approval)

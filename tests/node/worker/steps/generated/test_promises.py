@@ -8,6 +8,7 @@ from tests.node.worker.steps.generated.trials import Settings, run_trials
 from tests.seeds import SEED
 
 
+@pytest.mark.slow
 def test_workflows_that_are_interrupted_at_one_point_have_the_right_effects():
     report = run_trials(Settings(seed=SEED, programs=25, points=1))
 
