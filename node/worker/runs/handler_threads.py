@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import contextvars
+import os
 import threading
 from collections.abc import Callable
 from queue import SimpleQueue
@@ -29,6 +30,7 @@ class HandlerThread(threading.Thread):
         """Raises `RuntimeError` if the thread cannot be started."""
         super().__init__(target=self._serve, args=(may_be_kept,), daemon=True)
         self.is_as_new = False  # After its last run.
+        self._pid = os.getpid()
         self._jobs: SimpleQueue[_Job | None] = SimpleQueue()
         self.start()
 
@@ -63,6 +65,8 @@ class HandlerThread(threading.Thread):
             goes_on = state is not None and state.is_unchanged()
         except BaseException as error:  # noqa: BLE001 - Any exception fails the attempt.
             settle, value, goes_on = future.set_exception, error, False
+        if os.getpid() != self._pid:  # The handler has forked. With uvloop, a return could crash.
+            os._exit(_exit_status(value))
         self.is_as_new = goes_on
         with contextlib.suppress(RuntimeError):  # The event loop is closed.
             loop.call_soon_threadsafe(_settle, future, settle, value)
@@ -100,6 +104,14 @@ class HandlerThreads:
         if len(threads) == 1:
             del self._idle[key]
         return threads.pop()
+
+
+def _exit_status(ended: object) -> int:
+    """The status with which Python would end a program that has returned or raised *ended*."""
+    if not isinstance(ended, BaseException):
+        return 0
+    code = ended.__cause__.code if isinstance(ended.__cause__, SystemExit) else 1
+    return (code or 0) & 0xFF if isinstance(code, int | None) else 1
 
 
 def _settle(future: asyncio.Future[Any], settle: Callable[[Any], None], value: Any) -> None:

@@ -7,7 +7,6 @@ It first tries whether that works. If it does not, every thread counts as change
 from __future__ import annotations
 
 import gc
-import os
 import threading
 import weakref
 
@@ -19,7 +18,6 @@ class ThreadState:
 
     def __init__(self) -> None:
         self._thread = threading.current_thread()
-        self._pid = os.getpid()
         self._probe = threading.local()
         self._entries = _entries_of_thread()
         self._sentinel = _sentinel_in(self._probe)
@@ -30,8 +28,8 @@ class ThreadState:
         self._is_reliable = is_noticed and self._count() == self._before
 
     def is_unchanged(self) -> bool:
-        """Whether the thread has used no `threading.local`, has no new tie, and has not forked."""
-        return self._is_reliable and self._count() == self._before and os.getpid() == self._pid
+        """Whether the thread has used no `threading.local`, and nothing new is tied to it."""
+        return self._is_reliable and self._count() == self._before
 
     def _count(self) -> int:
         entries = len(self._entries) - (_HARMLESS in self._entries)

@@ -188,14 +188,16 @@ def test_many_tenants_leave_few_idle_threads(quorate_cluster):
 
 
 @pytest.mark.filterwarnings("ignore:.*multi-threaded:DeprecationWarning")
-@pytest.mark.parametrize("end", [sys.exit, int], ids=["exits", "returns"])
-def test_a_process_that_a_handler_forked_ends_with_the_handler(quorate_cluster, end):
+@pytest.mark.parametrize(
+    ("end", "status"), [(int, 0), (sys.exit, 0), (lambda: sys.exit(3), 3), (lambda: 1 / 0, 1)]
+)
+def test_a_process_that_a_handler_forked_ends_with_the_handler(quorate_cluster, end, status):
     @task("forking", max_attempts=1)
     def forking() -> int:
         if child := os.fork():
-            return os.waitpid(child, 0)[1]
+            return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
         return end()
 
     quorate_cluster.serve(forking)
 
-    assert forking.submit().result(timeout=WAIT) == 0
+    assert forking.submit().result(timeout=WAIT) == status
