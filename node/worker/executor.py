@@ -49,7 +49,7 @@ from quorate.node.worker.processes.process_pool import Processes
 from quorate.node.worker.resources import Resource
 from quorate.node.worker.retry import Retry
 from quorate.node.worker.runs.calling import Unfinished, on_loop, on_thread, with_steps
-from quorate.node.worker.runs.handler_threads import HandlerThread, HandlerThreads
+from quorate.node.worker.runs.handler_threads import HandlerThread, HandlerThreads, Job
 from quorate.node.worker.runs.kept_logs import keep_logs
 from quorate.node.worker.runs.large_values import LargeValues
 from quorate.node.worker.runs.run_logs import log_with_traceback
@@ -127,8 +127,8 @@ class HandlerRun:
         self._variables_before = contextvars.copy_context() if variables is None else variables
         self._variables = self._variables_before.copy()
         self._variables_of_call: contextvars.Context | None = None
-        self._loop = asyncio.get_running_loop()
-        reporter = _Reporter(self._loop, listener, lease)
+        self._loop = asyncio.get_running_loop() if threads is None else threads.loop
+        self._reporter = reporter = _Reporter(self._loop, listener, lease)
         self._work: asyncio.Future[Any] | None = None
         self.context = _context_of(lease, reporter, resources, output)
         self.context._source = self
@@ -166,7 +166,31 @@ class HandlerRun:
             return
         self._thread = thread
         thread.name = f"{self._handler.name} {context.task_id}"
-        self._follow(thread.call(self._loop, self._variables, work))
+        future = self._loop.create_future()
+        self._follow(future)
+        thread.call(Job(self._variables, work, self._end_on_thread, future))
+
+    def _end_on_thread(self, result: Any) -> bool:
+        """End a run that needs nothing of the event loop, so that its thread can start the next.
+
+        Returns False if the result must go to `_on_end`.
+        """
+        threads, thread, output = self._threads, self._thread, self._output
+        if type(result) is not Completed or result.size > PAYLOAD_BYTES_MAX:
+            return False
+        if threads is None or thread is None or self._reporter.has_reported:
+            return False
+        if self.context.parent is not None and self._misfit_of(result) is not None:
+            return False
+        with threads.lock:
+            if threads.is_closed or self._is_stopped or self._link is not None:
+                return False
+            if output is not None and not output.close_if_empty():
+                return False
+            self.context._source, self._thread, self._work = _ENDED, None, None
+            threads.keep(thread, self.context)
+            threads.on_completed(self.context.lease_token, result)
+        return True
 
     def _leave_thread(self, thread: HandlerThread, work: asyncio.Future[Any]) -> None:
         """A run that has raised or was stopped may have left anything half done on its thread."""
@@ -386,11 +410,15 @@ class HandlerRun:
 
     def _for_parent(self, completed: Completed) -> Outcome:
         """Fail a child whose result does not fit its annotation. No replay could get past it."""
+        error = self._misfit_of(completed)
+        return completed if error is None else self._failure(UnreportableError(error))
+
+    def _misfit_of(self, completed: Completed) -> Exception | None:
         try:
             self._handler.result_type.read(completed.result)
         except Exception as error:  # noqa: BLE001 - The user's class may raise any error.
-            return self._failure(UnreportableError(error))
-        return completed
+            return error
+        return None
 
     def _failure(self, error: BaseException) -> Failed:
         if isinstance(error, asyncio.CancelledError) and self.context.cancelled.reason:
@@ -531,7 +559,7 @@ class _Reporter:
     cycle would keep the task's data in memory until the next garbage collection.
     """
 
-    __slots__ = ("_listener", "_loop", "_token", "progress")
+    __slots__ = ("_listener", "_loop", "_token", "has_reported", "progress")
 
     def __init__(
         self, loop: asyncio.AbstractEventLoop, listener: RunListener, lease: Mapping[str, Any]
@@ -539,6 +567,7 @@ class _Reporter:
         self._loop = loop
         self._listener = listener
         self._token = lease["lease_token"]
+        self.has_reported = False
         stored = lease["progress"]
         self.progress = NO_PROGRESS if stored is None else Progress.read(stored)
 
@@ -550,6 +579,7 @@ class _Reporter:
 
     def _report(self, **changes: Any) -> None:
         with _PROGRESS_LOCK:  # A handler may use several threads.
+            self.has_reported = True
             self.progress = replace(self.progress, **changes)
             value = self.progress.written()
             with contextlib.suppress(RuntimeError):  # The event loop is closed.

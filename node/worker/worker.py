@@ -35,7 +35,7 @@ from quorate.node.worker.loading.declared import limits_in
 from quorate.node.worker.loading.handlers import by_type, on_thread
 from quorate.node.worker.loading.missing_limits import create_missing
 from quorate.node.worker.middleware import RunMiddleware, checked
-from quorate.node.worker.outcomes import Failed, Outcome
+from quorate.node.worker.outcomes import Completed, Failed, Outcome
 from quorate.node.worker.processes.process_pool import Processes, ProcessSetup
 from quorate.node.worker.runs.blocked_runs import BlockedRuns
 from quorate.node.worker.runs.handler_threads import HandlerThreads
@@ -227,7 +227,6 @@ class _Runner(SessionDriver):
             memory_bytes_max=settings.process_memory_bytes_max,
             setup=self._process_setup(),
         )
-        self._threads = HandlerThreads(settings.slots)
         self._runs: dict[int, HandlerRun] = {}  # The handlers that have not ended, by lease token.
         self._batches: dict[int, BatchRun] = {}  # The same for the items of batch handlers.
         self._is_stopping = asyncio.Event()
@@ -248,8 +247,9 @@ class _Runner(SessionDriver):
     def stop(self) -> None:
         """Begin to drain."""
         self._is_stopping.set()
-        self._session.drain()
-        self._act()
+        with self._lock:
+            self._session.drain()
+            self._act()
 
     async def run(self) -> None:
         """Open the resources, create the limits, and work until the session has drained."""
@@ -293,12 +293,13 @@ class _Runner(SessionDriver):
         self._output = OutputSender(self._urls, self._credentials, keeps_logs=keeps_logs)
         self._large = LargeValues(self._urls, self._credentials, self._link.call)
         self._steps = WorkerSteps(self._large.call, Shared(self._loop, self._settings.replay))
+        self._threads = HandlerThreads(self._slots, self._lock, self._on_completed_on_thread)
         await super()._work()
 
     async def _close_runs(self) -> None:
+        self._threads.close()  # From now on, runs end only on the loop.
         runs: set[HandlerRun | BatchRun] = {*self._runs.values(), *self._batches.values()}
         await asyncio.gather(*(run.abandon() for run in runs))
-        self._threads.close()
         await self._large.close()
         await self._output.close()
         await self._processes.close()
@@ -309,41 +310,47 @@ class _Runner(SessionDriver):
         The cluster requeues the tasks that have not finished.
         """
         session = self._session
-        for run in self._runs.values():
-            run.drain()
+        with self._lock:
+            for run in self._runs.values():
+                run.drain()
         if not session.is_idle:
             log.info("waiting up to %g s for running tasks", self._settings.drain_seconds)
         try:
             async with asyncio.timeout(self._settings.drain_seconds):
                 await self._until(lambda: session.is_idle or session.has_left or self._is_blocked)
             if self._is_blocked:
-                session.give_up()
+                with self._lock:
+                    session.give_up()
         except TimeoutError:
-            unfinished = session.give_up()
+            with self._lock:
+                unfinished = session.give_up()
             log.warning("tasks did not finish in time and are requeued: %d", len(unfinished))
 
     @property
     def _is_blocked(self) -> bool:
         """Whether only handlers that cannot be stopped are still running."""
-        return self._session.holds_only(self._blocked.lasting)
+        with self._lock:
+            return self._session.holds_only(self._blocked.lasting)
 
     def count_blocked_slots(self) -> int:
         """Return how many handlers still run without a lease. If there are too many, restart."""
-        blocked = self._session.blocked
-        self._blocked.look(blocked)
-        if self._blocked.is_restart_due and not self._session.is_draining:
-            log.warning("too many slots are blocked: the worker restarts")
-            self.wants_restart = True
-            self.stop()
-        self._changed.set()
-        return len(blocked)
+        with self._lock:
+            blocked = self._session.blocked
+            self._blocked.look(blocked)
+            if self._blocked.is_restart_due and not self._session.is_draining:
+                log.warning("too many slots are blocked: the worker restarts")
+                self.wants_restart = True
+                self.stop()
+            self._changed.set()
+            return len(blocked)
 
     # Events of running tasks.
 
     def on_progress(self, token: int, value: Any) -> None:
         """A task reported progress."""
-        self._session.progressed(token, value)
-        self._act()
+        with self._lock:
+            self._session.progressed(token, value)
+            self._act()
 
     def on_outcome(self, token: int, outcome: Outcome) -> None:
         """A task has finished running."""
@@ -351,12 +358,28 @@ class _Runner(SessionDriver):
         if run is None:
             self._batches.pop(token, None)
         elif log.isEnabledFor(self._end_level):
-            seconds = self._session.leases.seconds_run(token)
-            run.variables_for_logs().run(log_end, self._end_level, run.context, outcome, seconds)
+            self._log_end(run, outcome)
         if isinstance(outcome, Failed) and outcome.interrupted and not self._session.is_draining:
             self._loop.call_later(STOP_SIGNAL_SECONDS, self._finish, token, outcome)
         else:
             self._finish(token, outcome)
+
+    def _on_completed_on_thread(self, token: int, completed: Completed) -> None:
+        run = self._runs.pop(token)
+        if log.isEnabledFor(self._end_level):
+            self._log_end(run, completed)
+        self._finish_on_thread(token, completed, self._needs_loop)
+
+    def _needs_loop(self, lease: Mapping[str, Any]) -> bool:
+        """Whether only the event loop can start this task."""
+        handler = self._handlers.get(lease["type"])
+        if handler is None or "data_bytes" in lease:
+            return True
+        return handler.is_async or handler.in_process or handler.batching is not None
+
+    def _log_end(self, run: HandlerRun, outcome: Outcome) -> None:
+        seconds = self._session.leases.seconds_run(run.context.lease_token)
+        run.variables_for_logs().run(log_end, self._end_level, run.context, outcome, seconds)
 
     def _stop(self, token: int) -> None:
         if run := self._runs.get(token):

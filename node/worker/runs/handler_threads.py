@@ -2,25 +2,39 @@
 
 A thread is therefore used again, but only for the same type and tenant, and only if it is as good
 as new (`thread_state.py`). Any other thread ends, which frees what the run has left on it.
+
+A thread that goes on also ends its run and starts the next, without waiting for the event loop.
 """
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import contextvars
 import os
 import threading
+from _thread import RLock
 from collections.abc import Callable
 from queue import SimpleQueue
 from typing import Any
 
+from msgspec import Struct
+
 from quorate.node.worker.context import Context
+from quorate.node.worker.outcomes import Completed
 from quorate.node.worker.runs.thread_state import ThreadState
 
 SPARE_THREADS = 32  # How many more threads may be idle than the worker has slots.
 
-_Job = tuple[asyncio.AbstractEventLoop, contextvars.Context, Callable[[], Any], asyncio.Future[Any]]
+
+class Job(Struct):
+    """One run on a thread."""
+
+    variables: contextvars.Context
+    work: Callable[[], Any]
+    # Gets the result of `work` on the thread, if that is as good as new. If it returns False, or
+    # is not called, `future` gets the result or the exception.
+    finish: Callable[[Any], bool]
+    future: asyncio.Future[Any]
 
 
 class HandlerThread(threading.Thread):
@@ -31,19 +45,10 @@ class HandlerThread(threading.Thread):
         super().__init__(target=self._serve, args=(may_be_kept,), daemon=True)
         self.is_as_new = False  # After its last run.
         self._pid = os.getpid()
-        self._jobs: SimpleQueue[_Job | None] = SimpleQueue()
+        self._variables = contextvars.copy_context()  # The worker's own.
+        self._jobs: SimpleQueue[Job | None] = SimpleQueue()
+        self.call = self._jobs.put
         self.start()
-
-    def call(
-        self,
-        loop: asyncio.AbstractEventLoop,
-        variables: contextvars.Context,
-        work: Callable[[], Any],
-    ) -> asyncio.Future[Any]:
-        """Run *work* with the context *variables*. The future belongs to *loop*."""
-        future = loop.create_future()
-        self._jobs.put((loop, variables, work, future))
-        return future
 
     def end(self) -> None:
         """Let the thread end once its work has returned, as good as new."""
@@ -58,25 +63,37 @@ class HandlerThread(threading.Thread):
         """Returns whether the thread goes on."""
         if (job := self._jobs.get()) is None:
             return False
-        loop, variables, work, future = job
+        future = job.future
         settle: Callable[[Any], None]
         try:
-            settle, value = future.set_result, variables.run(work)
+            settle, value = future.set_result, job.variables.run(job.work)
             goes_on = state is not None and state.is_unchanged()
         except BaseException as error:  # noqa: BLE001 - Any exception fails the attempt.
             settle, value, goes_on = future.set_exception, error, False
         if os.getpid() != self._pid:  # The handler has forked. With uvloop, a return could crash.
             os._exit(_exit_status(value))
         self.is_as_new = goes_on
-        with contextlib.suppress(RuntimeError):  # The event loop is closed.
-            loop.call_soon_threadsafe(_settle, future, settle, value)
+        try:
+            if not (goes_on and self._variables.run(job.finish, value)):
+                future.get_loop().call_soon_threadsafe(_settle, future, settle, value)
+        except RuntimeError:
+            if not future.get_loop().is_closed():
+                raise
+            return False
         return goes_on
 
 
 class HandlerThreads:
-    """The idle threads of one worker. Use it on the worker's event loop."""
+    """The idle threads of one worker. Create it on the worker's event loop."""
 
-    def __init__(self, slots: int) -> None:
+    def __init__(
+        self, slots: int, lock: RLock, on_completed: Callable[[int, Completed], None]
+    ) -> None:
+        """A run that ends on its thread holds the worker's *lock* and calls *on_completed*."""
+        self.loop = asyncio.get_running_loop()
+        self.lock = lock
+        self.on_completed = on_completed
+        self.is_closed = False
         self._room = slots + SPARE_THREADS
         # By type and tenant. The one that was used longest ago comes first.
         self._idle: dict[tuple[str, str | None], list[HandlerThread]] = {}
@@ -84,20 +101,27 @@ class HandlerThreads:
     def take(self, context: Context) -> HandlerThread:
         """A thread for the run of *context*. Raises `RuntimeError` if none can be started."""
         key = context.type, context.tenant
-        threads = self._idle.get(key)
-        return self._remove(key, threads) if threads else HandlerThread(may_be_kept=True)
+        with self.lock:
+            threads = self._idle.get(key)
+            return self._remove(key, threads) if threads else HandlerThread(may_be_kept=True)
 
     def keep(self, thread: HandlerThread, context: Context) -> None:
-        """Take back the thread on which the run of *context* has returned."""
-        if not self._room:
-            self._remove(*next(iter(self._idle.items()))).end()
-        self._room -= 1
-        self._idle.setdefault((context.type, context.tenant), []).append(thread)
+        """Take back the thread on which the run of *context* has returned, as good as new."""
+        with self.lock:
+            self._room -= 1
+            self._idle.setdefault((context.type, context.tenant), []).append(thread)
+            if self._room < 0 or self.is_closed:
+                self._end_oldest()
 
     def close(self) -> None:
-        """End the idle threads."""
-        while self._idle:
-            self._remove(*next(iter(self._idle.items()))).end()
+        """End the idle threads, and each that becomes idle."""
+        with self.lock:
+            self.is_closed = True
+            while self._idle:
+                self._end_oldest()
+
+    def _end_oldest(self) -> None:
+        self._remove(*next(iter(self._idle.items()))).end()
 
     def _remove(self, key: tuple[str, str | None], threads: list[HandlerThread]) -> HandlerThread:
         self._room += 1

@@ -178,6 +178,12 @@ class RunOutput:
         if self._values is not None:
             await self._values.flush()
 
+    def close_if_empty(self) -> bool:
+        """Like `close`, but from any thread. Returns False, and does nothing, if it was used."""
+        with self._sender.lock:
+            self._is_closed |= self._values is None and self._lines is None
+            return self._values is None and self._lines is None
+
     def close(self) -> asyncio.Task[str | None] | None:
         """Take no more. If anything was queued, return the task that waits until it is stored.
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
+from _thread import RLock  # gevent does not replace this one.
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
@@ -30,7 +31,10 @@ log = logging.getLogger("quorate.node.worker.worker")
 
 
 class SessionDriver(ABC):
-    """Passes events to a `Session`, and performs its actions."""
+    """Passes events to a `Session`, and performs its actions.
+
+    This happens on the event loop, except for `_finish_on_thread`. Each event holds `_lock`.
+    """
 
     _loop: asyncio.AbstractEventLoop  # A subclass sets it before it calls `_work`.
 
@@ -41,6 +45,7 @@ class SessionDriver(ABC):
         self._credentials = credentials
         self._slots = description.slots
         self._session = Session(description, new_id, time.monotonic)
+        self._lock = RLock()
         self._link = WorkerConnection(
             urls, name=description.name, listener=self, credentials=credentials
         )
@@ -83,13 +88,15 @@ class SessionDriver(ABC):
                 await (serving if serving.done() else linking)
             except asyncio.CancelledError:
                 serving.cancel()
-                self._session.give_up()
+                with self._lock:
+                    self._session.give_up()
                 await self._leave()
                 raise
             finally:
                 # Give the waiting tasks back first, so that none of them starts in a slot that a
                 # stopped task frees.
-                self._session.leases.return_waiting()
+                with self._lock:
+                    self._session.leases.return_waiting()
                 for task in (linking, serving):
                     task.cancel()
                 await asyncio.gather(linking, serving, return_exceptions=True)
@@ -106,7 +113,8 @@ class SessionDriver(ABC):
     async def _leave(self) -> None:
         """Deregister, and wait up to `LEAVE_TIMEOUT_SECONDS` for the confirmation."""
         session = self._session
-        self._act()
+        with self._lock:
+            self._act()
         try:
             async with asyncio.timeout(LEAVE_TIMEOUT_SECONDS):
                 await self._until(lambda: session.has_left)
@@ -127,61 +135,97 @@ class SessionDriver(ABC):
 
     def on_open(self, url: str) -> None:
         """A connection to a node was opened."""
-        if self._heartbeats is not None:
-            self._heartbeats.prefer(url)
-        self._session.connected()
-        self._act()
+        with self._lock:
+            if self._heartbeats is not None:
+                self._heartbeats.prefer(url)
+            self._session.connected()
+            self._act()
 
     def on_closed(self) -> None:
         """The connection was closed. `WorkerConnection` opens another one."""
-        self._session.disconnected()
+        with self._lock:
+            self._session.disconnected()
 
     def on_pushed(self, pushed: Pushed) -> None:
         """The node pushed a message."""
-        self._session.pushed(pushed.kind, pushed.content)
-        if self._overdue is None and self._session.leases.waiting:
-            self._return_overdue()
-        self._act()
+        with self._lock:
+            self._session.pushed(pushed.kind, pushed.content)
+            if self._overdue is None and self._session.leases.waiting:
+                self._return_overdue()
+            self._act()
 
     def on_answer(self, ask: Ask, status: int, value: Mapping[str, Any]) -> None:
         """A call got its response, or failed."""
-        self._session.answered(ask, status, value)
-        self._act()
+        with self._lock:
+            self._session.answered(ask, status, value)
+            self._act()
 
     # Calls from `HeartbeatSender`.
 
     def count_blocked_slots(self) -> int:
         """Return how many handlers still run without a lease."""
-        return len(self._session.blocked)
+        with self._lock:
+            return len(self._session.blocked)
 
     def on_orders(self, worker_id: str, orders: Mapping[str, Any]) -> None:
         """Handle a heartbeat's response, which can cancel tasks, revoke leases or start a drain."""
-        if worker_id == self._session.worker_id:
-            self._session.ordered(orders)
-            self._act()
+        with self._lock:
+            if worker_id == self._session.worker_id:
+                self._session.ordered(orders)
+                self._act()
 
     def on_session_over(self, worker_id: str) -> None:
         """The response to a heartbeat says that the session has ended."""
-        self._session.ended(worker_id)
-        self._act()
+        with self._lock:
+            self._session.ended(worker_id)
+            self._act()
 
     def on_silence(self, url: str) -> None:
         """Handle a failed heartbeat to *url*: if connected to that node, switch to another one."""
         self._link.leave(url, "a heartbeat failed")
 
     def _finish(self, token: int, outcome: Outcome) -> None:
-        self._session.finished(token, outcome)
-        self._act()
+        with self._lock:
+            self._session.finished(token, outcome)
+            self._act()
+
+    def _finish_on_thread(
+        self, token: int, outcome: Outcome, needs_loop: Callable[[Mapping[str, Any]], bool]
+    ) -> None:
+        """Like `_finish`, but on another thread, which must hold `_lock`.
+
+        The next task starts at once, unless its lease *needs_loop*. All else is left to the loop,
+        which is woken only if there is something to send.
+        """
+        session = self._session
+        session.finished(token, outcome)
+        self._is_acting = True
+        try:
+            for action in session.take_actions():
+                if type(action) is Start and not needs_loop(action.lease):
+                    self._start(action.lease)
+                else:
+                    session.calls.actions.append(action)
+        finally:
+            self._is_acting = False
+        has_work = session.calls.actions or session.leases.is_batch_due or session.is_draining
+        if has_work and not self._is_batch_planned:
+            self._is_batch_planned = True
+            self._loop.call_soon_threadsafe(self._send_batch)
 
     def _return_overdue(self) -> None:
-        seconds = self._session.return_overdue()
-        self._overdue = self._loop.call_later(seconds, self._return_overdue) if seconds else None
-        self._act()
+        with self._lock:
+            seconds = self._session.return_overdue()
+            self._overdue = (
+                self._loop.call_later(seconds, self._return_overdue) if seconds else None
+            )
+            self._act()
 
     def _send_batch(self) -> None:
-        self._is_batch_planned = False
-        self._session.leases.send_batch()
-        self._act()
+        with self._lock:
+            self._is_batch_planned = False
+            self._session.leases.send_batch()
+            self._act()
 
     def _act(self) -> None:
         """Carry out the session's actions."""

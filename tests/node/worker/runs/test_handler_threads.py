@@ -4,16 +4,18 @@ import asyncio
 import decimal
 import gc
 import os
+import random
 import sys
 import threading
 import weakref
+from contextlib import suppress
 
 import pytest
 from django.db.utils import ConnectionHandler
 from sqlalchemy import create_engine, text
 from sqlalchemy.orm import scoped_session, sessionmaker
 
-from quorate import Context, TaskCancelled, task
+from quorate import BlockingClient, Context, RequestRefused, TaskCancelled, task
 from quorate.node.worker.runs.handler_threads import SPARE_THREADS
 from tests.waiting import until
 
@@ -185,6 +187,67 @@ def test_many_tenants_leave_few_idle_threads(quorate_cluster):
         handle.result(timeout=WAIT)
 
     until(lambda: sum(each.is_alive() for each in traces.threads) == 1 + SPARE_THREADS)
+
+
+@pytest.fixture
+def eager_switches():
+    before = sys.getswitchinterval()
+    sys.setswitchinterval(1e-5)
+    yield
+    sys.setswitchinterval(before)
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("eager_switches")
+def test_threads_that_start_the_next_task_keep_all_promises(quorate_cluster):
+    """Runs that end on their thread are mixed with all that need the loop, cancels and a drain."""
+    started, running, crowds = [], set(), set()
+
+    def run(context, number):
+        started.append(number)
+        running.add(number)
+        crowds.add(len(running))
+        if number % 7 == 0:
+            context.progress(number)
+        if number % 11 == 0:
+            context.emit(number)
+        running.remove(number)
+        assert number % 13
+        return str(number) * (1_000 if number % 17 == 0 else 1)
+
+    async def run_async(context, number):
+        return run(context, number)
+
+    plain, on_loop = task("plain", max_attempts=1)(run), task("on_loop", max_attempts=1)(run_async)
+    kinds = [plain] * 6 + [plain.using(tenant="ann"), on_loop]
+    chosen = random.Random(1).choices(kinds, k=3_000)
+    with BlockingClient(quorate_cluster.url) as client:
+        submissions = [kind.submission(number) for number, kind in enumerate(chosen)]
+        handles = [
+            handle
+            for first in range(0, 3_000, 1_000)
+            for handle in client.submit_many(submissions[first : first + 1_000])
+        ]
+        quorate_cluster.serve(plain, on_loop, slots=3)
+        for number in range(50, 1_000, 50):
+            until(lambda: len(started) > number - 30)  # noqa: B023 - It is called at once.
+            with suppress(RequestRefused):
+                handles[number].cancel()
+        (worker,) = client.workers()
+        client.drain(worker["id"])
+        until(lambda: not client.workers())
+        quorate_cluster.serve(plain, on_loop, slots=3)
+        ended = [handle.ended(timeout=WAIT) for handle in handles]
+
+    assert (len(started), max(crowds) <= 3) == (len(set(started)), True)
+    for number, each in enumerate(ended):
+        if each["status"] == "cancelled":
+            assert number in range(50, 1_000, 50)
+        elif number % 13:
+            assert each["result"] == str(number) * (1_000 if number % 17 == 0 else 1)
+            assert each["progress"] == (None if number % 7 else number)
+        else:
+            assert each["status"] == "failed"
 
 
 @pytest.mark.filterwarnings("ignore:.*multi-threaded:DeprecationWarning")
