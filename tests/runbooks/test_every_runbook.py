@@ -12,6 +12,7 @@ NO_RUNBOOKS = {
     "kubernetes.md#remove",
     "upgrading.md#from-02",
     "upgrading.md#from-03",
+    "upgrading.md#from-04",
 }
 
 
