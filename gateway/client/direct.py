@@ -273,8 +273,14 @@ class DirectCall:
             raise ValueError(f"the response is not a node's: {self._received[:40]!r}")
         if len(body) >= int(length[1]):
             value = json.loads(body) if is_problem else msgspec.msgpack.decode(body)
+            if is_problem and not (type(value) is dict and value.get("type") == _type_of(value)):
+                raise ValueError(f"the problem is not a node's: {body[:80]!r}")
             self._is_last = b"\r\nconnection: close" in head
             self.answer = Answer(int(status[1]), value, int(index[1]) if index else 0)
+
+
+def _type_of(problem: Mapping[str, object]) -> str:
+    return f"/docs#{problem.get('code')}"
 
 
 def _lines(headers: Mapping[str, str]) -> str:

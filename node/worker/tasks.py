@@ -148,8 +148,8 @@ def task(
         context: whether the function's first parameter gets the `Context`. By default it does,
             unless it is annotated with another type.
         process: run a plain function in a separate process.
-        new_thread: give each run of a plain function a new thread. This is needed only for C
-            libraries that keep state for each thread.
+        new_thread: give each run of a plain function a new thread. Use it if the function leaves
+            state that the operating system or a C library keeps for each thread.
         match_steps: by default, a replay matches the steps of one name by number, and stops if
             their inputs prove a mix-up. This makes it go by the "inputs" alone, or by the "number"
             alone.

@@ -371,11 +371,13 @@ class _Runner(SessionDriver):
         self._finish_on_thread(token, completed, self._needs_loop)
 
     def _needs_loop(self, lease: Mapping[str, Any]) -> bool:
-        """Whether only the event loop can start this task."""
-        handler = self._handlers.get(lease["type"])
-        if handler is None or "data_bytes" in lease:
-            return True
-        return handler.is_async or handler.in_process or handler.batching is not None
+        """Whether only the event loop can start this task.
+
+        It also starts all threads, because a new one inherits its creator's priority and cores.
+        """
+        return "data_bytes" in lease or not self._threads.has_idle(
+            lease["type"], lease.get("tenant")
+        )
 
     def _log_end(self, run: HandlerRun, outcome: Outcome) -> None:
         seconds = self._session.leases.seconds_run(run.context.lease_token)

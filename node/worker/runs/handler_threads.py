@@ -98,6 +98,10 @@ class HandlerThreads:
         # By type and tenant. The one that was used longest ago comes first.
         self._idle: dict[tuple[str, str | None], list[HandlerThread]] = {}
 
+    def has_idle(self, type_: str, tenant: str | None) -> bool:
+        """Whether `take` would start no thread. Only types with a plain handler have idle ones."""
+        return (type_, tenant) in self._idle
+
     def take(self, context: Context) -> HandlerThread:
         """A thread for the run of *context*. Raises `RuntimeError` if none can be started."""
         key = context.type, context.tenant

@@ -7,6 +7,7 @@ It first tries whether that works. If it does not, every thread counts as change
 from __future__ import annotations
 
 import gc
+import sys
 import threading
 import weakref
 
@@ -21,6 +22,7 @@ class ThreadState:
         self._probe = threading.local()
         self._entries = _entries_of_thread()
         self._sentinel = _sentinel_in(self._probe)
+        self._hooks = sys.gettrace(), sys.getprofile()
         self._before = self._count()
         trial = threading.local()
         is_noticed = self._count() > self._before
@@ -29,7 +31,8 @@ class ThreadState:
 
     def is_unchanged(self) -> bool:
         """Whether the thread has used no `threading.local`, and nothing new is tied to it."""
-        return self._is_reliable and self._count() == self._before
+        has_same_hooks = (sys.gettrace(), sys.getprofile()) == self._hooks
+        return self._is_reliable and has_same_hooks and self._count() == self._before
 
     def _count(self) -> int:
         entries = len(self._entries) - (_HARMLESS in self._entries)

@@ -270,8 +270,10 @@ async def test_it_works_with_tls_a_client_certificate_and_a_token(replica, tmp_p
 
 
 @on_the_nodes_loop
-@pytest.mark.parametrize("status", [200, 403, 502])
-async def test_a_proxy_that_passes_only_the_websocket_costs_one_retry(replica, queue, status):
+@pytest.mark.parametrize(
+    ("status", "kind"), [(200, "text/html"), (502, "text/html"), (403, "application/problem+json")]
+)
+async def test_a_proxy_that_passes_only_websockets_costs_one_retry(replica, queue, status, kind):
     posts = []
 
     @web.middleware
@@ -279,7 +281,7 @@ async def test_a_proxy_that_passes_only_the_websocket_costs_one_retry(replica, q
         if request.method != "POST":
             return await handler(request)
         posts.append(await request.read())
-        return web.Response(status=status, text="<h1>Log in</h1>")
+        return web.Response(status=status, text='{"code": "denied"}', content_type=kind)
 
     app = create_app(defaults=SubmitDefaults())
     app.middlewares.insert(0, refuse_posts)

@@ -106,6 +106,7 @@ STATES = {
         lambda: setattr(threading.current_thread(), "user", "ann"),
         lambda: hasattr(threading.current_thread(), "user"),
     ),
+    "a profiler": (lambda: sys.setprofile(lambda *_: None), lambda: sys.getprofile() is not None),
     "a weak key": (
         lambda: by_thread.setdefault(threading.current_thread(), "ann"),
         lambda: threading.current_thread() in by_thread,
@@ -169,6 +170,26 @@ def test_a_handler_can_ask_for_a_new_thread_each_time(quorate_cluster):
         choosy.submit().result(timeout=WAIT)
 
     assert len(set(threads)) == 2
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="elsewhere, threads share their priority")
+@pytest.mark.slow
+def test_a_thread_inherits_nothing_from_that_of_another_type(quorate_cluster):
+    @task("modest")
+    def modest():
+        os.setpriority(os.PRIO_PROCESS, 0, 19)
+
+    @task("fresh", new_thread=True)
+    def fresh() -> int:
+        return os.getpriority(os.PRIO_PROCESS, 0)
+
+    with BlockingClient(quorate_cluster.url) as client:
+        handles = client.submit_many([modest.submission(), fresh.submission()] * 200)
+        quorate_cluster.serve(modest, fresh)
+
+        found = {handle.result(timeout=WAIT) for handle in handles[1::2]}
+
+    assert found == {os.getpriority(os.PRIO_PROCESS, 0)}
 
 
 def test_only_a_handler_on_a_thread_can_ask_for_a_new_one():
