@@ -14,8 +14,9 @@ from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.gateway.client.submissions import ALL_ARGUMENTS
 from quorate.node.worker.batches import Rows
 from quorate.node.worker.context import NotStarted, StopReason
-from quorate.node.worker.executor import HandlerRun, RunListener, judge_start
+from quorate.node.worker.executor import HandlerRun, judge_start
 from quorate.node.worker.outcomes import CANCELLED, STOPPED, Completed, Failed, Outcome, failure
+from quorate.node.worker.runs.contexts import RunListener
 from quorate.node.worker.runs.large_values import LargeValues
 from quorate.node.worker.runs.traces import span_of_item
 from quorate.node.worker.session.actions import Object

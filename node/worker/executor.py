@@ -14,26 +14,20 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from types import MappingProxyType
-from typing import Any, NoReturn, Protocol
+from typing import Any, NoReturn
 
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.state_machine.step_values import FIRST_REPLAY
 from quorate.gateway.client.current_run import current_run
 from quorate.gateway.client.middleware import Middleware, entered
 from quorate.gateway.conversion.scrubbing import RunSecrets, run_secrets
-from quorate.gateway.wire import timestamps
 from quorate.node.worker.context import (
-    NO_PROGRESS,
-    Cancellation,
     Context,
     NotStarted,
-    Progress,
     StopReason,
-    ignore,
 )
 from quorate.node.worker.exceptions import RaisedInProcess, frames_of_handler
 from quorate.node.worker.handler import Handler
-from quorate.node.worker.kept_values import kept
 from quorate.node.worker.outcomes import (
     CANCELLED,
     STOPPED,
@@ -49,6 +43,7 @@ from quorate.node.worker.processes.process_pool import Processes
 from quorate.node.worker.resources import Resource
 from quorate.node.worker.retry import Retry
 from quorate.node.worker.runs.calling import Unfinished, on_loop, on_thread, with_steps
+from quorate.node.worker.runs.contexts import Reporter, RunListener, context_of
 from quorate.node.worker.runs.handler_threads import HandlerThread, HandlerThreads, Job
 from quorate.node.worker.runs.kept_logs import keep_logs
 from quorate.node.worker.runs.large_values import LargeValues
@@ -66,20 +61,9 @@ KILL_SECONDS = 3.0  # How long a cancelled workflow in a process may take to rea
 # How many times workers try to start a task whose data the submitter did not check against the
 # handler's parameters. Together, these tries take about 15 seconds.
 UNCHECKED_STARTS_MAX = 5
-_ATTEMPTS_MAX = 1_000  # No task has more, so no attempt is wrongly taken for the last.
-_NO_SIGNALS: Mapping[str, Any] = MappingProxyType({})
+_LINK_LOCK = threading.Lock()  # One is enough for all runs, because each holds it only briefly.
 
 log = logging.getLogger(__name__)
-
-
-class RunListener(Protocol):
-    """Receives the progress and the outcome of runs, on the worker's event loop."""
-
-    def on_progress(self, token: int, value: Any) -> None:
-        """A handler reported progress or a checkpoint. *value* combines the latest of both."""
-
-    def on_outcome(self, token: int, outcome: Outcome) -> None:
-        """The task of this lease has finished running."""
 
 
 class HandlerRun:
@@ -128,9 +112,9 @@ class HandlerRun:
         self._variables = self._variables_before.copy()
         self._variables_of_call: contextvars.Context | None = None
         self._loop = asyncio.get_running_loop() if threads is None else threads.loop
-        self._reporter = reporter = _Reporter(self._loop, listener, lease)
+        self._reporter = reporter = Reporter(self._loop, listener, lease)
         self._work: asyncio.Future[Any] | None = None
-        self.context = _context_of(lease, reporter, resources, output)
+        self.context = context_of(lease, reporter, resources, output)
         self.context._source = self
         self.context._secrets = secrets = RunSecrets()
         self._variables.run(current_run.set, self.context)
@@ -502,44 +486,6 @@ def judge_start(lease: Mapping[str, Any], failed: Failed) -> Failed:
     return replace(failed, error=error, started=True, retry=False)
 
 
-def _context_of(
-    lease: Mapping[str, Any],
-    reporter: _Reporter,
-    resources: Mapping[Resource[Any], Any],
-    output: RunOutput | None,
-) -> Context:
-    """Set every field. The constructor takes five times as long, and each task would pay that."""
-    context = Context.__new__(Context)
-    context.task_id = lease["id"]
-    context.type = lease["type"]
-    context.queue = lease["queue"]
-    context.attempt = lease["attempt"]
-    context.lease_token = lease["lease_token"]
-    context.meta = lease["meta"]
-    context.traceparent = lease["traceparent"]
-    context.last_checkpoint = reporter.progress.checkpoint
-    context.cancelled = Cancellation()
-    context.resources = resources
-    context.on_progress = reporter.on_progress
-    context.on_checkpoint = reporter.on_checkpoint
-    context.on_emit = ignore if output is None else output.emit
-    context.items = ()
-    context._is_origin = True
-    context.signals = _NO_SIGNALS
-    context._workflow = None
-    # Older nodes do not send the remaining fields.
-    context.max_attempts = lease.get("max_attempts", _ATTEMPTS_MAX)
-    context.deliveries = lease.get("deliveries") or context.attempt
-    context.tenant = lease.get("tenant")
-    context.key = lease.get("key")
-    context.parent = lease.get("parent")
-    context.tracestate = lease.get("tracestate")
-    context.waited_seconds = lease.get("waited")
-    scheduled_for = lease.get("scheduled_for")
-    context.scheduled_for = scheduled_for and timestamps.as_datetime(scheduled_for)
-    return context
-
-
 class _EndedRun:
     """Stops the threads and asyncio tasks that outlive their run at their next step."""
 
@@ -550,45 +496,3 @@ class _EndedRun:
 
 
 _ENDED = _EndedRun()
-
-
-class _Reporter:
-    """Passes the progress and the checkpoints of a run to its listener, from any thread.
-
-    It is separate from `HandlerRun` to avoid a reference cycle between the run and its context. A
-    cycle would keep the task's data in memory until the next garbage collection.
-    """
-
-    __slots__ = ("_listener", "_loop", "_token", "has_reported", "progress")
-
-    def __init__(
-        self, loop: asyncio.AbstractEventLoop, listener: RunListener, lease: Mapping[str, Any]
-    ) -> None:
-        self._loop = loop
-        self._listener = listener
-        self._token = lease["lease_token"]
-        self.has_reported = False
-        stored = lease["progress"]
-        self.progress = NO_PROGRESS if stored is None else Progress.read(stored)
-
-    def on_progress(self, value: Any) -> None:
-        self._report(shown=kept(value))
-
-    def on_checkpoint(self, value: Any) -> None:
-        self._report(checkpoint=kept(value))
-
-    def _report(self, **changes: Any) -> None:
-        with _PROGRESS_LOCK:  # A handler may use several threads.
-            self.has_reported = True
-            self.progress = replace(self.progress, **changes)
-            value = self.progress.written()
-            with contextlib.suppress(RuntimeError):  # The event loop is closed.
-                # What the worker does next, and logs, is no part of this run.
-                self._loop.call_soon_threadsafe(
-                    self._listener.on_progress, self._token, value, context=contextvars.Context()
-                )
-
-
-# One lock is enough for all runs, because each run holds it only briefly.
-_PROGRESS_LOCK = threading.Lock()
-_LINK_LOCK = threading.Lock()

@@ -29,7 +29,7 @@ from quorate.node.runtime import unless_set
 from quorate.node.signals import stop_signal
 from quorate.node.worker.batch_run import BatchRun
 from quorate.node.worker.context import Context
-from quorate.node.worker.executor import HandlerRun, RunListener
+from quorate.node.worker.executor import HandlerRun
 from quorate.node.worker.handler import Handler
 from quorate.node.worker.loading.declared import limits_in
 from quorate.node.worker.loading.handlers import by_type, on_thread
@@ -38,6 +38,7 @@ from quorate.node.worker.middleware import RunMiddleware, checked
 from quorate.node.worker.outcomes import Completed, Failed, Outcome
 from quorate.node.worker.processes.process_pool import Processes, ProcessSetup
 from quorate.node.worker.runs.blocked_runs import BlockedRuns
+from quorate.node.worker.runs.contexts import RunListener
 from quorate.node.worker.runs.handler_threads import HandlerThreads
 from quorate.node.worker.runs.large_values import LargeValues, has_large_results, without_steps
 from quorate.node.worker.runs.open_resources import Resources, WorkerResources
