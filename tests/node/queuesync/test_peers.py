@@ -15,6 +15,7 @@ import pytest
 
 from quorate.node import Worker
 from quorate.node.queuesync import QueryFailed
+from tests.waiting import until
 
 HOST = "127.0.0.1"
 SECONDS_MAX = 60.0
@@ -135,15 +136,17 @@ def leader_of(peers: Peers) -> str:
 
 @pytest.mark.slow
 def test_any_peer_takes_requests_and_one_handles_them_in_order(peers: Peers) -> None:
-    answers = []
-    for number in range(3):
-        with peers.asker(f"peer{number}") as asker:
-            answers += [asker.query_coordinator(b"%d" % n).decode() for n in range(3)]
+    def ask_each_peer() -> set[str]:
+        answers = []
+        for number in range(3):
+            with peers.asker(f"peer{number}") as asker:
+                answers += [asker.query_coordinator(b"%d" % n).decode() for n in range(3)]
+        requests, handlers = zip(*(answer.split(" by ") for answer in answers), strict=True)
+        assert requests == ("0", "1", "2") * 3
+        return set(handlers)
 
-    handlers = {answer.rpartition(" ")[2] for answer in answers}
-    assert len(handlers) == 1
-    (handler,) = handlers
-    assert answers == [f"{n} by {handler}" for n in range(3)] * 3
+    # A busy host may cause an election, after which another peer rightly handles the requests.
+    until(lambda: len(ask_each_peer()) == 1)
 
 
 @pytest.mark.faults
