@@ -99,7 +99,7 @@ async def test_a_direct_submission_gives_the_same_task_and_handle(link, queue):
 
 
 @on_the_nodes_loop
-async def test_a_refusal_is_the_same_and_is_asked_for_once(link):
+async def test_a_refusal_is_the_same_and_keeps_the_connection(link):
     def test(client):
         before = posted(link.url)
         with pytest.raises(InvalidRequest) as refused:
