@@ -159,3 +159,4 @@ class Lease(NamedTuple):
     replay: int = FIRST_REPLAY  # The newest version by which the worker may replay.
     # The first token of its batch, and whether the worker has a later lease of that batch.
     batch: tuple[int, bool] | None = None
+    other_code_was_cut_off: bool = False  # See `Run`.

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from typing import Final
 
-NEWEST_VERSION: Final = 5  # The newest version that this program supports.
+NEWEST_VERSION: Final = 6  # The newest version that this program supports.
 
 # Features. Under earlier rules, their commands and fields are refused or ignored, and their records
 # stay empty. Code that only finds such a record need not ask for the version.
@@ -110,6 +110,9 @@ REFUSED_STARTS_FROM: Final = 5
 REPLAY_FROM: Final = 5
 # A blocked workflow is woken on request, and by a signal that it does not wait for (`waking.py`).
 WAKING_FROM: Final = 5
+
+# Workflows can have the third version of replays. `step_values.py` says what it changes.
+THIRD_REPLAY_FROM: Final = 6
 
 # Changed behaviour. Under earlier rules, the same command has another effect, so the code has both.
 

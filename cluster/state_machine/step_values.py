@@ -8,6 +8,8 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import Final, NamedTuple
 
+from quorate.cluster.state_machine.rule_versions import REPLAY_FROM, THIRD_REPLAY_FROM
+
 STEPS_MAX: Final = 20_000  # For each task.
 STEPS_BYTES_MAX: Final = 16 << 20  # The names and outcomes of a task's steps.
 # A stored body counts with this part of its size, so a worker loads at most 1 GiB for a task.
@@ -21,7 +23,13 @@ WARNING_CHARACTERS_MAX: Final = 1_000
 
 # The versions of the rules by which workers replay. A workflow keeps its version until it restarts.
 FIRST_REPLAY: Final = 1  # That of Quorate 0.3.0.
-NEWEST_REPLAY: Final = 2  # That of Quorate 0.4.0.
+SECOND_REPLAY: Final = 2  # That of Quorate 0.4.0.
+# With this version, the cluster treats a workflow differently in these ways:
+# - The step of a child that a worker cancels stays open until the child has ended (`adding.py`).
+# - If the workflow has a patch, a retry leaves a trace of each step that it discards
+#   (`step_retries.py`).
+THIRD_REPLAY: Final = 3
+NEWEST_REPLAY: Final = THIRD_REPLAY
 
 # Only the cluster adds steps with this name or these prefixes.
 CANCEL: Final = "cancel"
@@ -29,7 +37,7 @@ SIGNAL_PREFIX: Final = "signal:"
 DEPENDENCY_PREFIX: Final = "dependency:"
 
 TIMER_PREFIX: Final = "timer:"  # Of a sleep that stands for a timeout in the handler's own code.
-BEGUN_PREFIX: Final = "begun:"  # Of what a retry leaves of a compensation that must run again.
+BEGUN_PREFIX: Final = "begun:"  # Of what a retry leaves of a step that no run may pass by.
 PATCH_PREFIX: Final = "patch:"  # Of the saved answer of `context.patched`.
 RETRIES_FROM: Final = "from:"  # The key in `StepPage.discarded` for the retries from a step.
 
@@ -58,6 +66,8 @@ OPEN: Final = StepStatus.OPEN
 # What a compensation reacts to.
 AFTER_FAILURE: Final = "failure"  # A saved failure or a cancellation, which each replay sees too.
 AFTER_EXCEPTION: Final = "exception"  # Anything else.
+# In place of these: the step finishes like a compensation, but undoes nothing.
+CLEANUP: Final = "cleanup"
 
 
 class StepCursor(NamedTuple):
@@ -108,6 +118,13 @@ class StepPage(NamedTuple):
     warnings: tuple[str, ...] = ()  # Only on the first page.
     seen: int | None = None  # The last position that any run is known to have reacted to.
     has_lost_worker: bool = False  # Whether that happened since the task last came further.
+
+
+def newest_replay(rules: int) -> int:
+    """The newest version of replays that a cluster with this version of the *rules* has."""
+    if rules >= THIRD_REPLAY_FROM:
+        return THIRD_REPLAY
+    return SECOND_REPLAY if rules >= REPLAY_FROM else FIRST_REPLAY
 
 
 def signal_step(name: str, number: int) -> str:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from quorate.gateway.wire.frames import PROTOCOL, PROTOCOLS_WITH_STEPS
+from quorate.gateway.wire.frames import PROTOCOL, PROTOCOL_1_3, PROTOCOLS_WITH_STEPS
 
 Body = Mapping[str, Any]
 _Members = Mapping[str, frozenset[str]]  # Fields, by the name of their call.
@@ -39,6 +39,7 @@ _OPTIONAL_FROM_1_3: _Members = {
     "offer": frozenset({"replay"}),
     "lease": frozenset({"replay"}),
 }
+_REPLAY_OF_1_3 = 2  # The newest version of replays.
 
 UPGRADE_PENDING: Body = {
     "code": "upgrade_pending",
@@ -49,6 +50,9 @@ UPGRADE_PENDING: Body = {
 
 def for_older_node(name: str, body: Body, protocol: str | None) -> Body | None:
     """Return *body* for a node with an earlier *protocol*, or None if the node cannot serve it."""
+    if protocol == PROTOCOL_1_3:
+        is_abler = name in _OPTIONAL_FROM_1_3 and body.get("replay", 0) > _REPLAY_OF_1_3
+        return {**body, "replay": _REPLAY_OF_1_3} if is_abler else body
     if name in _CALLS_FROM_1_3 or (name == "retry" and "signals" in body):
         return None
     body = without_members(name, body, _OPTIONAL_FROM_1_3)

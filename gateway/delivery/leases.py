@@ -27,7 +27,7 @@ def leases_fitting(leases: Sequence[Lease], bytes_max: int) -> int:
 
 # Copying this is much quicker than building so large a dict for each task.
 _EMPTY = cast("types.LeasedTask", dict.fromkeys(types.LeasedTask.__annotations__))
-del _EMPTY["data_bytes"], _EMPTY["batch"]
+del _EMPTY["data_bytes"], _EMPTY["batch"], _EMPTY["other_code_was_cut_off"]
 
 
 def shown_lease(given: Lease) -> types.LeasedTask:
@@ -54,6 +54,8 @@ def shown_lease(given: Lease) -> types.LeasedTask:
         shown["data"], shown["data_bytes"] = None, given.payload_bytes
     if given.batch is not None:
         shown["batch"] = {"id": given.batch[0], "more": given.batch[1]}
+    if given.other_code_was_cut_off:
+        shown["other_code_was_cut_off"] = True
     if given.traceparent:
         shown["traceparent"], shown["tracestate"] = trace_context.parts(given.traceparent)
         shown["waited"] = number(given.waited_ms)

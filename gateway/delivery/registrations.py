@@ -24,10 +24,11 @@ from quorate.cluster.state_machine.rule_versions import (
     OPTIONS_KEPT_FROM,
     REPLAY_FROM,
     STEPS_FROM,
+    THIRD_REPLAY_FROM,
 )
 from quorate.cluster.state_machine.scheduling.commands import Register, SetTypeOptions
 from quorate.cluster.state_machine.scheduling.queries import GetTypeOptions, GetWorker, WorkerView
-from quorate.cluster.state_machine.step_values import FIRST_REPLAY
+from quorate.cluster.state_machine.step_values import FIRST_REPLAY, newest_replay
 from quorate.gateway.schema.outcomes import after_step
 
 LOOK_SECONDS = 0.25
@@ -51,6 +52,7 @@ class Abilities(NamedTuple):
 
 
 NO_ABILITIES = Abilities()
+_ABILITIES_FROM = (STEPS_FROM, REPLAY_FROM, THIRD_REPLAY_FROM)
 # The options of types that need a later version than the others, the newest first.
 _LATER_OPTIONS = {"batch": BATCH_HANDLERS_FROM, "notify": STEPS_FROM}
 
@@ -69,8 +71,7 @@ class Registrations:
         self._replica = replica
         self._options = _Waiting(OPTIONS_KEPT_FROM, {})
         self._later = {name: _Waiting(version, {}) for name, version in _LATER_OPTIONS.items()}
-        self._abilities = _Waiting(STEPS_FROM, {})
-        self._replays = _Waiting(REPLAY_FROM, {})
+        self._abilities = [_Waiting(each, {}) for each in _ABILITIES_FROM]
         self._task: asyncio.Task[None] | None = None  # Waits for the cluster upgrade.
 
     @asynccontextmanager
@@ -107,8 +108,8 @@ class Registrations:
         if abilities == NO_ABILITIES:
             return
         worker = self._replica.machine.answer(GetWorker(worker_id))
-        earlier = abilities._replace(replay=FIRST_REPLAY)
-        for waiting, some in ((self._abilities, earlier), (self._replays, abilities)):
+        for waiting in self._abilities:
+            some = abilities._replace(replay=min(abilities.replay, newest_replay(waiting.version)))
             # This node may not know the worker yet.
             if worker is None or not some.are_known_of(worker):
                 self._keep(waiting, worker_id, partial(self._enabled, worker_id, some))
@@ -157,7 +158,7 @@ class Registrations:
             self._task = asyncio.create_task(self._store_later())
 
     async def _store_later(self) -> None:
-        kinds = (self._options, *reversed(self._later.values()), self._abilities, self._replays)
+        kinds = (self._options, *reversed(self._later.values()), *self._abilities)
         while any(kind.commands for kind in kinds):
             await asyncio.sleep(LOOK_SECONDS)
             try:

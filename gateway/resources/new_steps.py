@@ -8,16 +8,18 @@ from typing import Any, NamedTuple
 
 from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
 from quorate.cluster.state_machine.new_task import NewTask, forwarding_output
-from quorate.cluster.state_machine.rule_versions import STEPS_FROM
+from quorate.cluster.state_machine.rule_versions import REPLAY_FROM, STEPS_FROM, THIRD_REPLAY_FROM
 from quorate.cluster.state_machine.step_values import (
     AFTER_EXCEPTION,
     AFTER_FAILURE,
     BATCH_STEPS_MAX,
     CANCEL,
+    CLEANUP,
     DEPENDENCY_PREFIX,
     FIRST_REPLAY,
     NEWEST_REPLAY,
     SIGNAL_PREFIX,
+    THIRD_REPLAY,
     WARNING_CHARACTERS_MAX,
     WARNINGS_MAX,
 )
@@ -112,9 +114,10 @@ INPUTS = Field(
 )
 COMPENSATES = Field(
     "compensates",
-    field_types.one_of({each: each for each in (AFTER_FAILURE, AFTER_EXCEPTION)}),
+    field_types.one_of({each: each for each in (AFTER_FAILURE, AFTER_EXCEPTION, CLEANUP)}),
     "Marks a compensation, which a request to cancel leaves alone. It reacts to a saved `failure`, "
-    "or to another `exception`, which a replay may not see.",
+    "or to another `exception`, which a replay may not see. A `cleanup` is left alone too, but "
+    "undoes nothing; it needs `replay` 3.",
 )
 _check_attempt = field_types.integer(1, ATTEMPTS_MAX)
 NUMBER = Field("number", _check_attempt, "The step's `failed_attempts` plus one.", default=1)
@@ -198,13 +201,22 @@ UNTIMED = Field(
 _NEW_STEPS = Shape("NewSteps", LEASE_TOKEN, KNOWN, STEPS, CONTINUES, REPLAY, WARNINGS, UNTIMED)
 
 
-def has_newer_fields(command: AddSteps) -> bool:
-    """Whether *command* needs the version `REPLAY_FROM` of the rules."""
-    if command.replay != FIRST_REPLAY or command.warnings or command.untimed_ms:
-        return True
-    if any(new.extras is not None and new.extras.forwards_output for new in command.tasks):
-        return True
-    return any(len(step.plain) > NEW_STEP_FIELDS_V4 for step in command.steps)
+def rules_for(command: AddSteps) -> int:
+    """The version of the rules that *command* needs."""
+    if command.replay != FIRST_REPLAY:
+        return rules_for_replay(command.replay)
+    has_newer_fields = (
+        command.warnings
+        or command.untimed_ms
+        or any(new.extras is not None and new.extras.forwards_output for new in command.tasks)
+        or any(len(step.plain) > NEW_STEP_FIELDS_V4 for step in command.steps)
+    )
+    return REPLAY_FROM if has_newer_fields else STEPS_FROM
+
+
+def rules_for_replay(replay: int) -> int:
+    """The version of the rules for a request with the newer fields, in this version of replays."""
+    return THIRD_REPLAY_FROM if replay >= THIRD_REPLAY else REPLAY_FROM
 
 
 def _adding_of(body: Body) -> Adding:
@@ -212,6 +224,9 @@ def _adding_of(body: Body) -> Adding:
     steps: list[NewStep] = []
     children: list[tuple[int, _Child]] = []
     for place, step in enumerate(members[STEPS]):
+        if step[COMPENSATES] == CLEANUP and members[REPLAY] < THIRD_REPLAY:
+            message = f"{CLEANUP!r} needs replay {THIRD_REPLAY}, not {members[REPLAY]}"
+            raise problems.invalid([problems.FieldError(f"steps[{place}].compensates", message)])
         new = partial(NewStep, step[NAME], inputs=step[INPUTS], compensates=step[COMPENSATES])
         if step.has(TASK):
             steps.append(new(task=len(children)))

@@ -16,14 +16,14 @@ import msgspec
 from quorate.cluster.results import Committed
 from quorate.cluster.state_machine.bodies import BodiesMissing
 from quorate.cluster.state_machine.commands import Refused
-from quorate.cluster.state_machine.rule_versions import REPLAY_FROM, STEPS_FROM
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION, STEPS_FROM
 from quorate.cluster.state_machine.step_values import FIRST_REPLAY, OPEN, StepCursor, StepPage
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewAttempt, NewStep
 from quorate.cluster.state_machine.workflows.queries import GetSteps
 from quorate.gateway.access.permits import renewed_caller
 from quorate.gateway.access.roles import Roles
 from quorate.gateway.resources.attempts import LEASE_TOKEN
-from quorate.gateway.resources.new_steps import INPUTS, KNOWN, NAME, REPLAY, has_newer_fields
+from quorate.gateway.resources.new_steps import INPUTS, KNOWN, NAME, REPLAY, rules_for
 from quorate.gateway.resources.steps import page_after_adding
 from quorate.gateway.resources.tasks import TASK_ID
 from quorate.gateway.responses.steps import cursor_of, shown_page
@@ -78,7 +78,9 @@ async def save(service: Service, calls: Sequence[Called], roles: Roles) -> dict[
         if service.rules < STEPS_FROM or (caller is not None and caller.is_limited):
             return outcomes
         commands = {call.number: each for call in calls if (each := _command(call)) is not None}
-        if service.rules < REPLAY_FROM and any(map(has_newer_fields, commands.values())):
+        if service.rules < NEWEST_VERSION and any(
+            service.rules < rules_for(each) for each in commands.values()
+        ):
             return outcomes
         results = await service.propose_each(commands.values())
         for (number, command), result in zip(commands.items(), results, strict=True):

@@ -6,7 +6,7 @@ import re
 from typing import cast
 
 from quorate.cluster.state_machine.model import FINAL
-from quorate.cluster.state_machine.rule_versions import REPLAY_FROM, STEPS_FROM, WAKING_FROM
+from quorate.cluster.state_machine.rule_versions import STEPS_FROM, WAKING_FROM
 from quorate.cluster.state_machine.step_values import (
     FIRST_REPLAY,
     SIGNAL_PREFIX,
@@ -22,7 +22,14 @@ from quorate.gateway.access.permits import renewed_caller
 from quorate.gateway.access.roles import MONITOR, OPERATE, SUBMIT, WORK
 from quorate.gateway.resources import polls
 from quorate.gateway.resources.attempts import LEASE_PROBLEMS, LEASE_TOKEN, settled
-from quorate.gateway.resources.new_steps import ADDING, KNOWN, REPLAY, Adding, has_newer_fields
+from quorate.gateway.resources.new_steps import (
+    ADDING,
+    KNOWN,
+    REPLAY,
+    Adding,
+    rules_for,
+    rules_for_replay,
+)
 from quorate.gateway.resources.polls import Poll
 from quorate.gateway.resources.tasks import TASK_ID, moved
 from quorate.gateway.responses.steps import (
@@ -98,8 +105,7 @@ async def add_steps(call: Call, task_id: str, adding: Adding) -> Reply[types.Ste
     command = adding(task_id)
     if command.tasks and (caller := renewed_caller()) is not None:
         caller.check_roles(SUBMIT)
-    if has_newer_fields(command):
-        await call.service.check_rules(REPLAY_FROM, _NEWER_FIELDS)
+    await call.service.check_rules(rules_for(command), _NEWER_FIELDS)
     committed = await call.service.propose(command)
     return await page_after_adding(command, committed.index, call)
 
@@ -198,7 +204,7 @@ async def suspend(call: Call, task_id: str, body: Members) -> Reply[types.Settle
     """End a run, and block the task until some of its steps have ended. This uses no attempt."""
     cursor, replay, seen = cursor_of(body[KEPT]), body[REPLAY], body.get(SEEN, None)
     if replay != FIRST_REPLAY or seen is not None:
-        await call.service.check_rules(REPLAY_FROM, _NEWER_FIELDS)
+        await call.service.check_rules(rules_for_replay(replay), _NEWER_FIELDS)
     command = Suspend(task_id, body[LEASE_TOKEN], body[UNTIL], cursor, replay=replay, seen=seen)
     return settled(await call.service.propose(command))
 

@@ -15,7 +15,6 @@ from quorate.cluster.state_machine.rule_versions import (
     CODE_VERSIONS_FROM,
     HALVING_FROM,
     LARGE_FROM,
-    REPLAY_FROM,
     ROUND_ROBIN_FROM,
     STEPS_FROM,
 )
@@ -27,7 +26,7 @@ from quorate.cluster.state_machine.scheduling.commands import (
     SetTypeOptions,
 )
 from quorate.cluster.state_machine.scheduling.queries import GetWorker, ListWorkers, WorkerView
-from quorate.cluster.state_machine.step_values import FIRST_REPLAY, NEWEST_REPLAY
+from quorate.cluster.state_machine.step_values import FIRST_REPLAY, NEWEST_REPLAY, newest_replay
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.gateway import time_slices, types
 from quorate.gateway.access.roles import MONITOR, OPERATE, WORK
@@ -258,7 +257,7 @@ def registration_of(
         has_child_processes=members[CHILD_PROCESSES] and rules >= HALVING_FROM,
         runs_steps=members[STEPS] and rules >= STEPS_FROM,
         takes_large=members[LARGE] and rules >= LARGE_FROM,
-        replay=members[REPLAY] if rules >= REPLAY_FROM else FIRST_REPLAY,
+        replay=min(members[REPLAY], newest_replay(rules)),
         is_round_robin=members[ROUND_ROBIN] and rules >= ROUND_ROBIN_FROM,
     )
     named = members.get(OPTIONS, None)

@@ -107,6 +107,9 @@ class LeasedTask(TypedDict):
     depends_on: list[Id] | None
     parent: Id | None
     replay: Annotated[Count, "The version by which a worker that has it must replay the steps."]
+    other_code_was_cut_off: NotRequired[
+        Annotated[bool, "Present if a run with other code may have begun a step that is not saved."]
+    ]
 
 
 class Leases(TypedDict):

@@ -24,8 +24,9 @@ from quorate.gateway.wire.encoding import Format, Undecodable, decode, pack
 
 PATH = "/connect"
 PROTOCOL = "quorate.1"  # The WebSocket's subprotocol.
-NEWEST_PROTOCOL = "quorate.1.3"
-PROTOCOLS_WITH_STEPS = (NEWEST_PROTOCOL, "quorate.1.2")
+NEWEST_PROTOCOL = "quorate.1.4"
+PROTOCOL_1_3 = "quorate.1.3"
+PROTOCOLS_WITH_STEPS = (NEWEST_PROTOCOL, PROTOCOL_1_3, "quorate.1.2")
 PROTOCOLS = (*PROTOCOLS_WITH_STEPS, "quorate.1.1", PROTOCOL)  # In order of preference.
 WATCH_LEADER = "Quorate-Watch-Leader"  # A handshake with this header asks for `leader` frames.
 # The content of the pongs that a node sends while a large message is still on its way, to the node

@@ -63,7 +63,9 @@ def pack(packer: Packer, task: Task, packed_spec: bytes) -> bytes:
     run = task.run
     assert run is not None, "an ended task must have a Run record"
     rare: Any = (_rare_of_task(task), _rare_of_run(run))
-    if run.is_kept:  # Other rows stay as version 4 writes them.
+    if run.other_code_was_cut_off:
+        rare = (*rare, run.is_kept, run.other_code_was_cut_off)
+    elif run.is_kept:  # Other rows stay as version 4 writes them.
         rare = (*rare, run.is_kept)
     return packer.pack(
         (
@@ -105,6 +107,7 @@ def unpack(row: bytes) -> Task:
         for name, value in zip(RARE_OF_RUN, rare[1], strict=True):
             setattr(run, name, value)
         run.is_kept = rare[2] if rare[2:] else False
+        run.other_code_was_cut_off = rare[3] if rare[3:] else False
     run.output, run.logs = stream_of_values(output), stream_of_values(logs)
     run.steps = None if steps is None else _steps_of_values(steps)
     return task

@@ -124,7 +124,7 @@ class Step:
         self.is_dated = False  # Whether the end of a sleep is calendar time.
         self.owner: Task | None = None  # Set while an index of `Workflows` has the step.
         self.inputs: str | None = None  # A digest, which only workers understand.
-        self.compensates: str | None = None  # `AFTER_FAILURE` or `AFTER_EXCEPTION`.
+        self.compensates: str | None = None  # `AFTER_FAILURE`, `AFTER_EXCEPTION` or `CLEANUP`.
         self.attempts: Attempts | None = None
 
     @property
@@ -300,9 +300,10 @@ class Steps:
         return self.by_name.get(first) or self.beginning_of(name) or self.beginning_of(first)
 
     def beginning_of(self, name: str) -> Step | None:
-        """What a retry has left of the compensation *name*."""
+        """What a retry has left of the step *name*. A worker's own steps have an outcome."""
         step = self.by_name.get(BEGUN_PREFIX + name)
-        return step if step is not None and step.compensates else None
+        is_left = step is not None and step.status is _COMPLETED and step.outcome is None
+        return step if step is not None and (step.compensates or is_left) else None
 
     def next_signal(self, name: str) -> str:
         """The name of the step that the next signal of this *name* becomes."""

@@ -249,6 +249,9 @@ class Run:
     stepped_at_ms: int = 0  # The cluster time of the newest step, if the task has a timeout.
     is_kept: bool = False  # Whether a failed child outlasts its retention: see `kept_children.py`.
     item: Item | None = None  # For an unfinished task that runs in batches.
+    # Whether a run was cut off since the newest step, and is not known to have had this run's code.
+    # It may have begun a function of which nothing is saved.
+    other_code_was_cut_off: bool = False
     steps: Steps | None = None
     timeout: int | None = None  # The cluster time at which the run times out, encoded by `due_key`.
 
@@ -304,7 +307,7 @@ def blank_run() -> Run:
     run.error = run.code_version = run.witness_of = None
     run.attempts = run.deliveries = run.killed = run.stepped_at_ms = 0
     run.losses = run.suspects_max = run.killed_in_company = 0
-    run.cancel_requested = run.is_suspect = run.is_kept = False
+    run.cancel_requested = run.is_suspect = run.is_kept = run.other_code_was_cut_off = False
     run.output = run.logs = run.steps = run.item = None
     run.timeline = (0,)
     run.unstarted_by = run.exceptions = ()

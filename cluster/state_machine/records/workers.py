@@ -12,12 +12,12 @@ from quorate.cluster.state_machine.step_values import FIRST_REPLAY
 # The scheduler treats the abilities of a worker as tags. Users cannot write these.
 STEPS_TAG: Final = "\0steps"
 LARGE_TAG: Final = "\0large"
-REPLAY_TAG: Final = "\0replay"
+REPLAY_TAGS: Final = ("\0replay", "\0replay3")  # One for each version after the first.
 
 
 def ability_tags(*, steps: bool, large: bool, replay: int) -> tuple[str, ...]:
-    """The tags for running steps, for fetching large data, and for the newest replays."""
-    return (STEPS_TAG,) * steps + (LARGE_TAG,) * large + (REPLAY_TAG,) * (replay > FIRST_REPLAY)
+    """The tags for running steps, for fetching large data, and for the versions of replays."""
+    return (STEPS_TAG,) * steps + (LARGE_TAG,) * large + REPLAY_TAGS[: replay - FIRST_REPLAY]
 
 
 @dataclass(slots=True, eq=False)

@@ -39,7 +39,6 @@ from quorate.cluster.state_machine.rule_versions import (
     HALVING_FROM,
     LARGE_FROM,
     OPTIONS_KEPT_FROM,
-    REPLAY_FROM,
     ROUND_ROBIN_FROM,
     STEPS_FROM,
     STORED_FROM,
@@ -77,7 +76,7 @@ from quorate.cluster.state_machine.scope import (
     of_worker,
 )
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import FIRST_REPLAY
+from quorate.cluster.state_machine.step_values import newest_replay
 from quorate.cluster.state_machine.tasks import leases, overruns, suspects, transitions
 
 LOST_REMEMBERED_MS: Final = 3_600_000  # How long a lost worker stays listed, in cluster time.
@@ -103,7 +102,7 @@ def register(state: State, command: Register) -> Registered | Refused:
     """Start a session. The worker gets no tasks until it asks for them with an `Offer`."""
     runs_steps = command.runs_steps and state.machine_version >= STEPS_FROM
     takes_large = command.takes_large and state.machine_version >= LARGE_FROM
-    replay = command.replay if state.machine_version >= REPLAY_FROM else FIRST_REPLAY
+    replay = min(command.replay, newest_replay(state.machine_version))
     worker = state.namespace(command.namespace).workers.get(command.worker_id)
     if worker is not None:
         if worker.status is WorkerStatus.LOST:

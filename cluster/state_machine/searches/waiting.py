@@ -19,7 +19,7 @@ from quorate.cluster.state_machine.records.tasks import Run, SharedSpec, Task, k
 from quorate.cluster.state_machine.rule_versions import HALVING_FROM
 from quorate.cluster.state_machine.scheduling import batches, isolation
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import FIRST_REPLAY, SIGNAL_PREFIX
+from quorate.cluster.state_machine.step_values import SECOND_REPLAY, SIGNAL_PREFIX, THIRD_REPLAY
 
 
 class Waiting(NamedTuple):
@@ -30,6 +30,7 @@ class Waiting(NamedTuple):
 
 
 _FOR_NOTHING = Waiting()
+_REPLAYS = {SECOND_REPLAY: " as Quorate 0.4 does", THIRD_REPLAY: " as Quorate 0.5 does"}
 BLOCKED_ON_MAX = 10
 _NAMED_MAX = 3  # How many steps the message names.
 
@@ -51,7 +52,7 @@ def waiting(state: State, task: Task) -> Waiting:
     groups = _telling_groups(state, spec)
     if not groups:
         tags = f" with the tags {', '.join(spec.plain.requires)}" if spec.plain.requires else ""
-        how = "" if spec.plain.replay == FIRST_REPLAY else " as Quorate 0.4 does"
+        how = _REPLAYS.get(spec.plain.replay, "")
         needs = [f"run steps{how}"] * spec.has_steps + [
             "take data over 1 MiB"
         ] * spec.plain.is_large

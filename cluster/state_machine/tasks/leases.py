@@ -38,10 +38,11 @@ from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.rule_versions import (
     PROGRESS_KEPT_FROM,
     REPLAY_FROM,
+    THIRD_REPLAY_FROM,
     WHOLE_LEASES_FROM,
 )
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import NEWEST_REPLAY, StepPage
+from quorate.cluster.state_machine.step_values import SECOND_REPLAY, StepPage
 from quorate.cluster.state_machine.tasks import durations, step_output, step_pages, transitions
 
 _new: Final = tuple.__new__  # Creates a NamedTuple three times as fast as its constructor.
@@ -60,6 +61,10 @@ def grant(state: State, task: Task, worker: Worker, *, is_rider: bool = False) -
     durations.add_wait(state, task, run)
     if run.output is not None:
         step_output.pass_on(state, task, run, token)
+    was_cut_off = run.losses or (run.steps is not None and run.steps.was_cut_off)
+    if was_cut_off and state.machine_version >= THIRD_REPLAY_FROM:
+        is_same_code = worker.code_version is not None and worker.code_version == run.code_version
+        run.other_code_was_cut_off |= not is_same_code
     run.worker_id = worker.id
     run.code_version = worker.code_version
     run.lease_token = token
@@ -271,7 +276,7 @@ def with_bodies(
         if task.run is not None and task.run.steps is not None:
             page = step_pages.page_for(state, task, task.run.steps, worker.id, steps_left)
             steps_left -= len(page.steps)
-        held.append(lease_of(state, task, token, page))
+        held.append(lease_of(state, task, worker, token, page))
         if state.has_read(bytes_max):
             break
     return tuple(held)
@@ -291,7 +296,7 @@ def newer(worker: Worker, above: int) -> list[tuple[int, str]]:
     return found
 
 
-def lease_of(state: State, task: Task, token: int, steps: StepPage | None) -> Lease:
+def lease_of(state: State, task: Task, worker: Worker, token: int, steps: StepPage | None) -> Lease:
     """Everything the worker needs to run *task*."""
     spec = task.spec
     extras = task.extras or NO_EXTRAS
@@ -326,8 +331,9 @@ def lease_of(state: State, task: Task, token: int, steps: StepPage | None) -> Le
         payloads.size_of(task.payload) if spec.plain.is_large else None,
         spec.plain.replay
         if spec.has_steps or state.machine_version < REPLAY_FROM
-        else NEWEST_REPLAY,
+        else (max(SECOND_REPLAY, worker.replay)),
         None if run.item is None else _place_in_batch(task, run, token),
+        run.other_code_was_cut_off,
     )
     return _new(Lease, values)
 

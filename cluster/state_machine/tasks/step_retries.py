@@ -11,11 +11,14 @@ from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
     BEGUN_PREFIX,
     CANCEL,
+    CLEANUP,
     DEPENDENCY_PREFIX,
     FIRST_REPLAY,
     OPEN,
+    PATCH_PREFIX,
     RETRIES_FROM,
     STEPS_MAX,
+    THIRD_REPLAY,
     TIMER_PREFIX,
     StepKind,
     StepStatus,
@@ -50,8 +53,11 @@ def discard(state: State, task: Task, own: Steps, start: Step | None) -> dict[st
     if start is not None and task.spec.plain.replay != FIRST_REPLAY:
         names.append(RETRIES_FROM)  # Also a function that was never saved may have been undone.
     _remember(state, task, own, names)
+    has_patch = task.spec.plain.replay >= THIRD_REPLAY and any(
+        name.startswith(PATCH_PREFIX) for name in own.by_name
+    )
     for step in earlier:
-        _keep_beginning(state, task, own, step)
+        _keep_beginning(state, task, own, step, has_patch=has_patch)
     return {
         step.name.removeprefix(DEPENDENCY_PREFIX): step.task_id or ""
         for step in lost
@@ -104,12 +110,18 @@ def _needs_new_key(task: Task, step: Step) -> bool:
     return step.outcome is not None and step.outcome.exception is not None
 
 
-def _keep_beginning(state: State, task: Task, own: Steps, lost: Step) -> None:
-    """Keep runs from passing a compensation by that has failed, and may have had its effect."""
+def _keep_beginning(state: State, task: Task, own: Steps, lost: Step, *, has_patch: bool) -> None:
+    """Keep runs from passing by a step that has not completed, and may have had its effect.
+
+    That matters for a compensation, and for a step that may lie on one path of a patch.
+    """
     name = BEGUN_PREFIX + lost.name
-    if lost.compensates and lost.kind is not StepKind.SLEEP and name not in own.by_name:
+    compensates = None if lost.compensates == CLEANUP else lost.compensates
+    is_work = lost.kind in (StepKind.FUNCTION, StepKind.TASK) and not lost.is_dependency
+    is_marked = compensates is not None and lost.kind is not StepKind.SLEEP
+    if (is_marked or (has_patch and is_work)) and name not in own.by_name:
         step = Step(name, StepKind.FUNCTION, state.now.wall_ms)
-        step.compensates = lost.compensates
+        step.compensates = compensates
         steps.add_ended(state, task, step, StepStatus.COMPLETED, None)
 
 

@@ -32,6 +32,7 @@ from quorate.cluster.state_machine.step_values import (
     OPEN,
     STEPS_BYTES_MAX,
     STEPS_MAX,
+    THIRD_REPLAY,
     StepKind,
     StepStatus,
 )
@@ -283,13 +284,13 @@ def _step(state: State, new: NewStep) -> Step:
 
 
 def _cancel(state: State, task: Task, names: list[str]) -> int:
-    """End those of the named steps that are open, and cancel their children. Return how many."""
-    cancelled = []
-    for name in names:
-        step = steps.of(state, task).by_name[name]
-        if step.status is OPEN:
+    """Cancel those of the named steps that are open, and their children. Return how many."""
+    named = [steps.of(state, task).by_name[name] for name in dict.fromkeys(names)]
+    cancelled = [step for step in named if step.status is OPEN]
+    awaits_children = task.spec.plain.replay >= THIRD_REPLAY
+    for step in cancelled:
+        if not (awaits_children and step.task_id is not None and not step.is_dependency):
             steps.end(state, task, step, StepStatus.CANCELLED)
             steps.announce(state, task, step)
-            cancelled.append(step)
     cancellation.cancel_children(state, task, children_of(cancelled), force=False)
     return len(cancelled)

@@ -59,6 +59,7 @@ def begin(state: State, task: Task, run: Run, replay: int) -> Steps:
 def advance(state: State, task: Task, run: Run) -> None:
     """Note that the handler has come further, so it neither crashes its worker nor misfits it."""
     suspects.acquit(state, task, run)
+    run.other_code_was_cut_off = False
     if run.unstarted_by:
         outcomes.forget_unstarted(state, run)
         transitions.set_error(state, run, None)

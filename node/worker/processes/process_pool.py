@@ -42,7 +42,10 @@ START_SHARE_MAX = 0.1
 STUCK_SECONDS = 600.0  # A process that starts for longer is killed when a run is stopped.
 _CHUNK_BYTES = 256 * 1024
 # The fields of a lease that a run's steps need.
-_FOR_STEPS = ("steps", "depends_on", "replay", "match_steps", "renamed_steps", "in_process")
+_FOR_STEPS = (
+    "steps", "depends_on", "replay", "other_code_was_cut_off", "failed_starts", "match_steps",
+    "renamed_steps", "in_process",
+)  # fmt: skip
 # The new process runs this code, which gives it the worker's `sys.path`. Starting it with
 # `python -m` would put the working directory first in `sys.path`.
 _BOOT = (

@@ -338,7 +338,7 @@ class LeasedWorkflow(Workflow):
             return ending
         fields, journal = dict(ending.fields), self.replay.journal
         if not self.replay.is_first_version:
-            fields |= {"replay": NEWEST_REPLAY, "seen": self.replay.shown}
+            fields |= {"replay": self.replay.version, "seen": self.replay.shown}
         if self._shared.cache.keep(self.context.task_id, journal):
             fields["cursor"] = journal.cursor
         return Suspended(ending.call, fields)

@@ -63,6 +63,7 @@ class Replay:
         self.secrets = NO_RUN  # The workflow sets those of its run.
         self.saved = journal.steps
         self.is_loaded = is_loaded  # Whether the journal has all steps of earlier runs.
+        self.version = version
         self.is_first_version = version == FIRST_REPLAY
         self.backlog = Backlog(journal)
         mode = "number" if self.is_first_version else match

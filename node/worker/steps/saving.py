@@ -14,7 +14,6 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Literal, Protocol
 
-from quorate.cluster.state_machine.step_values import NEWEST_REPLAY
 from quorate.gateway.tracing.active import carried
 from quorate.node.worker.context import Context, GiveUp
 from quorate.node.worker.retry import Retry
@@ -233,7 +232,7 @@ class Saver:
 
     def _newer_fields(self) -> Object:
         """Log the new warnings, and return the fields that the first version of replays lacks."""
-        fields: dict[str, Any] = {"replay": NEWEST_REPLAY}
+        fields: dict[str, Any] = {"replay": self._replay.version}
         if self._backlog.warnings:
             fields["warnings"], self._backlog.warnings = self._backlog.warnings, []
             for text in fields["warnings"]:

@@ -84,7 +84,12 @@ async def test_the_largest_values_are_applied_and_shown(run):
                 ({"compensates": []}, ".compensates"),
             ]
         ),
-        ("steps", {"steps": [], "replay": 3}, "replay"),
+        ("steps", {"steps": [], "replay": 4}, "replay"),
+        (
+            "steps",
+            {"steps": [{"name": "a", "result": 1, "compensates": "cleanup"}], "replay": 2},
+            "steps[0].compensates",
+        ),
         ("steps", {"steps": [], "untimed": -1}, "untimed"),
         ("steps", {"steps": [], "warnings": ["w"] * 11}, "warnings"),
         ("steps", {"steps": [], "warnings": ["w" * 1_001]}, "warnings[0]"),

@@ -31,14 +31,14 @@ def test_a_workflow_waits_for_a_worker_that_has_its_version(driver):
     driver.run(saved("s"))
     driver.suspend("a", "s")
     driver.after(3_600_000)
-    driver.worker(runs_steps=True)
+    driver.worker(runs_steps=True, replay=2)
     driver.reload()
     before = driver.task("a").waiting_detail
 
-    driver.register(runs_steps=True, replay=2)
+    driver.register(runs_steps=True, replay=3)
 
-    assert "run steps as Quorate 0.4 does" in before
-    assert [lease.replay for lease in driver.leases()] == [2]
+    assert "run steps as Quorate 0.5 does" in before
+    assert [lease.replay for lease in driver.leases()] == [3]
 
 
 def test_a_workflow_keeps_the_first_version_until_it_restarts():
