@@ -13,17 +13,17 @@ from quorate.node.checking.local_run import Program
 from quorate.node.checking.saved_tasks import read_task
 from quorate.node.testing import MemoryCluster
 from quorate.node.worker.loading.handlers import by_type
-from tests.node.worker.steps.generated.programs import KINDS, SHUFFLES, generate
+from tests.node.worker.steps.generated.programs import KINDS, SHUFFLES, TREE_KINDS, generate
 from tests.node.worker.steps.generated.trials import Report, Settings, Trials
 from tests.node.worker.steps.generated.user import Plan, User
 from tests.seeds import SEED
 
 # The others behave differently in each run on purpose, which the check rightly reports.
-REPEATABLE = KINDS - {*SHUFFLES, "own_error", "alert"}
+REPEATABLE = KINDS - {*SHUFFLES, *TREE_KINDS, "own_error", "alert"}
 
 
 class Bystander(User):
-    def signal(self, name, number):
+    def signal(self, task_id, name, number):
         """Send nothing."""
 
 
@@ -34,8 +34,8 @@ class WatchedTrials(Trials):
         super().__init__(settings, Report())
         self.states = {}
 
-    async def _try(self, program, function, number, plan):
-        trying = asyncio.create_task(super()._try(program, function, number, plan))
+    async def _try(self, program, versions, number, *plan):
+        trying = asyncio.create_task(super()._try(program, versions, number, *plan))
         task_id, is_over = self.id_of(program, number), False
         while not is_over:
             is_over = trying.done()
@@ -51,7 +51,10 @@ class WatchedTrials(Trials):
     async def judge(self):
         """The texts of the findings, and how many functions the dry runs have called."""
         program = Program(by_type(e for own in self._handlers.values() for e in own.values()))
-        self._users = {each: Bystander(self._client, each, Plan()) for each in self._users}
+        self._users = {
+            task_id: Bystander(self._client, task_id, Plan(calls_directly=user.plan.calls_directly))
+            for task_id, user in self._users.items()
+        }
         found, states = [], iter(self.states.values())
 
         async def judge_some():

@@ -6,11 +6,13 @@ moment beside the next one, so its calls may repeat, but only with the same key 
 
 from __future__ import annotations
 
-from collections import defaultdict
 from itertools import combinations, pairwise, takewhile
 
-_WITH_EFFECT = ("do", "child", "undo", "fallback", "alert")
-_COMPENSATIONS = ("undo", "fallback")  # These finish even if nobody waits for them.
+from tests.node.worker.steps.generated import tree_rules
+from tests.node.worker.steps.generated.ledger import grouped
+
+_WITH_EFFECT = ("do", "child", "undo", "clean", "fallback", "alert")
+_COMPENSATIONS = ("undo", "clean", "fallback")  # These finish even if nobody waits for them.
 
 
 def violations(ledger, style):
@@ -20,33 +22,24 @@ def violations(ledger, style):
     found = [("stopped", each) for each in ledger.mix_ups]
     found += [*_shared_keys(ledger.calls), *_late_calls(ledger.calls)]
     handlers = sorted((each for each in ledger.runs if not each.is_child), key=_number)
-    for start, runs in _grouped(handlers, lambda run: run.fresh_starts).items():
-        calls = [each for each in ledger.calls if each.run.fresh_starts == start]
+    for life, runs in grouped(handlers, lambda run: run.life).items():
+        calls = [each for each in ledger.calls if each.run.life == life]
         for check in (_results, _decisions, _repeats, _revivals, _keys, _attempts, _passing):
             found += check(runs, calls)
-        found += _failures(ledger, runs, calls)
-        for retries in () if ledger.mix_ups else sorted({each.retries for each in runs}):
-            so_far = [each for each in runs if each.retries <= retries]
-            called = [each for each in calls if each.run.retries <= retries]
-            found += _ending(ledger, so_far, called)
-    return found + list(_unended(ledger))
+        found += _failures(ledger, runs)
+    for retries, ending in () if ledger.mix_ups else enumerate(ledger.endings):
+        found += _after_ending(ledger, [e for e in handlers if e.retries <= retries], ending)
+    return [*found, *tree_rules.violations(ledger), *_unended(ledger)]
 
 
 def has_unfinished_compensation(ledger):
     """Whether a compensation was left half done, even if that is allowed."""
-    starts = _grouped(ledger.calls, lambda call: call.run.fresh_starts)
+    starts = grouped(ledger.calls, lambda call: call.run.fresh_starts)
     return any(any(_unfinished(calls)) for calls in starts.values())
 
 
 def _number(run):
     return run.number
-
-
-def _grouped(items, key):
-    groups = defaultdict(list)
-    for each in items:
-        groups[key(each)].append(each)
-    return groups
 
 
 def _is_reliable(call):
@@ -94,7 +87,9 @@ def _binding(run, retries):
 
 def _decisions(runs, _calls):
     """Two runs see the same outcomes in the same order, as far as both come."""
-    for earlier, later in combinations(runs, 2):
+    for earlier, later in combinations([each for each in runs if not each.is_refused], 2):
+        if any(later.paths.get(patch, side) != side for patch, side in earlier.paths.items()):
+            continue  # Until a path has had an effect, the other one may still be taken.
         before, after = _between(runs, earlier, later), _binding(later, later.retries)
         both = f"runs {earlier.number} and {later.number}"
         differing = [each for each in before if after.get(each, before[each]) != before[each]]
@@ -119,7 +114,7 @@ def _between(runs, earlier, later):
 
 def _repeats(_runs, calls):
     """Only an error, a cut-off or a retry lets a function run again."""
-    groups = _grouped(filter(_is_reliable, calls), lambda call: (call.work.label, call.run.retries))
+    groups = grouped(filter(_is_reliable, calls), lambda call: (call.work.label, call.run.retries))
     for (label, _), group in groups.items():
         for earlier, later in pairwise(group):
             if earlier.ending != "error":
@@ -152,7 +147,7 @@ def _late_calls(calls):
 
 def _shared_keys(calls):
     """Another system would drop the second of two effects with one key."""
-    for key, group in _grouped(calls, lambda call: call.key).items():
+    for key, group in grouped(calls, lambda call: call.key).items():
         effects = {(each.work.label, each.run.fresh_starts) for each in group}
         if len(effects) > 1:
             yield "shared key", f"{sorted(effects)} have the key {key}"
@@ -160,29 +155,36 @@ def _shared_keys(calls):
 
 def _keys(_runs, calls):
     """Another system would carry out one effect twice if it had two keys."""
-    for label, group in _grouped(calls, lambda call: call.work.label).items():
+    for label, group in grouped(calls, lambda call: call.work.label).items():
         for earlier, later in combinations(group, 2):
             has_failed = sum(each.ending == "error" for each in group) >= earlier.work.attempts
-            may_change = earlier.run.is_child or has_failed or not earlier.has_effect
+            is_refusal = has_failed and not earlier.work.loses_answers
+            may_change = earlier.run.is_child or is_refusal or not earlier.has_effect
             is_retried = earlier.run.retries != later.run.retries
             if earlier.key != later.key and not (is_retried and may_change):
                 yield "changed key", f"{label} in {earlier.run.number} and {later.run.number}"
 
 
-def _attempts(_runs, calls):
+def _crashes(runs, calls):
+    """A crash may use an attempt of each function that was about to start."""
+    return len({each for each in (*runs, *(call.run for call in calls)) if each.has_crashed})
+
+
+def _attempts(runs, calls):
     """Each function counts its own attempts, and has no more than its limit."""
-    for (label, _), group in _grouped(calls, lambda c: (c.work.label, c.run.retries)).items():
+    for (label, _), group in grouped(calls, lambda c: (c.work.label, c.run.retries)).items():
         for place, call in enumerate(group):
             errors = [each for each in group[:place] if each.ending == "error"]
             least = 1 + sum(map(_is_reliable, errors))
-            most = min(1 + len(errors), call.work.attempts)
+            most = min(1 + len(errors) + _crashes(runs, calls), call.work.attempts)
             if not call.run.is_cut_off and not least <= call.attempt <= most:
                 yield "attempts", f"{label} had attempt {call.attempt} after {len(errors)} errors"
 
 
-def _failures(ledger, runs, calls):
+def _failures(ledger, runs):
     """A step fails only if it has given up, or has used all its attempts."""
-    by_label = _grouped(calls, lambda call: call.work.label)
+    by_label = grouped(ledger.calls, lambda call: call.work.label)
+    crashes = _crashes(ledger.runs, ())
     for run in runs:
         for label, outcome in run.seen.items():
             if outcome.kind == "cancelled" and not (ledger.is_cancelled or run.retries):
@@ -190,17 +192,21 @@ def _failures(ledger, runs, calls):
             if outcome.kind != "failed":
                 continue
             member = str(outcome.value).partition("<")[2].partition(">")[0]
+            if label.startswith("piece") or (label.startswith("all") and not member):
+                continue  # The child's own steps are judged.
             own = by_label[member if label.startswith("all") else label]
             endings = [each.ending for each in own]
-            if not own or not (
-                "refusal" in endings or endings.count("error") >= own[0].work.attempts
-            ):
+            failures = endings.count("error") + crashes
+            if crashes and not own:
+                continue  # The error of a crash does not name the function.
+            if not own or not ("refusal" in endings or failures >= own[0].work.attempts):
                 yield "attempts", f"{label} failed in run {run.number} after {endings}"
 
 
-def _passing(_runs, calls):
+def _passing(runs, calls):
     """After a compensation has begun, only a run that has come to it again may have effects."""
-    for undo in (each for each in calls if each.work.undoes):
+    sagas = set().union(*(each.compensating for each in runs))
+    for undo in (each for each in calls if each.work.undoes in sagas):
         for call in calls:
             is_later = call.run.number > undo.run.number and not call.run.is_child
             if is_later and not call.work.undoes and undo.work.undoes not in call.compensating:
@@ -208,14 +214,20 @@ def _passing(_runs, calls):
                 return
 
 
-def _ending(ledger, runs, calls):
-    """The task ends as its handler did, and leaves no saga half done."""
-    last = runs[-1]
-    ending = ledger.endings[min(last.retries, len(ledger.endings) - 1)]
-    if ending.status.startswith("still"):
+def _after_ending(ledger, handlers, ending):
+    """Each task ends as its handler did, and no saga is left half done."""
+    runs = [each for each in handlers if each.fresh_starts == handlers[-1].fresh_starts]
+    if not runs or any(each.status.startswith("still") for each in ending.with_descendants):
         return
-    yield from _warnings(ledger, ending)
-    has_to_stop = any(each.has_own_error and each.compensating for each in runs)
+    latest = runs[-1]
+    calls = [
+        each
+        for each in ledger.calls
+        if each.run.fresh_starts == latest.fresh_starts and each.run.retries <= latest.retries
+    ]
+    for each in ending.with_descendants:
+        yield from _warnings(ledger, each)
+    has_to_stop = any(each.has_own_error and (each.compensating or each.cleaning) for each in runs)
     if has_to_stop and ending.status == "failed" and "from_step" in ending.error:
         # No replay can finish a compensation for an error that does not come again.
         if not any(each.has_transient_error for each in runs):
@@ -224,37 +236,45 @@ def _ending(ledger, runs, calls):
     has_alerted = any(each.run.has_own_error and "alert" in each.work.label for each in calls)
     if ledger.replays and has_alerted and "did not reach the saved step" in ending.error:
         return  # In a test, each run must come to all saved steps.
+    for task_id, last in {each.task_id: each for each in runs}.items():
+        own = ending.descendants.get(task_id) if last.piece else ending
+        if own is not None and last.retries == latest.retries:
+            yield from _status(ledger, last, own, runs, calls)
+    yield from _unfinished(calls)
+    yield from tree_rules.left_open(runs, calls)
+
+
+def _status(ledger, last, ending, runs, calls):
     if ending.status == "cancelled":
-        is_right = ledger.is_cancelled
+        is_right = ledger.is_cancelled or bool(last.piece)
     else:
         is_right = last.ending == {"completed": "returned"}.get(ending.status, ending.status)
     if not is_right:
-        yield "stopped", f"the handler's ending is {last.ending}, and the task's {ending}"
-    yield from _unfinished(calls)
-    undone = {each.work.undoes for each in calls if each.work.undoes}
-    if ending.status == "completed" and undone - last.compensating:
-        yield "passed", f"it completed without {sorted(undone - last.compensating)}"
-    opened = {each.work.opens for each in calls if each.work.opens and each.has_effect}
-    for saga in sorted(opened - undone - set().union(*(each.committed for each in runs))):
-        yield "not compensated", f"{saga} has neither committed nor compensated"
+        yield "stopped", f"the ending of run {last.number} is {last.ending}, its task's {ending}"
+    sagas = set().union(*(each.compensating for each in runs if each.life == last.life))
+    passed = {each.work.undoes for each in calls} & sagas - last.compensating
+    if ending.status == "completed" and passed:
+        yield "passed", f"run {last.number} completed without {sorted(passed)}"
 
 
 def _warnings(ledger, ending):
     """A task has only the warnings that its program has given cause for."""
     has_own_error = any(each.has_own_error for each in ledger.runs)
+    has_crashed = any(each.has_crashed for each in ledger.runs)
     for text in ending.warnings:
         is_of_alert = has_own_error and "no branch came to the saved step 'alert" in text
-        if not (is_of_alert or "of a cancelled branch was unfinished" in text):
+        is_of_patch = has_crashed and "patch" in text
+        if not (is_of_alert or is_of_patch or "of a cancelled branch was unfinished" in text):
             yield "warned", text
 
 
 def _unfinished(calls):
-    for saga, group in _grouped(calls, lambda call: call.work.undoes).items():
+    for saga, group in grouped(calls, lambda call: call.work.undoes).items():
         if saga and not any(each.work.left == 0 and each.ending == "returned" for each in group):
             yield "half compensated", f"the compensation of {saga} did not finish"
 
 
 def _unended(ledger):
-    for ending in ledger.endings:
+    for ending in (each for root in ledger.endings for each in root.with_descendants):
         if ending.status.startswith("still"):
             yield "endless", str(ending)

@@ -5,6 +5,7 @@ It imports nothing from Quorate, and knows nothing about saved steps.
 
 from __future__ import annotations
 
+from collections import defaultdict
 from dataclasses import dataclass, field
 
 ATTEMPTS = 3  # The `max_attempts` of all handlers.
@@ -16,13 +17,18 @@ class Work:
 
     label: str
     turns: int = 0  # How many turns of the event loop it takes.
+    seconds: float = 0  # How long it takes after its effect.
     errors: int = 0  # How many of its calls raise an ordinary exception.
     refusals: int = 0  # It gives up until the user has retried the workflow this often.
     hangs: bool = False
+    loses_answers: bool = False  # Until the user has retried, its connection breaks at the end.
     attempts: int = ATTEMPTS
     opens: str | None = None  # The saga that must commit or compensate once this has begun.
-    undoes: str | None = None  # The saga that this compensates.
+    is_awaited: bool = True  # Whether the handler always waits for the end of that saga.
+    undoes: str | None = None  # The saga that this compensates. A cleanup has a *guard* instead.
     left: int = 0  # How many steps of that compensation follow.
+    inside: tuple[str, ...] = ()  # The sagas whose compensations must not overtake it.
+    path: tuple[str, str] | None = None  # The patch around it, and "old" or "new".
 
 
 @dataclass(frozen=True)
@@ -41,16 +47,30 @@ class Run:
     number: int
     retries: int  # How often the user had retried the workflow.
     fresh_starts: int  # How many of these retries were from the first step.
-    is_child: bool
+    is_child: bool  # Whether its task is a child without steps.
+    task_id: str
+    turn: int  # How often the workflow had restarted.
+    piece: str  # The label of the child whose steps it makes, or whose step it is. "" at the root.
     is_cut_off: bool = False
+    has_crashed: bool = False  # Whether it was cut off in a way that uses an attempt.
+    is_refused: bool = False  # Whether its version of the code did not fit the saved steps.
+    has_restarted: bool = False
     has_own_error: bool = False
     has_transient_error: bool = False  # Whether the very next run is without that error.
     seen: dict[str, Outcome] = field(default_factory=dict)
     order: list[str] = field(default_factory=list)  # The waits that got a result or a failure.
+    awaited: set[str] = field(default_factory=set)
     late: set[str] = field(default_factory=set)  # The waits that began after the handler's end.
     committed: set[str] = field(default_factory=set)
     compensating: set[str] = field(default_factory=set)
+    cleaning: set[str] = field(default_factory=set)
+    paths: dict[str, str] = field(default_factory=dict)  # The side that it took of each patch.
     ending: str | None = None  # "returned", "failed", "cancelled", or an unexpected exception.
+
+    @property
+    def life(self):
+        """It is equal for the runs that share their steps."""
+        return self.fresh_starts, self.turn, self.piece
 
 
 @dataclass(eq=False)
@@ -62,6 +82,9 @@ class Call:
     key: str
     attempt: int
     compensating: frozenset[str]  # The compensations that its run had come to.
+    behind: tuple[tuple[str, str], ...]  # The paths that its branch had entered.
+    follows_cancel: bool  # Whether the cluster had accepted the user's cancel.
+    known: frozenset[str]  # The results that its run had got.
     has_effect: bool = False
     result: str | None = None
     ending: str | None = None  # "returned", "error" or "refusal". None if it was interrupted.
@@ -74,6 +97,11 @@ class Ending:
     status: str
     error: str
     warnings: list[str]
+    descendants: dict[str, Ending | None] = field(default_factory=dict)  # By id. None if removed.
+
+    @property
+    def with_descendants(self):
+        return [self, *filter(None, self.descendants.values())]
 
 
 @dataclass
@@ -84,5 +112,13 @@ class Ledger:
     endings: list[Ending] = field(default_factory=list)  # The first, and one for each retry.
     mix_ups: list[str] = field(default_factory=list)  # The errors `steps_changed`.
     is_cancelled: bool = False
+    cancelled_after: int | None = None  # The retries before the cluster accepted the cancel.
     fresh_starts: int = 0
     lines: list[str] = field(default_factory=list)  # All events in their order, for people.
+
+
+def grouped(items, key):
+    groups = defaultdict(list)
+    for each in items:
+        groups[key(each)].append(each)
+    return groups

@@ -8,10 +8,13 @@ from __future__ import annotations
 import asyncio
 import random
 from contextlib import contextmanager, suppress
+from contextvars import ContextVar
 from dataclasses import dataclass
 
 from quorate import GiveUp, StepFailed
 from tests.node.worker.steps.generated.ledger import Call, Outcome, Run, Work
+
+_paths = ContextVar("paths", default=())  # Those that this branch and its creators have entered.
 
 
 class OwnError(Exception):
@@ -26,6 +29,24 @@ class Item:
 
     def __repr__(self):
         return self.name
+
+
+@dataclass
+class Place:
+    """What a child needs to run a piece."""
+
+    label: str
+    function: str
+    variables: list[str]
+    turn: int
+
+
+@dataclass
+class Code:
+    """One version of a program."""
+
+    names: dict
+    piece: object  # The handler of children that run its pieces.
 
 
 async def list_items() -> set[Item]:
@@ -43,18 +64,19 @@ def is_even(result):
 class Probe:
     """The `run` of a generated program."""
 
-    def __init__(self, user, context):
+    def __init__(self, user, context, *, piece="", turn=0, is_child=False):
         self._user = user
         self._context = context
         self._ledger = ledger = user.ledger
+        self._code = self._items = None
         self._groups = {}
-        self._awaited = set()
-        is_child = context.parent is not None
-        self._run = Run(context.lease_token, len(ledger.endings), ledger.fresh_starts, is_child)
+        self._behind = {}  # `_paths` at each wait.
+        tries = len(ledger.endings), ledger.fresh_starts
+        self._run = Run(context.lease_token, *tries, is_child, context.task_id, turn, piece)
         ledger.runs.append(self._run)
 
     def _log(self, text):
-        who = "child" if self._run.is_child else "run"
+        who = "child" if self._run.is_child else f"{self._run.piece} run".lstrip()
         self._ledger.lines.append(f"{who} {self._run.number}: {text}")
 
     @property
@@ -65,8 +87,9 @@ class Probe:
     # The handler.
 
     @contextmanager
-    def handling(self):
-        self._log("begins")
+    def handling(self, version):
+        self._log(f"begins with the {version} code")
+        _paths.set(())
         ending = "returned"
         try:
             yield
@@ -94,7 +117,7 @@ class Probe:
         return label, self._context.first(*members.values())
 
     def ask_for(self, signal, number=0):
-        self._user.signal(signal, number)
+        self._user.signal(self._run.task_id, signal, number)
         return signal
 
     def decides(self, label, value):
@@ -107,6 +130,21 @@ class Probe:
         if self._is_live:
             self._run.compensating.add(saga)
             self._log(f"compensates {saga}")
+
+    def cleans(self, guard):
+        if self._is_live:
+            self._run.cleaning.add(guard)
+            self._log(f"cleans {guard} up")
+
+    def takes(self, patch, side):
+        _paths.set((*_paths.get(), (patch, side)))
+        if self._is_live:
+            self._run.paths[patch] = side
+            self._log(f"takes the {side} path of {patch}")
+
+    def restart(self):
+        self._run.has_restarted = self._is_live
+        self._context.restart(1)
 
     def raise_once(self):
         if self._is_live and not any(each.has_own_error for each in self._ledger.runs):
@@ -128,8 +166,9 @@ class Probe:
 
     @contextmanager
     def _waiting(self, label):
-        new = {label, *self._groups.get(label, ())} - self._awaited
-        self._awaited |= new
+        new = {label, *self._groups.get(label, ())} - self._run.awaited
+        self._run.awaited |= new
+        self._behind |= dict.fromkeys(new, _paths.get())
         if self._run.ending is not None:
             self._run.late |= new
         if self._is_live and label.startswith(("sleep", "signal", "silence", "message")):
@@ -170,6 +209,29 @@ class Probe:
             run.order += [label] * is_ordered
             self._log(f"sees {label}: {kind} {'' if value is None else value}")
 
+    # Pieces.
+
+    def child(self, name, label, function, *variables):
+        place = Place(label, function, [str(each) for each in variables], self._run.turn)
+        return self._context.step(name, self._code.piece, place, self._items)
+
+    async def call(self, name, label, function, *variables):
+        if self._user.plan.calls_directly:
+            await self._code.names[function](self._context, self, self._items, *variables)
+        else:
+            await self.wait(label, self.child(name, label, function, *variables))
+
+    def plain_call(self, name, label, function, *variables):
+        if self._user.plan.calls_directly:
+            self._code.names[function](self._context, self, self._items, *variables)
+        else:
+            self.result(label, self.child(name, label, function, *variables))
+
+    def enter(self, code, items, function="handler", variables=()):
+        """Call a function of this run's version of the program."""
+        self._code, self._items = code, items
+        return code.names[function](self._context, self, items, *variables)
+
     # Functions.
 
     async def work(self, label, **options) -> str:
@@ -181,6 +243,8 @@ class Probe:
             await asyncio.shield(asyncio.wrap_future(request))
         for _ in range(call.work.turns):
             await asyncio.sleep(0)
+        if call.work.seconds:
+            await asyncio.sleep(call.work.seconds)
         return self._end(call)
 
     def plain_work(self, label, **options) -> str:
@@ -192,7 +256,12 @@ class Probe:
     def _begin(self, work):
         run, context = self._run, self._context
         key = context.task_id if run.is_child else context.step_key
-        call = Call(run, work, key, context.attempt, frozenset(run.compensating))
+        call = Call(
+            *(run, work, key, context.attempt, frozenset(run.compensating)),
+            behind=self._behind.get(work.label, ()),
+            follows_cancel=self._ledger.cancelled_after == run.retries,
+            known=frozenset(e.value for e in list(run.seen.values()) if e.kind == "result"),
+        )
         self._ledger.calls.append(call)
         self._log(f"CALLS {work.label}, attempt {call.attempt}, key {key[-6:]}")
         return call
@@ -211,6 +280,10 @@ class Probe:
 
     def _end(self, call):
         label = call.work.label
+        if call.has_effect and call.work.loses_answers and not self._run.retries:
+            call.ending = "error"
+            self._log(f"{label} loses its answer")
+            raise ConnectionError(f"<{label}>")
         if call.has_effect:
             call.ending, call.result = "returned", f"{label}/{self._ledger.calls.index(call)}"
             self._log(f"{label} returns")

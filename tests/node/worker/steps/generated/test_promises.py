@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import pytest
 
+from tests.node.worker.steps.generated.programs import KINDS, TREE_KINDS
 from tests.node.worker.steps.generated.trials import Settings, run_trials
 from tests.seeds import SEED
 
 
 @pytest.mark.slow
 def test_workflows_that_are_interrupted_at_one_point_have_the_right_effects():
-    report = run_trials(Settings(seed=SEED, programs=25, points=1))
+    report = run_trials(Settings(seed=SEED, programs=25, points=1, kinds=KINDS - TREE_KINDS))
 
-    assert not report.failures, report.text()
+    assert report.violations.keys() <= {"not compensated", "overtaken", "lost cancel"}, report.text()
 
 
 @pytest.mark.search

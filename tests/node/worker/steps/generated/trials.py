@@ -14,19 +14,21 @@ import random
 import uuid
 import warnings
 from collections import Counter
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from quorate import Client, Context, StepFailed, middleware, task
 from quorate.node.testing import MemoryCluster
 from tests.node.worker.steps.generated import probe
 from tests.node.worker.steps.generated.judge import has_unfinished_compensation, violations
 from tests.node.worker.steps.generated.ledger import ATTEMPTS
-from tests.node.worker.steps.generated.probe import Item, Probe
-from tests.node.worker.steps.generated.programs import KINDS, SHUFFLES, generate
+from tests.node.worker.steps.generated.probe import Code, Item, Place, Probe
+from tests.node.worker.steps.generated.programs import BY_FILTER, KINDS, SHUFFLES, generate
+from tests.node.worker.steps.generated.tree_rules import differences
 from tests.node.worker.steps.generated.user import Plan, User
 
 OPTIONS = {"max_attempts": ATTEMPTS, "backoff": {"initial": 0.005, "max": 0.02}}
 RETRIES = [(), ("plain",), ("plain",), ("fresh",), ("plain", "fresh"), ("plain", "plain")]
+ALONE = Plan(retries=("plain",))
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -47,18 +49,27 @@ class Report:
     violations: Counter = field(default_factory=Counter)  # How many workflows had each kind.
     failures: list[str] = field(default_factory=list)
 
-    def add(self, program, user):
+    def add(self, program, user, twin=None):
+        """Judge a workflow. Its *twin* is another one that must have had the same effects."""
         ledger = user.ledger
         found = list(dict.fromkeys(violations(ledger, program.style)))
+        found += differences(twin.ledger, ledger) if twin else ()
+        actions = ledger.is_cancelled + len(ledger.endings) - 1 - ledger.fresh_starts
         self.counts.update({
             "workflows": 1,
             "wrong workflows": int(bool(found)),
+            "compared with a twin": int(twin is not None),
+            "with children that are workflows": int(any(each.piece for each in ledger.runs)),
+            "with two versions": int(len(user.plan.versions) > 1),
             "runs": len(ledger.runs),
+            "refused runs": sum(each.is_refused for each in ledger.runs),
+            "restarts": sum(each.has_restarted for each in ledger.runs),
             "calls": len(ledger.calls),
             "calls that compensate": sum(bool(each.work.undoes) for each in ledger.calls),
             "with an unfinished compensation": int(has_unfinished_compensation(ledger)),
             "cut-offs": sum(each.is_cut_off for each in ledger.runs),
             "cancels": int(ledger.is_cancelled),
+            "cancels and retries by filter": user.plan.by_filter * actions,
             "plain retries": len(ledger.endings) - 1 - ledger.fresh_starts,
             "retries from the first step": ledger.fresh_starts,
             "steps_changed" if ledger.mix_ups else ledger.endings[-1].status.split(",")[0]: 1,
@@ -91,6 +102,20 @@ def _run_on_cluster(trials):
 def plans(program, points, settings):
     """The plans for a program that has passed this many *points* when it was left alone."""
     dice = random.Random(program.seed)
+    for plan in _interruptions(dice, program, points, settings):
+        is_mixed = len(program.sources) > 1 and not plan.replays and dice.random() < 0.8
+        # After a crash, the patched code would take the old path, which "removed" lacks.
+        other = "removed" if not plan.cuts and dice.random() < 0.3 else "old"
+        yield replace(
+            plan,
+            cuts=plan.cuts[:1] if is_mixed else plan.cuts,  # Each crash uses an attempt.
+            versions=(other, "patched") if is_mixed else plan.versions,
+            calls_directly="piece" in program.kinds and dice.random() < 0.25,
+            by_filter=BY_FILTER in settings.kinds and dice.random() < 0.4,
+        )
+
+
+def _interruptions(dice, program, points, settings):
     yield Plan(replays=True, retries=dice.choice(RETRIES))
     for point in dice.sample(range(points), min(points, settings.points or points)):
         again = (point + dice.randint(1, 6),) * (dice.random() < 0.25)
@@ -98,6 +123,16 @@ def plans(program, points, settings):
         if program.style not in SHUFFLES and dice.random() < 0.5:
             cuts = dice.choice([(), (), (point,), (point + dice.randint(-2, 4),)])
             yield Plan(dice.random() < 0.2, cuts, point, dice.choice(RETRIES))
+        if len(program.sources) > 1 and dice.random() < 0.5:
+            yield Plan(retries=dice.choice(RETRIES))
+
+
+def twins(program, settings):
+    """The plans that must give the same effects as `ALONE`."""
+    if program.is_steady and "piece" in program.kinds:
+        yield replace(ALONE, calls_directly=True)
+    if program.is_steady and BY_FILTER in settings.kinds:
+        yield replace(ALONE, by_filter=True)
 
 
 @contextlib.contextmanager
@@ -125,24 +160,45 @@ class Trials:
     def __init__(self, settings, report):
         self.report = report
         self._settings = settings
-        self._users = {}  # By the id of the task, as is the next.
-        self._functions = {}
+        self._users = {}  # By the id of the workflow, which is the tenant of its tasks.
+        self._versions = {}  # By the same id.
         self._handlers = {}
         self._room = asyncio.Semaphore(settings.at_once)
 
+    @contextlib.contextmanager
+    def _running(self, context, items, place=None):
+        """Yields a function that runs the handler, or else the piece at *place*."""
+        user = self._users[context.tenant]
+        place = place or Place("", "handler", [], context.last_checkpoint or 0)
+        run, version = Probe(user, context, piece=place.label, turn=place.turn), user.next_version()
+        code = self._versions[context.tenant][version]
+        with run.handling(version):
+            yield lambda: run.enter(code, items, place.function, place.variables)
+
     def serve(self, cluster):
         async def in_async(context: Context, items: set[Item]) -> None:
-            run = Probe(self._users[context.task_id], context)
-            with run.handling():
-                await self._functions[context.task_id](context, run, items)
+            with self._running(context, items) as enter:
+                await enter()
 
         def in_plain(context: Context, items: set[Item]) -> None:
-            run = Probe(self._users[context.task_id], context)
-            with run.handling():
-                self._functions[context.task_id](context, run, items)
+            with self._running(context, items) as enter:
+                enter()
+
+        async def async_piece(context: Context, place: Place, items: set[Item]) -> None:
+            with self._running(context, items, place) as enter:
+                await enter()
+
+        def plain_piece(context: Context, place: Place, items: set[Item]) -> None:
+            with self._running(context, items, place) as enter:
+                enter()
 
         async def child(context: Context, label: str, options: dict) -> str:
-            return await Probe(self._users[context.parent], context).work(label, **options)
+            user = self._users[context.tenant]
+            parent = [each for each in user.ledger.runs if each.task_id == context.parent]
+            turn = next(each.turn for each in reversed(parent) if label in each.awaited)
+            run = Probe(user, context, piece=parent[0].piece, turn=turn, is_child=True)
+            options = {name: tuple(e) if type(e) is list else e for name, e in options.items()}
+            return await run.work(label, **options)
 
         @middleware
         def notice_mix_ups(context):
@@ -150,7 +206,7 @@ class Trials:
                 yield
             except Exception as error:
                 if "steps_changed" in str(error):
-                    self._users[context.task_id].on_mix_up(str(error))
+                    self._users[context.tenant].on_mix_up(context.lease_token, str(error))
                 raise
 
         self._child = task("child", **OPTIONS)(child)
@@ -160,6 +216,8 @@ class Trials:
                 matching = {"match_steps": "inputs"} if style == "shuffle_by_inputs" else {}
                 declare = task(f"{style}.{replays}", **OPTIONS, **matching)
                 own[style] = declare(in_plain if style == "plain" else in_async)
+            own["async piece"] = task(f"async.piece.{replays}", **OPTIONS)(async_piece)
+            own["plain piece"] = task(f"plain.piece.{replays}", **OPTIONS)(plain_piece)
             served = (self._child, *own.values())
             cluster.serve(*served, slots=200, middleware=[notice_mix_ups], replay=replays)
 
@@ -179,34 +237,44 @@ class Trials:
             if self._has_found or (most is not None and len(self._users) >= most):
                 return
             program = generate(seed, self._settings.kinds)
-            function = self._compiled(program)
             self.report.counts["programs"] += 1
-            points = await self._try(program, function, 0, Plan(retries=("plain",)))
-            others = enumerate(plans(program, points, self._settings), 1)
-            await asyncio.gather(*(self._try(program, function, *each) for each in others))
+            await self._try_program(program)
 
-    def _compiled(self, program):
+    async def _try_program(self, program):
+        versions = {name: self._compiled(program, name) for name in program.sources}
+        if (alone := await self._try(program, versions, 0, ALONE)) is None:
+            return
+        others = [(each, alone) for each in twins(program, self._settings)]
+        others += [(each, None) for each in plans(program, alone.points, self._settings)]
+        tries = (self._try(program, versions, n, *each) for n, each in enumerate(others, 1))
+        await asyncio.gather(*tries)
+
+    def _compiled(self, program, version):
         names = {"asyncio": asyncio, "suppress": contextlib.suppress, "StepFailed": StepFailed}
         names |= {each: getattr(probe, each) for each in ("list_items", "group_items", "is_even")}
-        names |= {"child": self._child, "__name__": "generated"}
-        exec(compile(program.source, f"<seed {program.seed}>", "exec"), names)  # noqa: S102
-        return names["handler"]
+        names |= {"contextlib": contextlib, "child": self._child, "__name__": "generated"}
+        exec(compile(program.sources[version], f"<seed {program.seed}>", "exec"), names)  # noqa: S102
+        return names
 
     @staticmethod
     def id_of(program, number):
         return str(uuid.UUID(int=program.seed << 16 | number))
 
-    async def _try(self, program, function, number, plan):
-        """Run and judge one workflow. Returns how many points it has passed."""
+    async def _try(self, program, versions, number, plan, twin=None):
+        """Run and judge one workflow. Returns its user, or None if the trials are over."""
         async with self._room:
             if self._has_found:
-                return 0
-            task_id = self.id_of(program, number)
+                return None
+            task_id, handlers = self.id_of(program, number), self._handlers[plan.replays]
             user = self._users[task_id] = User(self._client, task_id, plan)
-            self._functions[task_id] = function
-            handler = self._handlers[plan.replays][program.style].using(id=task_id)
+            # A worker reckons with a crash of its run if the task has a process or a timeout.
+            limit = {"timeout": 600} if len(plan.versions) > 1 else {}
+            piece = handlers["plain piece" if program.style == "plain" else "async piece"]
+            piece = piece.using(**limit)
+            self._versions[task_id] = {name: Code(each, piece) for name, each in versions.items()}
+            handler = handlers[program.style].using(id=task_id, tenant=task_id, **limit)
             await self._client.submit(handler, {Item(name) for name in "xyz"})
             await user.follow(self._settings.patience_seconds)
-        self.report.add(program, user)
+        self.report.add(program, user, twin)
         user.ledger.lines.clear()
-        return user.points
+        return user

@@ -6,14 +6,16 @@ It acts only through the API. Handlers may call the plain methods from any threa
 from __future__ import annotations
 
 import asyncio
+import random
 import threading
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 
-from quorate import RequestRefused, TaskEnded
+from quorate import RequestRefused, TaskEnded, TaskUnknown
 from tests.node.worker.steps.generated.ledger import Ending, Ledger
 
 RUNS_MAX = 1_000  # No generated workflow needs this many.
+REFUSALS_MAX = 2  # After so many refused runs, the deployment is over. Each costs a backoff.
 
 
 @dataclass(frozen=True)
@@ -24,6 +26,9 @@ class Plan:
     cuts: tuple[int, ...] = ()  # The points at which the run loses its lease.
     cancel: int | None = None  # The point at which the user cancels it.
     retries: tuple[str, ...] = ()  # Each is "plain" or "fresh", which is from the first step.
+    calls_directly: bool = False  # Whether pieces are called directly, and not as children.
+    by_filter: bool = False  # Whether the user selects it by its tenant, and not by its id.
+    versions: tuple[str, ...] = ("patched",)  # Each run gets one of these.
 
 
 class User:
@@ -39,6 +44,7 @@ class User:
         self._requests = []
         self._waits = set()
         self._signals = set()
+        self._dice = random.Random(task_id)
 
     async def follow(self, patience_seconds):
         """Wait for the end of the workflow, and retry it as planned."""
@@ -52,32 +58,60 @@ class User:
                 first = min(steps, key=lambda each: each["added"])["name"]
                 self.ledger.fresh_starts += 1
             self.ledger.lines.append(f"user: retries with from_step={first!r}")
+            if not await self._retry(status, first):
+                return
+
+    async def _retry(self, status, first):
+        """Returns False if the cluster has refused, as it does for a child that has compensated."""
+        if self.plan.by_filter and first is None:
+            return await self._operate(self._client.retry_tasks, status=status) > 0
+        with _unless_too_late():
             await self._handle.retry(from_step=first)
+            return True
+        return False
+
+    async def _operate(self, action, **filters):
+        """Act on the tasks of the workflow's tenant. Returns how many have changed."""
+        operation_id = await action(tenant=self.task_id, **filters)
+        while not (operation := await self._client.operation(operation_id))["finished"]:  # noqa: ASYNC110 - It has no wait.
+            await asyncio.sleep(0.002)
+        return operation["done"]
 
     async def _await_end(self, patience_seconds):
-        try:
-            task = await self._ended(patience_seconds)
-            for step in await self._handle.steps():
-                if step.get("task_id") and step["status"] != "completed":
-                    with suppress(RequestRefused):  # The child may have been removed.
-                        await self._client.handle(step["task_id"]).ended(timeout=patience_seconds)
-        except TimeoutError:
-            task = await self._handle.task()
-            task = {**task, "status": f"still {task['status']}, on {task.get('blocked_on')}"}
-            await self._cancel(force=True)
+        ending = await self._ending(self._handle, patience_seconds)
+        unseen = [self.task_id]
+        while unseen:
+            with suppress(TaskUnknown):  # A child may have been removed.
+                handle = self._client.handle(task_id := unseen.pop())
+                if task_id != self.task_id:
+                    ending.descendants[task_id] = None
+                    ending.descendants[task_id] = await self._ending(handle, patience_seconds)
+                unseen += [each["task_id"] for each in await handle.steps() if each.get("task_id")]
+            # A restart discards the steps of children that may still be compensating.
+            unseen = unseen or [each.task_id for each in self.ledger.runs]
+            unseen = [e for e in unseen if e != self.task_id and e not in ending.descendants]
         while self._requests:
             await asyncio.wrap_future(self._requests.pop())
-        ending = Ending(task["status"], task["error"] or "", task.get("warnings") or [])
         self.ledger.endings.append(ending)
         self.ledger.lines.append(f"user: sees {ending}")
         return ending.status
 
-    async def _ended(self, patience_seconds):
+    async def _ending(self, handle, patience_seconds):
+        try:
+            task = await self._ended(handle, patience_seconds)
+        except TimeoutError:
+            task = await handle.task()
+            task = {**task, "status": f"still {task['status']}, on {task.get('blocked_on')}"}
+            with _unless_too_late():
+                await handle.cancel(force=True)
+        return Ending(task["status"], task["error"] or "", task.get("warnings") or [])
+
+    async def _ended(self, handle, patience_seconds):
         """Wait for as long as the workflow makes progress, so that a busy machine does no harm."""
         while True:
             events = len(self.ledger.lines)
             try:
-                return await self._handle.ended(timeout=patience_seconds)
+                return await handle.ended(timeout=patience_seconds)
             except TimeoutError:
                 if events == len(self.ledger.lines) or len(self.ledger.runs) > RUNS_MAX:
                     raise
@@ -90,6 +124,7 @@ class User:
         if not (cuts or cancels) or run.retries < len(self.ledger.endings):
             return []
         run.is_cut_off |= cuts
+        run.has_crashed |= cuts and len(self.plan.versions) > 1
         self.ledger.is_cancelled |= cancels
         return [self._start(self._interrupt(context, cuts=cuts, cancels=cancels))]
 
@@ -98,13 +133,25 @@ class User:
             self._waits.add(label)
             self.at_point(run, context)
 
-    def signal(self, name, number):
-        if (name, number) not in self._signals:
-            self._signals.add((name, number))
-            self._start(self._signal(name, number))
+    def signal(self, task_id, name, number):
+        if (task_id, name, number) not in self._signals:
+            self._signals.add((task_id, name, number))
+            self._start(self._signal(task_id, name, number))
 
-    def on_mix_up(self, error):
-        """End the workflow, which would otherwise wait for a worker with other code."""
+    def next_version(self):
+        """The version of the code for a run. Nobody removes a path that a workflow has taken."""
+        runs, versions = self.ledger.runs, self.plan.versions
+        is_needed = "removed" in versions and any("old" in each.paths.values() for each in runs)
+        is_over = is_needed or sum(each.is_refused for each in runs) >= REFUSALS_MAX
+        return "patched" if is_over else self._dice.choice(versions)
+
+    def on_mix_up(self, lease_token, error):
+        """Unless other code may come, end the workflow, which would otherwise wait for that."""
+        self.ledger.lines.append(f"worker: refuses {lease_token}: {error}")
+        refused = sum(each.is_refused for each in self.ledger.runs)
+        if len(self.plan.versions) > 1 and refused < 2 * REFUSALS_MAX + 2:
+            next(each for each in self.ledger.runs if each.number == lease_token).is_refused = True
+            return
         self.ledger.mix_ups.append(error)
         self._start(self._cancel(force=True))
 
@@ -121,18 +168,27 @@ class User:
         self.ledger.lines.append(f"user: cuts {context.lease_token} off")
         lease = {"id": context.task_id, "lease_token": context.lease_token}
         with _unless_too_late():
-            await self._client.call("release", lease)
+            if len(self.plan.versions) > 1:  # Other code must learn that a run has begun.
+                await self._client.call("fail", {**lease, "error": "crashed", "crashed": True})
+            else:
+                await self._client.call("release", lease)
 
     async def _cancel(self, *, force=False):
         self.ledger.lines.append(f"user: cancels with {force=}")
+        retries = len(self.ledger.endings)
         with _unless_too_late():
-            await self._handle.cancel(force=force)
+            if self.plan.by_filter and not force:
+                await self._operate(self._client.cancel_tasks)
+            else:
+                await self._handle.cancel(force=force)
+            self.ledger.cancelled_after = retries
+            self.ledger.lines.append("user: has cancelled")
 
-    async def _signal(self, name, number):
+    async def _signal(self, task_id, name, number):
         try:
-            await self._handle.signal(name, f"{name}/{number}")
+            await self._client.signal(task_id, name, f"{name}/{number}")
         except TaskEnded:
-            self._signals.discard((name, number))
+            self._signals.discard((task_id, name, number))
 
 
 @contextmanager
