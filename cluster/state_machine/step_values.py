@@ -18,6 +18,7 @@ ANCESTORS_MAX: Final = 32
 BATCH_STEPS_MAX: Final = 1_000  # In one command, and on one page.
 DEPENDENCIES_MAX: Final = 10_000
 SIGNAL_IDS_MAX: Final = 1_000  # A task remembers the ids of this many signals.
+ANEW_MAX: Final = 1_000  # The children that the retries of a workflow can name to start anew.
 WARNINGS_MAX: Final = 10  # For each task.
 WARNING_CHARACTERS_MAX: Final = 1_000
 
@@ -28,6 +29,8 @@ SECOND_REPLAY: Final = 2  # That of Quorate 0.4.0.
 # - The step of a child that a worker cancels stays open until the child has ended (`adding.py`).
 # - If the workflow has a patch, a retry leaves a trace of each step that it discards
 #   (`step_retries.py`).
+# - A retry resumes children in place (`resuming.py`), and a function whose outcome is unknown keeps
+#   its key.
 THIRD_REPLAY: Final = 3
 NEWEST_REPLAY: Final = THIRD_REPLAY
 
@@ -39,6 +42,7 @@ DEPENDENCY_PREFIX: Final = "dependency:"
 TIMER_PREFIX: Final = "timer:"  # Of a sleep that stands for a timeout in the handler's own code.
 BEGUN_PREFIX: Final = "begun:"  # Of what a retry leaves of a step that no run may pass by.
 PATCH_PREFIX: Final = "patch:"  # Of the saved answer of `context.patched`.
+REJECTION_PREFIX: Final = "invalid:"  # Of the step which saves that a signal's data do not fit.
 RETRIES_FROM: Final = "from:"  # The key in `StepPage.discarded` for the retries from a step.
 
 

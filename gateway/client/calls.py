@@ -6,7 +6,7 @@ They return plain dicts, which `quorate.types` describes. `client.py` submits ta
 from __future__ import annotations
 
 import logging
-from collections.abc import AsyncGenerator, Mapping
+from collections.abc import AsyncGenerator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Literal, TypedDict, TypeVar, Unpack, overload
 
 from quorate.gateway import types
@@ -285,7 +285,13 @@ class Pages(Calls):
         return await self.call("cancel", {"id": task_id, **({"force": True} if force else {})})
 
     async def retry(
-        self, task_id: str, *, from_step: str | None = None, signals: SignalChoice | None = None
+        self,
+        task_id: str,
+        *,
+        from_step: str | None = None,
+        signals: SignalChoice | None = None,
+        anew: Sequence[str] = (),
+        keep_keys: bool = False,
     ) -> types.RetriedTask:
         """Queue a failed, cancelled or expired task again. Returns the task.
 
@@ -295,13 +301,23 @@ class Pages(Calls):
             signals: whether to "keep" or "discard" the signals that arrived after that step.
                 Without it, they are kept, and a warning is logged. The task names them in
                 `reused_signals` or `discarded_signals`.
+            anew: the ids of children, at any depth, that run again from their start. The other
+                children that have not completed are resumed.
+            keep_keys: whether the functions that have failed keep their `step_key`. Otherwise the
+                task names those that get a new one in `new_keys`.
 
         Raises:
             RequestRefused: the task cannot be retried in its present state (`not_retryable`).
             OutcomeUnknown: the response was lost. The client does not repeat a retry.
             TaskUnknown: there is no task with this id, or it is no longer kept.
         """
-        body = {"id": task_id} if from_step is None else {"id": task_id, "from": from_step}
+        body: dict[str, Any] = (
+            {"id": task_id} if from_step is None else {"id": task_id, "from": from_step}
+        )
+        if anew:
+            body["anew"] = [anew] if isinstance(anew, str) else list(anew)
+        if keep_keys:
+            body["keep_keys"] = True
         if signals is not None and signals != "keep":  # Nodes of 0.3 do not know the field.
             body["signals"] = signals
         task = await self.call("retry", body)

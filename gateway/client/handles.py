@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 import logging
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Generator
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Generator, Sequence
 from contextlib import AbstractContextManager, aclosing, nullcontext
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast, overload
@@ -311,16 +311,25 @@ class Handle(Generic[R]):
         return await self._client.cancel(self.id, force=force)
 
     async def retry(
-        self, *, from_step: str | None = None, signals: SignalChoice | None = None
+        self,
+        *,
+        from_step: str | None = None,
+        signals: SignalChoice | None = None,
+        anew: Sequence[str] = (),
+        keep_keys: bool = False,
     ) -> types.RetriedTask:
         """Queue the task again, as `Client.retry` does. Returns the task.
 
         Args:
             from_step: run this step, such as "reserve#1", and all later ones again.
             signals: whether to "keep" or "discard" the signals that arrived after that step.
+            anew: the ids of children, at any depth, that run again from their start.
+            keep_keys: whether the functions that have failed keep their `step_key`.
         """
         self._known_index = None
-        return await self._client.retry(self.id, from_step=from_step, signals=signals)
+        return await self._client.retry(
+            self.id, from_step=from_step, signals=signals, anew=anew, keep_keys=keep_keys
+        )
 
     async def wake(self) -> types.MovedTask:
         """Let a blocked workflow replay, as `Client.wake` does. Returns the task.

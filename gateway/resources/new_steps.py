@@ -131,10 +131,17 @@ ATTEMPT = Field(
     "An attempt of a function that begins now, or with `error` one that has failed. The step stays "
     "open.",
 )
+UNCERTAIN = Field(
+    "uncertain",
+    field_types.boolean,
+    "With `error`: the function may have had its effect, so a retry keeps its key. It needs "
+    "`replay` 3.",
+    default=False,
+)
 _OUTCOMES = tuple(field.name for field in (RESULT, ERROR, SLEEP, UNTIL, TASK, CANCELS))
 _STEP = Shape(
     "NewStep",
-    *(NAME, RESULT, ERROR, SLEEP, UNTIL, TASK, CANCELS, ATTEMPT, INPUTS, COMPENSATES),
+    *(NAME, RESULT, ERROR, SLEEP, UNTIL, TASK, CANCELS, ATTEMPT, INPUTS, COMPENSATES, UNCERTAIN),
     Field(EXCEPTION.name, EXCEPTION.check, "With `error`; 32 KiB at most."),
     what="a step",
     rule={
@@ -227,12 +234,15 @@ def _adding_of(body: Body) -> Adding:
         if step[COMPENSATES] == CLEANUP and members[REPLAY] < THIRD_REPLAY:
             message = f"{CLEANUP!r} needs replay {THIRD_REPLAY}, not {members[REPLAY]}"
             raise problems.invalid([problems.FieldError(f"steps[{place}].compensates", message)])
+        if step[UNCERTAIN] and (members[REPLAY] < THIRD_REPLAY or not step.has(ERROR)):
+            message = f"needs {ERROR.name}, and replay {THIRD_REPLAY}"
+            raise problems.invalid([problems.FieldError(f"steps[{place}].uncertain", message)])
         new = partial(NewStep, step[NAME], inputs=step[INPUTS], compensates=step[COMPENSATES])
         if step.has(TASK):
             steps.append(new(task=len(children)))
             children.append((place, step[TASK]))
         else:
-            steps.append(new(**_outcome(step, place, body)))
+            steps.append(new(**_outcome(step, place, body), is_uncertain=step[UNCERTAIN]))
     return partial(
         AddSteps,
         lease_token=members[LEASE_TOKEN],

@@ -4,10 +4,20 @@ from __future__ import annotations
 
 from typing import cast
 
-from quorate.cluster.state_machine.rule_versions import DISCARDED_SIGNALS_FROM, STEPS_FROM
+from quorate.cluster.state_machine.rule_versions import (
+    DISCARDED_SIGNALS_FROM,
+    STEPS_FROM,
+    THIRD_REPLAY_FROM,
+)
+from quorate.cluster.state_machine.step_values import ANEW_MAX
 from quorate.cluster.state_machine.tasks.commands import Retry
-from quorate.cluster.state_machine.workflows.queries import GetLaterSignals
+from quorate.cluster.state_machine.workflows.queries import (
+    GetLaterSignals,
+    GetNewKeys,
+    GetStrangers,
+)
 from quorate.gateway import types
+from quorate.gateway.access.permits import renewed_caller
 from quorate.gateway.access.roles import OPERATE, READ
 from quorate.gateway.resources.tasks import TASK_ID, moved
 from quorate.gateway.responses.steps import check_step_name
@@ -15,7 +25,7 @@ from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import OWN_QUEUES, Resource, members_of
 from quorate.gateway.schema import queries
 from quorate.gateway.schema.outcomes import known, read_headers
-from quorate.gateway.schema.problems import of_refusal
+from quorate.gateway.schema.problems import FieldError, invalid, of_refusal
 from quorate.gateway.schema.responses import Reply
 from quorate.gateway.validation import field_types
 from quorate.gateway.validation.fields import Field, Members, Shape
@@ -31,6 +41,18 @@ SIGNALS = Field(
     field_types.one_of({"keep": "keep", "discard": "discard"}),
     "With `from`: what to do with the signals that arrived after that step. The default is `keep`.",
 )
+ANEW = Field(
+    "anew",
+    field_types.list_of(field_types.name(), items_max=ANEW_MAX),
+    "The ids of children, at any depth, to replace with new tasks. The others are resumed.",
+    default=[],
+)
+KEEP_KEYS = Field(
+    "keep_keys",
+    field_types.boolean,
+    "`true`: the functions that have failed keep their keys, also in children. Not with `from`.",
+    default=False,
+)
 AFTER_STEP = Field("from", check_step_name, "The step, as in a retry.", is_required=True)
 
 
@@ -41,25 +63,55 @@ AFTER_STEP = Field("from", check_step_name, "The step, as in a retry.", is_requi
     scope=OWN_QUEUES,
     retry=RetrySafety.NEVER,
     is_audited=True,
-    body=members_of(Shape("Retry", FROM_STEP, SIGNALS, only_with={"signals": "from"})),
+    body=members_of(
+        Shape("Retry", FROM_STEP, SIGNALS, ANEW, KEEP_KEYS, only_with={"signals": "from"})
+    ),
     statuses=[202],
     problems=["task_unknown", "not_retryable", "upgrade_pending"],
 )
 async def retry(call: Call, task_id: str, body: Members) -> Reply[types.RetriedTask]:
     """Retry a failed, cancelled or expired task. It keeps its completed steps."""
     start, discards = body.get(FROM_STEP, None), body.get(SIGNALS, None) == "discard"
+    anew, keeps_keys = tuple(body[ANEW]), body[KEEP_KEYS]
+    if keeps_keys and start is not None:
+        raise invalid([FieldError(KEEP_KEYS.name, "cannot be combined with from")])
+    if anew or keeps_keys:
+        await call.service.check_rules(THIRD_REPLAY_FROM, "a retry with anew or keep_keys")
+    if anew:
+        await _check_descendants(call, task_id, anew)
     if start is None:
-        return cast("Reply[types.RetriedTask]", await moved(call, Retry(task_id)))
+        return await plain_retry(call, Retry(task_id, anew=anew, keeps_keys=keeps_keys))
     await call.service.check_rules(STEPS_FROM, "a retry from a step")
     if discards:
         await call.service.check_rules(DISCARDED_SIGNALS_FROM, "discarding signals")
     # An ended task takes no signals, so the retry finds the same ones.
     later = (await call.service.read(GetLaterSignals(task_id, start), queries.FRESH)).value
     names = [] if later is None else list(later.names)
-    command = Retry(task_id, from_step=start, discards_signals=discards)
+    command = Retry(task_id, from_step=start, discards_signals=discards, anew=anew)
     reply = cast("Reply[types.RetriedTask]", await moved(call, command))
     reply.value["discarded_signals" if discards else "reused_signals"] = names
     return reply
+
+
+async def plain_retry(call: Call, command: Retry) -> Reply[types.RetriedTask]:
+    """Commit a retry without `from`, and name the functions that get new keys."""
+    names: tuple[str, ...] = ()
+    if not command.keeps_keys:
+        caller = renewed_caller()
+        query = GetNewKeys(command.task_id, None if caller is None else caller.queues)
+        found = (await call.service.read(query, queries.FRESH)).value
+        names = () if found is None else found.names
+    reply = cast("Reply[types.RetriedTask]", await moved(call, command))
+    if names:
+        reply.value["new_keys"] = list(names)
+    return reply
+
+
+async def _check_descendants(call: Call, task_id: str, ids: tuple[str, ...]) -> None:
+    found = (await call.service.read(GetStrangers(task_id, ids), queries.FRESH)).value
+    if found is not None and found.names:
+        message = f"{found.names[0]} is no uncompleted child or descendant of task {task_id}"
+        raise invalid([FieldError(ANEW.name, message)])
 
 
 @resource.get(

@@ -187,6 +187,9 @@ class TaskIds(TypedDict):
 class RetriedSignals(TypedDict):
     reused_signals: NotRequired[Annotated[list[str], "With `from`: the later signals, if kept."]]
     discarded_signals: NotRequired[Annotated[list[str], "The later signals, if discarded."]]
+    new_keys: NotRequired[
+        Annotated[list[str], "Without `from`: up to 100 failed functions that get a new key."]
+    ]
 
 
 class RetriedWholeTask(Task, RetriedSignals):

@@ -89,25 +89,52 @@ def cancel(*, force: bool, **given: Any) -> int:
     help="With --from: reuse the signals that arrived after that step, or wait for new ones. By "
     "default, a terminal asks, and a script reuses them.",
 )
+@click.option(
+    "--anew",
+    metavar="CHILD",
+    multiple=True,
+    help="With one ID: run this child or descendant again from its start, instead of resuming it. "
+    "Repeat it for more.",
+)
+@click.option(
+    "--keep-keys",
+    is_flag=True,
+    help="With IDs: let the functions that have failed keep their step keys, also in children.",
+)
 @filter_options()
 @_all
 @_dry_run
 @wait_option
 @client_options
-def retry(*, from_step: str | None, signals: SignalChoice | None, **given: Any) -> int:
+def retry(
+    *,
+    from_step: str | None,
+    signals: SignalChoice | None,
+    anew: tuple[str, ...],
+    keep_keys: bool,
+    **given: Any,
+) -> int:
     """Run the tasks with the given IDs again, or all failed tasks that match the filters.
 
     With IDs or --status, cancelled and expired tasks can be retried too. A task keeps its completed
-    steps. To run a child again, retry its parent.
+    steps, and so do its children. To run a child again, retry its parent.
     """
     if from_step is not None and not given["task_ids"]:
         raise click.UsageError("--from requires IDs")
     if signals is not None and from_step is None:
         raise click.UsageError("--signals requires --from")
+    if anew and len(given["task_ids"]) != 1:
+        raise click.UsageError("--anew requires one ID")
+    if keep_keys and (from_step is not None or not given["task_ids"]):
+        raise click.UsageError("--keep-keys requires IDs, and cannot be combined with --from")
 
     async def one(client: Client, task_id: str) -> types.RetriedTask:
         choice = signals or (await _ask_about_signals(client, task_id, from_step))
-        task = await client.retry(task_id, from_step=from_step, signals=choice or "keep")
+        task = await client.retry(
+            task_id, from_step=from_step, signals=choice or "keep", anew=anew, keep_keys=keep_keys
+        )
+        if renewed := ", ".join(task.get("new_keys", ())):
+            echo(f"quorate: {task_id} runs these with a new step key: {renewed}", err=True)
         if reused := ", ".join(task.get("reused_signals", ())):
             advice = "" if choice else "; choose with --signals keep or --signals discard"
             echo(f"quorate: {task_id} reuses {reused}{advice}", err=True)

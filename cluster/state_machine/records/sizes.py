@@ -24,7 +24,7 @@ from quorate.cluster.state_machine.new_task import (
     TypeOptions,
 )
 from quorate.cluster.state_machine.payloads import INLINE_BYTES_MAX, Joined, Payload
-from quorate.cluster.state_machine.records.steps import Step, StepOutcome, Steps
+from quorate.cluster.state_machine.records.steps import Resumable, Step, StepOutcome, Steps
 from quorate.cluster.state_machine.records.streams import Stream
 from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.records.workers import Worker
@@ -198,7 +198,9 @@ def tables_bytes(own: Steps) -> int:
     """Size of a task's record of steps, without the steps themselves."""
     size = STEPS_BYTES + READER_BYTES * len(own.readers) + names_bytes(own.discarded)
     size += names_bytes(own.signal_counts) + names_bytes(own.signal_ids)
-    size += names_bytes(own.former_children) + names_bytes(own.warnings)
+    size += names_bytes(own.former_children) + names_bytes(own.warnings) + names_bytes(own.anew)
+    if own.resumable:
+        size += sum([resumable_bytes(name, each) for name, each in own.resumable.items()])
     return size if own.wait is None else size + own.wait.memory
 
 
@@ -210,6 +212,12 @@ def names_bytes(names: Iterable[str] | None) -> int:
 def name_bytes(name: str) -> int:
     """Size of one entry in a table of `Steps`."""
     return NAME_BYTES + text_bytes(name)
+
+
+def resumable_bytes(name: str, child: Resumable) -> int:
+    """Size of one entry of `Steps.resumable`."""
+    size = name_bytes(name) + name_bytes(child.task_id) + text_bytes(child.inputs)
+    return size + names_bytes(child.stop)
 
 
 def step_bytes(step: Step) -> int:

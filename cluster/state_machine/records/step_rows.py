@@ -11,6 +11,7 @@ from quorate.cluster.state_machine.new_task import Backoff, without_defaults
 from quorate.cluster.state_machine.records.steps import (
     SUPERSEDED,
     Attempts,
+    Resumable,
     Step,
     StepOutcome,
     Steps,
@@ -22,10 +23,11 @@ _OF_STEPS: Final = (
     "ended", "horizon", "memory", "restarts", "readers", "cancel_token", "has_restarted_cancelled",
     "discarded", "signal_counts", "signal_ids", "former_children",
     "warnings", "seen", "failed_token", "was_cut_off",
+    "resumable", "resumed_at", "anew", "keeps_keys",
 )  # fmt: skip
 _OF_STEP: Final = (
     "finished_ms", "shared", "added", "changed", "position", "task_id", "is_dated", "code_version",
-    "inputs", "compensates", "attempts",
+    "inputs", "compensates", "attempts", "stake", "is_uncertain",
 )  # fmt: skip
 _values_of_steps: Final = attrgetter(*_OF_STEPS)
 _values_of_step: Final = attrgetter(*_OF_STEP)
@@ -53,6 +55,8 @@ def of_head(head: tuple[Any, ...]) -> Steps:
     own.wait = wait and Wait(dict(wait[0]), list(wait[1]), wait[2])
     for name, value in zip(_OF_STEPS, values, strict=False):
         setattr(own, name, dict(value) if isinstance(value, dict) else value)
+    if own.resumable:
+        own.resumable = {name: Resumable(*each) for name, each in own.resumable.items()}
     return own
 
 

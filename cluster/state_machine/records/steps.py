@@ -57,6 +57,21 @@ class Attempts(NamedTuple):
 
 NO_ATTEMPTS: Final = Attempts()
 
+# The *stake* of a child that has not completed: what would be lost if a new task replaced it.
+NO_STAKE: Final = 0
+KEYS_AT_STAKE: Final = 1  # Only keys that a retry renews, unless it is told to keep them.
+STEPS_AT_STAKE: Final = 2
+
+
+class Resumable(NamedTuple):
+    """A child from before a retry. It waits for a replay to add its step again: `resuming.py`."""
+
+    task_id: str
+    inputs: str | None = None
+    stake: int = STEPS_AT_STAKE
+    place: int = 0  # How many of the remaining steps, signals aside, were added before its step.
+    stop: tuple[str, str] | None = None  # It or a descendant cannot go on: the id, and the reason.
+
 
 def outcome_size(outcome: StepOutcome | None) -> int:
     """How much of `STEPS_BYTES_MAX` an outcome takes before version 5, and of a page."""
@@ -93,6 +108,7 @@ class Step:
         "finished_ms",
         "inputs",
         "is_dated",
+        "is_uncertain",
         "kind",
         "name",
         "order",
@@ -100,6 +116,7 @@ class Step:
         "owner",
         "position",
         "shared",
+        "stake",
         "status",
         "task_id",
     )
@@ -126,6 +143,8 @@ class Step:
         self.inputs: str | None = None  # A digest, which only workers understand.
         self.compensates: str | None = None  # `AFTER_FAILURE`, `AFTER_EXCEPTION` or `CLEANUP`.
         self.attempts: Attempts | None = None
+        self.stake = NO_STAKE  # That of its child.
+        self.is_uncertain = False  # Whether an attempt that has failed may have had its effect.
 
     @property
     def needs_worker(self) -> bool:
@@ -193,6 +212,7 @@ class Steps:
     """The steps of a task. The tables that few tasks need are None while they are empty."""
 
     __slots__ = (
+        "anew",
         "by_name",
         "cancel_token",
         "cancelled",
@@ -206,10 +226,13 @@ class Steps:
         "former_children",
         "has_restarted_cancelled",
         "horizon",
+        "keeps_keys",
         "memory",
         "open",
         "readers",
         "restarts",
+        "resumable",
+        "resumed_at",
         "seen",
         "shared",
         "signal_counts",
@@ -254,6 +277,11 @@ class Steps:
         self.failed_token = 0  # The newest lease that has failed because of a function.
         # Whether a timeout or a crash has ended the last run, and no step was known to be running.
         self.was_cut_off = False
+        self.resumable: dict[str, Resumable] | None = None  # By the names of their steps.
+        self.resumed_at: int | None = None  # The value of `ended` when its parent resumed it.
+        # The options of retries, which apply to all descendants. See `Retry`.
+        self.anew: tuple[str, ...] = ()
+        self.keeps_keys = False
 
     def list_again(self, step: Step) -> None:
         """Let readers learn of a change of *step*."""
@@ -313,6 +341,10 @@ class Steps:
     def open_steps(self) -> list[Step]:
         """The steps that have not ended."""
         return [step for step in self.by_name.values() if step.status is OPEN] if self.open else []
+
+    def resumable_children(self) -> list[str]:
+        """The ids of the children that wait to be resumed."""
+        return [each.task_id for each in self.resumable.values()] if self.resumable else []
 
     def renumber(self, epoch: int) -> None:
         """Begin a new epoch, after steps were removed from `by_name` or renamed."""

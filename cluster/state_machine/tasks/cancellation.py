@@ -108,7 +108,11 @@ def force(state: State, task: Task) -> None:
         # Even a child that has ended may have descendants that are undoing their work.
         own = steps.of(state, task)
         steps.spend(state, len(own.by_name))
-        children = [*own.former_children, *children_of(own.by_name.values())]
+        children = [
+            *own.former_children,
+            *own.resumable_children(),
+            *children_of(own.by_name.values()),
+        ]
         cancel_children(state, task, children, force=True)
     if not task.status.is_final:
         abort(state, task, TaskStatus.CANCELLED, None)

@@ -199,6 +199,10 @@ class Retry(Command[Accepted | Refused]):
     from_step: str | None = field(default=None, metadata={"since": 4})
     # So are the signals that arrived after that step.
     discards_signals: bool = field(default=False, metadata={"since": 5})
+    # The ids of descendants that new tasks replace. Later retries remember them.
+    anew: tuple[str, ...] = field(default=(), metadata={"since": 6})
+    # Whether the functions that have raised keep their keys, also in the children that resume.
+    keeps_keys: bool = field(default=False, metadata={"since": 6})
 
 
 class Removed(NamedTuple):

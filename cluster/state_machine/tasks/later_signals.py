@@ -9,17 +9,14 @@ first run. So its `Step.order` remembers its *place*: how many other steps came 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Final
 
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.steps import Step, Steps
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.rule_versions import DISCARDED_SIGNALS_FROM
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import SIGNAL_PREFIX, StepKind
+from quorate.cluster.state_machine.step_values import REJECTION_PREFIX, SIGNAL_PREFIX, StepKind
 from quorate.cluster.state_machine.tasks import step_output, steps, transitions
-
-_REJECTION_PREFIX: Final = "invalid:"  # Of the step in which a worker saves that data do not fit.
 
 
 def since(own: Steps, start: Step) -> list[Step]:
@@ -44,7 +41,7 @@ def discard(state: State, task: Task, own: Steps, signals: list[Step]) -> None:
 
     Their ids stay known, so that a repeated delivery does not bring an old signal back.
     """
-    rejections = [_REJECTION_PREFIX + each.name.removeprefix(SIGNAL_PREFIX) for each in signals]
+    rejections = [REJECTION_PREFIX + each.name.removeprefix(SIGNAL_PREFIX) for each in signals]
     saved = [own.by_name[name] for name in rejections if name in own.by_name]
     steps.discard(state, task, signals + saved)
     step_output.retried(transitions.run_of(state, task), signals)

@@ -43,7 +43,13 @@ from quorate.cluster.state_machine.rule_versions import (
 )
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import SECOND_REPLAY, StepPage
-from quorate.cluster.state_machine.tasks import durations, step_output, step_pages, transitions
+from quorate.cluster.state_machine.tasks import (
+    durations,
+    step_output,
+    step_pages,
+    step_retries,
+    transitions,
+)
 
 _new: Final = tuple.__new__  # Creates a NamedTuple three times as fast as its constructor.
 
@@ -59,6 +65,8 @@ def grant(state: State, task: Task, worker: Worker, *, is_rider: bool = False) -
     state.newest_token = token = state.newest_token + 1
     run = task.run or transitions.run_of(state, task)
     durations.add_wait(state, task, run)
+    if run.steps is not None and run.steps.resumable:
+        step_retries.discard_unseen(state, task, run.steps)
     if run.output is not None:
         step_output.pass_on(state, task, run, token)
     was_cut_off = run.losses or (run.steps is not None and run.steps.was_cut_off)

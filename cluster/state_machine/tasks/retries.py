@@ -12,7 +12,11 @@ from quorate.cluster.state_machine.records import disk_use, sizes
 from quorate.cluster.state_machine.records.steps import Step
 from quorate.cluster.state_machine.records.tasks import Run, Task, is_dead_letter, steps_of
 from quorate.cluster.state_machine.registry import UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import DELETING_FROM, DISCARDED_SIGNALS_FROM
+from quorate.cluster.state_machine.rule_versions import (
+    DELETING_FROM,
+    DISCARDED_SIGNALS_FROM,
+    THIRD_REPLAY_FROM,
+)
 from quorate.cluster.state_machine.scope import (
     of_task,
 )
@@ -47,6 +51,8 @@ def retry(state: State, command: Retry) -> Accepted | Refused:
     """Restart a failed, cancelled or expired task, as if it had just been submitted."""
     if command.discards_signals and state.machine_version < DISCARDED_SIGNALS_FROM:
         return too_early(state.machine_version, "discarding signals", DISCARDED_SIGNALS_FROM)
+    if (command.anew or command.keeps_keys) and state.machine_version < THIRD_REPLAY_FROM:
+        return too_early(state.machine_version, "this option of a retry", THIRD_REPLAY_FROM)
     task = lookups.named_task(state, command.namespace, command.task_id)
     if task is None:
         return leases.unknown(command.task_id)
@@ -75,7 +81,11 @@ def retry(state: State, command: Retry) -> Accepted | Refused:
     if refused := restoring.refuse_retry(state, task):
         return refused
     restoring.restore(state, task)
-    begin_anew(state, task, start, discards_signals=command.discards_signals)
+    if own is not None and command.anew:
+        step_retries.note_anew(state, task, own, command.anew)
+    begin_anew(
+        state, task, start, discards_signals=command.discards_signals, keeps_keys=command.keeps_keys
+    )
     return Accepted(task.id, task.status)
 
 
@@ -140,7 +150,12 @@ def delete_task(state: State, command: DeleteTask) -> Removed | Refused:
 
 
 def begin_anew(
-    state: State, task: Task, start: Step | None = None, *, discards_signals: bool = False
+    state: State,
+    task: Task,
+    start: Step | None = None,
+    *,
+    discards_signals: bool = False,
+    keeps_keys: bool = False,
 ) -> None:
     """Return an ended task to its queue, as if it had just been submitted.
 
@@ -148,13 +163,16 @@ def begin_anew(
     """
     run = transitions.run_of(state, task)
     awaited: dict[str, str] = {}
+    stopping: list[str] = []  # The steps of children that must end before they can be resumed.
     if run.steps is not None:
+        run.steps.keeps_keys = keeps_keys
         later_signals.remember_places(state, run.steps)
         signals = later_signals.since(run.steps, start) if start and discards_signals else []
         awaited = step_retries.discard(state, task, run.steps, start)
         if signals:
             later_signals.discard(state, task, run.steps, signals)
         steps.count_shared(state, task, users=0, unfinished=1)
+        stopping = [step.name for step in run.steps.open_steps()]
     state.bytes_ended -= sizes.task_bytes(task)
     state.disk.count_ended(task, -1)
     state.bytes_used -= sizes.ENDED_BYTES
@@ -162,14 +180,17 @@ def begin_anew(
     if not task.spec.has_steps:
         _forget_work(state, task, run)
     state.task_opened(task)
-    if not awaited:
+    if not (awaited or stopping):
         transitions.make_ready(state, task)
         return
     if task.has_key:  # A dependency may need the key that the dead letter has held.
         transitions.release_key(state, task)
     transitions.move(state, task, BLOCKED)
     state.happened(BLOCKED, task)
-    dependencies.begin(state, task, awaited)
+    if awaited:
+        dependencies.begin(state, task, awaited)
+    else:
+        steps.block(state, task, [stopping])
 
 
 def _forget_attempts(state: State, run: Run) -> None:

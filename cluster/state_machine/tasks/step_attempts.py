@@ -17,7 +17,7 @@ from quorate.cluster.state_machine.records.steps import (
 )
 from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import FIRST_REPLAY, StepStatus
+from quorate.cluster.state_machine.step_values import FIRST_REPLAY, THIRD_REPLAY, StepStatus
 from quorate.cluster.state_machine.tasks import steps
 from quorate.cluster.state_machine.tasks.backoff import backoff_ms
 
@@ -68,6 +68,7 @@ def cut_off(state: State, task: Task, run: Run, error: str, *, is_final: bool) -
     run.steps.was_cut_off = not begun
     for step in begun:
         before = step.attempts or NO_ATTEMPTS
+        step.is_uncertain = task.spec.plain.replay >= THIRD_REPLAY
         if is_final or before.failed + 1 >= attempts_max(task, before):
             steps.end(state, task, step, StepStatus.FAILED, StepOutcome(None, None, error))
         else:

@@ -13,7 +13,7 @@ from quorate.cluster.state_machine.records.streams import Stream
 from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.rule_versions import FORWARDING_FROM
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import forwarding
+from quorate.cluster.state_machine.tasks import forwarding, transitions
 
 
 def current(run: Run) -> Stream | None:
@@ -91,6 +91,15 @@ def _replace_copies(state: State, task: Task, sources: Sources, outdated: list[S
         sources = output.sources
 
 
+def replace_children(state: State, task: Task, names: list[str]) -> None:
+    """Remove the values that were forwarded under these steps, whose children start anew."""
+    output, wanted = transitions.run_of(state, task).output, dict.fromkeys(names)
+    if output is not None and output.sources is not None:
+        outdated = [each for each in output.sources.by_number.values() if each.step in wanted]
+        _replace_copies(state, task, output.sources, outdated)
+        state.workflows.replaced.setdefault((task.spec.namespace, task.id), []).extend(outdated)
+
+
 def restarted(state: State, run: Run) -> None:
     """Keep all values so far for good, because the handler goes on from a checkpoint."""
     if (output := current(run)) is not None:
@@ -109,7 +118,9 @@ def retried(run: Run, discarded: list[Step]) -> None:
 def _is_outdated(source: Source, own: Steps, outdated_from: int | None) -> bool:
     if source.step is not None:
         step = own.by_name.get(source.step)
-        return step is None or (step.attempts is not None and not step.position)
+        if step is None:
+            return source.step not in (own.resumable or ())
+        return step.attempts is not None and not step.position
     return outdated_from is not None and source.position >= outdated_from
 
 

@@ -5,10 +5,18 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.cluster.state_machine.records import sizes
-from quorate.cluster.state_machine.records.steps import Step, Steps
-from quorate.cluster.state_machine.records.tasks import Run, Task
+from quorate.cluster.state_machine.records.steps import (
+    KEYS_AT_STAKE,
+    NO_STAKE,
+    STEPS_AT_STAKE,
+    Resumable,
+    Step,
+    Steps,
+)
+from quorate.cluster.state_machine.records.tasks import Run, Task, steps_of
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
+    ANEW_MAX,
     BEGUN_PREFIX,
     CANCEL,
     CLEANUP,
@@ -16,6 +24,7 @@ from quorate.cluster.state_machine.step_values import (
     FIRST_REPLAY,
     OPEN,
     PATCH_PREFIX,
+    REJECTION_PREFIX,
     RETRIES_FROM,
     STEPS_MAX,
     THIRD_REPLAY,
@@ -33,36 +42,42 @@ def discard(state: State, task: Task, own: Steps, start: Step | None) -> dict[st
 
     Returns the dependencies to wait for again: see `dependencies.begin`.
     """
-    horizon = own.horizon
-    cancel = own.by_name.get(CANCEL)
-    if start is not None and cancel is not None and cancel.added >= start.added:
-        horizon = min(horizon, cancel.position)  # What the request has cancelled goes with it.
-    lost = [step for step in own.by_name.values() if _is_lost(step, horizon, start)]
-    # Discarding renumbers a *start* that stays, such as a signal.
-    earlier = [step for step in lost if start is None or step.added < start.added]
-    if start is not None:
-        begun = own.beginning_of(start.name)
-        lost += [begun] if begun is not None and begun not in lost else []
-    if task.spec.plain.replay != FIRST_REPLAY:
-        own.seen = _seen_after(own, lost, start)
-    if lost:
-        steps.discard(state, task, lost)
-        step_output.retried(transitions.run_of(state, task), lost)
+    lost = lost_steps(own, start)
+    if task.spec.plain.replay >= THIRD_REPLAY:
+        _review_children(state, task, own, start)
+        _keep_children(state, task, own, lost, start)
+        resumable = own.resumable or {}
+        lost = [step for step in lost if step.status is not OPEN or step.name not in resumable]
+    _discard(state, task, own, lost, start)
     own.has_restarted_cancelled = own.was_cut_off = False
-    names = [step.name for step in lost if _needs_new_key(task, step)]
-    if start is not None and task.spec.plain.replay != FIRST_REPLAY:
-        names.append(RETRIES_FROM)  # Also a function that was never saved may have been undone.
-    _remember(state, task, own, names)
-    has_patch = task.spec.plain.replay >= THIRD_REPLAY and any(
-        name.startswith(PATCH_PREFIX) for name in own.by_name
-    )
-    for step in earlier:
-        _keep_beginning(state, task, own, step, has_patch=has_patch)
     return {
         step.name.removeprefix(DEPENDENCY_PREFIX): step.task_id or ""
         for step in lost
         if step.is_dependency
     }
+
+
+def lost_steps(own: Steps, start: Step | None) -> list[Step]:
+    """The steps that a retry from *start*, or a plain one, does not keep."""
+    horizon = own.horizon
+    cancel = own.by_name.get(CANCEL)
+    if start is not None and cancel is not None and cancel.added >= start.added:
+        horizon = min(horizon, cancel.position)  # What the request has cancelled goes with it.
+    return [step for step in own.by_name.values() if _is_lost(step, horizon, start)]
+
+
+def discard_unseen(state: State, task: Task, own: Steps) -> None:
+    """Discard the ended steps of children that wait to be resumed. No run may see those ends."""
+    steps.spend(state, len(own.resumable or ()))
+    found = [(own.by_name.get(name), each) for name, each in (own.resumable or {}).items()]
+    lost = [
+        step
+        for step, each in found
+        if step is not None and step.task_id == each.task_id and step.status is not OPEN
+    ]
+    if lost:
+        _keep_children(state, task, own, lost, None)
+        _discard(state, task, own, lost, None)
 
 
 def discard_timers(state: State, task: Task, run: Run, counts: bool) -> None:
@@ -88,6 +103,129 @@ def discard_timers(state: State, task: Task, run: Run, counts: bool) -> None:
         _remember(state, task, own, fired)
 
 
+def set_resumable(state: State, task: Task, own: Steps, name: str, child: Resumable | None) -> None:
+    """Change or remove an entry of `Steps.resumable`."""
+    table = own.resumable or {}
+    before = table.pop(name, None)
+    size = 0 if before is None else -sizes.resumable_bytes(name, before)
+    if child is not None:
+        table[name] = child
+        size += sizes.resumable_bytes(name, child)
+    own.resumable = table or None
+    steps.grow(state, task, own, size)
+
+
+def give_up_children(state: State, task: Task, own: Steps, names: list[str]) -> None:
+    """Forget these entries of `Steps.resumable`, and let their children expire."""
+    for name in names:
+        child = (own.resumable or {})[name]
+        state.workflows.released.append((task.spec.namespace, child.task_id, task.id))
+        set_resumable(state, task, own, name, None)
+
+
+def note_anew(state: State, task: Task, own: Steps, ids: tuple[str, ...]) -> None:
+    """Add to the descendants that start anew. Each stop of a retry may name others."""
+    before = sizes.names_bytes(own.anew)
+    own.anew = tuple(dict.fromkeys([*own.anew, *ids]))[-ANEW_MAX:]
+    steps.grow(state, task, own, sizes.names_bytes(own.anew) - before)
+
+
+def stake_of(child: Task) -> int:
+    """What would be lost if a new task replaced *child*, which has ended."""
+    own = steps_of(child)
+    if own is None or not child.spec.has_steps:
+        return NO_STAKE
+    if own.restarts or own.resumed_at is not None:
+        return STEPS_AT_STAKE
+    return max([NO_STAKE, *[_stake_in(child, own, step) for step in own.by_name.values()]])
+
+
+def needs_new_key(task: Task, step: Step, *, keeps_keys: bool) -> bool:
+    """Whether a lost step gets another `step_key`. One that may have had its effect does not."""
+    if step.kind is not StepKind.FUNCTION or (
+        keeps_keys and not step.name.startswith(REJECTION_PREFIX)
+    ):
+        return False
+    if task.spec.plain.replay == FIRST_REPLAY:
+        return True
+    return step.outcome is not None and step.outcome.exception is not None and not step.is_uncertain
+
+
+def _stake_in(child: Task, own: Steps, step: Step) -> int:
+    if step.is_dependency or step.kind is StepKind.CANCEL:
+        return NO_STAKE
+    if not _is_lost(step, own.horizon, None) or step.status is OPEN:
+        return STEPS_AT_STAKE
+    if step.kind is not StepKind.FUNCTION:
+        return step.stake
+    return KEYS_AT_STAKE if needs_new_key(child, step, keeps_keys=False) else STEPS_AT_STAKE
+
+
+def _review_children(state: State, task: Task, own: Steps, start: Step | None) -> None:
+    """Of the children that an earlier retry has left waiting, those after *start* begin anew."""
+    if not own.resumable:
+        return
+    others = [step for step in own.by_name.values() if step.kind is not StepKind.SIGNAL]
+    last = len([step for step in others if start is None or step.added < start.added])
+    later = []
+    for name, child in list(own.resumable.items()):
+        step = own.by_name.get(name)
+        if step is not None and step.task_id == child.task_id:
+            set_resumable(state, task, own, name, None)  # Its step decides.
+        elif start is not None and child.place > last:
+            later.append(name)
+        else:
+            set_resumable(state, task, own, name, child._replace(stop=None))
+    give_up_children(state, task, own, later)
+
+
+def _keep_children(
+    state: State, task: Task, own: Steps, lost: list[Step], start: Step | None
+) -> None:
+    """Note the children of the *lost* steps before *start* that may be resumed."""
+    names, place = {step.name: None for step in lost}, 0
+    for step in own.by_name.values():
+        if start is not None and step.added >= start.added:
+            return
+        if step.name not in names:
+            place += step.kind is not StepKind.SIGNAL
+        elif step.task_id is not None and not step.is_dependency:
+            before = (own.resumable or {}).get(step.name)
+            child = Resumable(
+                step.task_id,
+                step.inputs,
+                step.stake,
+                place,
+                None if before is None else before.stop,
+            )
+            is_kept = step.stake != NO_STAKE or step.status is OPEN
+            set_resumable(state, task, own, step.name, child if is_kept else None)
+
+
+def _discard(state: State, task: Task, own: Steps, lost: list[Step], start: Step | None) -> None:
+    # Discarding renumbers a *start* that stays, such as a signal.
+    earlier = [step for step in lost if start is None or step.added < start.added]
+    if start is not None:
+        begun = own.beginning_of(start.name)
+        lost += [begun] if begun is not None and begun not in lost else []
+    if task.spec.plain.replay != FIRST_REPLAY:
+        own.seen = _seen_after(own, lost, start)
+    if lost:
+        steps.discard(state, task, lost)
+        step_output.retried(transitions.run_of(state, task), lost)
+    names = [step.name for step in lost if needs_new_key(task, step, keeps_keys=own.keeps_keys)]
+    # By these, a worker finds the former name of a step that was renamed.
+    names += [step.name for step in lost if step.name in (own.resumable or ())]
+    if start is not None and task.spec.plain.replay != FIRST_REPLAY:
+        names.append(RETRIES_FROM)  # Also a function that was never saved may have been undone.
+    _remember(state, task, own, names)
+    has_patch = task.spec.plain.replay >= THIRD_REPLAY and any(
+        name.startswith(PATCH_PREFIX) for name in own.by_name
+    )
+    for step in earlier:
+        _keep_beginning(state, task, own, step, has_patch=has_patch)
+
+
 def _seen_after(own: Steps, lost: list[Step], start: Step | None) -> int | None:
     """How far the handler has come, up to *start*. The *lost* steps will no longer show that."""
     seen = own.seen
@@ -101,13 +239,6 @@ def _seen_after(own: Steps, lost: list[Step], start: Step | None) -> int | None:
 
 def _last_position(own: Steps, *, before: int) -> int:
     return max([0, *[step.position for step in own.by_name.values() if step.added < before]])
-
-
-def _needs_new_key(task: Task, step: Step) -> bool:
-    """A function that has not raised may have had its effect, so it keeps its `step_key`."""
-    if step.kind is not StepKind.FUNCTION or task.spec.plain.replay == FIRST_REPLAY:
-        return step.kind is StepKind.FUNCTION
-    return step.outcome is not None and step.outcome.exception is not None
 
 
 def _keep_beginning(state: State, task: Task, own: Steps, lost: Step, *, has_patch: bool) -> None:

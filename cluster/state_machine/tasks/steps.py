@@ -131,7 +131,8 @@ def discard(state: State, task: Task, discarded: list[Step]) -> None:
     """Remove steps. Readers must then start from the beginning."""
     own = of(state, task)
     spend(state, len(own.by_name) + len(own.former_children))
-    transitions.release_children(state, task, discarded)
+    resumable = own.resumable or {}
+    transitions.release_children(state, task, [e for e in discarded if e.name not in resumable])
     for step in discarded:
         state.workflows.unwatch(step)
         _count(state, task, own, step, -1)

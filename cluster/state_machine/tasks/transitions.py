@@ -282,6 +282,8 @@ def release_all_children(state: State, task: Task) -> None:
     own = steps_of(task)
     if own is not None and own.failed:
         release_children(state, task, own.by_name.values())
+    for child in () if own is None else own.resumable_children():
+        state.workflows.released.append((task.spec.namespace, child, task.id))
 
 
 def keeps_children(task: Task) -> bool:

@@ -47,7 +47,7 @@ from quorate.cluster.state_machine.tasks import (
     transitions,
 )
 from quorate.cluster.state_machine.tasks.commands import Accepted
-from quorate.cluster.state_machine.workflows import children, runs, warning_texts
+from quorate.cluster.state_machine.workflows import children, resuming, runs, warning_texts
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewAttempt, NewStep
 
 _new: Final = tuple.__new__  # Creates a NamedTuple three times as fast as its constructor.
@@ -90,6 +90,16 @@ def add_steps(state: State, command: AddSteps) -> Accepted | Refused:
 
     run = transitions.run_of(state, task)
     news = _news(run.steps, command)
+    plan = resuming.NO_PLAN
+    if command.tasks and run.steps is not None and run.steps.resumable:
+        is_too_late = _has_missed_cancellation(run.steps, command)
+        wanted = [new for new in news if new.compensates or not is_too_late]
+        planned = resuming.plan(state, task, run.steps, wanted, command.tasks)
+        if isinstance(planned, Refused):
+            return planned
+        plan = planned
+        if plan.stops:  # Nothing may start, but what has happened is saved.
+            news = [new for new in news if new.cancel or new.result or new.error is not None]
     if news:
         given = [command.tasks[new.task] for new in news if new.task is not None]
         added = [new for new in given if new.spec.type not in state.maintenance.refused_types]
@@ -99,13 +109,15 @@ def add_steps(state: State, command: AddSteps) -> Accepted | Refused:
         if error := _excess(state, run.steps, news, len(ancestors)):
             cancellation.abort(state, task, FAILED, error)
             return Accepted(task.id, task.status)
-        _add(state, task, command, news, ancestors)
+        _add(state, task, command, news, ancestors, plan.resumed)
     names = [new.name for new in command.steps if new.cancel]
     cancelled = _cancel(state, task, names) if names else 0
     if command.warnings:
         warning_texts.keep(state, task, command.warnings)
     outcomes.hear_owner(state, task, run)
-    return _new(Accepted, (task.id, task.status, not (news or cancelled)))
+    if plan.stops:
+        resuming.stop(state, task, plan.stops)
+    return _new(Accepted, (task.id, task.status, not (news or cancelled or plan.stops)))
 
 
 def _news(own: Steps | None, command: AddSteps) -> list[NewStep]:
@@ -174,7 +186,12 @@ def _excess(state: State, own: Steps | None, news: list[NewStep], ancestors: int
 
 
 def _add(
-    state: State, task: Task, command: AddSteps, news: list[NewStep], ancestors: list[Task]
+    state: State,
+    task: Task,
+    command: AddSteps,
+    news: list[NewStep],
+    ancestors: list[Task],
+    resumed: dict[str, Task],
 ) -> None:
     run = transitions.run_of(state, task)
     was_workflow = task.spec.has_steps
@@ -189,10 +206,11 @@ def _add(
     wanted: list[tuple[Step, NewTask]] = []  # Adjacent children, which are added together.
     for new in news:
         if wanted and new.task is None:
-            children.add(state, ancestors, wanted)
+            children.add(state, ancestors, wanted, resumed)
             wanted = []
         step = own.by_name.get(new.name) or _step(state, new)
         step.code_version = run.code_version
+        step.is_uncertain |= new.is_uncertain and task.spec.plain.replay >= THIRD_REPLAY
         is_unwanted = is_too_late and not new.compensates and step.kind is not StepKind.FUNCTION
         if new.cancel or is_unwanted:
             steps.add_ended(state, task, step, StepStatus.CANCELLED, None)
@@ -211,7 +229,7 @@ def _add(
                 continue
         steps.announce(state, task, step)
     if wanted:
-        children.add(state, ancestors, wanted)
+        children.add(state, ancestors, wanted, resumed)
     own.was_cut_off = False
 
 
@@ -240,7 +258,9 @@ def _begin_attempt(state: State, task: Task, step: Step, new: NewAttempt, token:
     before = step.attempts or NO_ATTEMPTS
     values = (new.max_attempts, new.backoff, before.failed, token, before.ended_ms, False)
     attempts: Attempts = _new(Attempts, values)
+    is_third = task.spec.plain.replay >= THIRD_REPLAY
     if step.added:
+        step.is_uncertain |= is_third and before.token != 0  # That attempt has never ended.
         steps.change(state, task, step, attempts, step.outcome, 0)
         return
     # The functions that a run begins first are those that the last run has not saved. A
@@ -248,6 +268,7 @@ def _begin_attempt(state: State, task: Task, step: Step, new: NewAttempt, token:
     has_run = steps.of(state, task).was_cut_off and not step.compensates
     if has_run and step_attempts.attempts_max(task, attempts) > 1:
         attempts = attempts._replace(failed=1)
+    step.is_uncertain = is_third and has_run
     step.attempts = attempts
     steps.add_open(state, task, step)
 

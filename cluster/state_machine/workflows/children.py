@@ -22,8 +22,13 @@ from quorate.cluster.state_machine.tasks import (
     forwarding,
     holds,
     origins,
+    restoring,
+    retries,
+    step_output,
+    step_retries,
     steps,
     submissions,
+    transitions,
     uploads,
 )
 
@@ -56,26 +61,55 @@ def check(state: State, namespace: str, given: list[NewTask], visible: Patterns)
     )
 
 
-def add(state: State, ancestors: list[Task], wanted: list[tuple[Step, NewTask]]) -> None:
-    """Add each step with its child to the first of *ancestors*. No limit of a queue applies."""
+def add(
+    state: State,
+    ancestors: list[Task],
+    wanted: list[tuple[Step, NewTask]],
+    resumed: dict[str, Task],
+) -> None:
+    """Add each step with its child to the first of *ancestors*. No limit of a queue applies.
+
+    The steps in *resumed* get those earlier children instead of new ones.
+    """
     parent = ancestors[0]
+    own = steps.of(state, parent)
     if state.maintenance.refused_types:
         wanted = [
             (step, new) for step, new in wanted if not _fail_refused(state, parent, step, new)
         ]
     news = origins.recorded(state, state.type_options.apply(_inheriting(parent, wanted)))
-    accepted = []
+    accepted, again, replaced = [], [], []
     for (step, _), new in zip(wanted, news, strict=True):
         error = _deadlock(state, ancestors, new) or _erasure(state, parent, new)
         error = error or _too_many_copies(state, parent, new)
-        if error is None:
+        if error is None and step.name in resumed:
+            again.append(resumed[step.name])
+            step.task_id = again[-1].id
+            step_retries.set_resumable(state, parent, own, step.name, None)
+            steps.add_open(state, parent, step)
+        elif error is None:
             step.task_id = new.id
             steps.add_open(state, parent, step)
             accepted.append(new)
+            if own.resumable and step.name in own.resumable:
+                replaced.append(step.name)
         else:
             steps.add_ended(state, parent, step, StepStatus.FAILED, StepOutcome(None, None, error))
         steps.announce(state, parent, step)
-    holds.add_children(state, parent, submissions.add_unchecked(state, accepted))
+    if replaced:
+        step_retries.give_up_children(state, parent, own, replaced)
+        step_output.replace_children(state, parent, replaced)
+    for child in again:
+        _resume(state, child, keeps_keys=steps.of(state, ancestors[-1]).keeps_keys)
+    holds.add_children(state, parent, again + submissions.add_unchecked(state, accepted))
+
+
+def _resume(state: State, child: Task, *, keeps_keys: bool) -> None:
+    restoring.restore(state, child)
+    transitions.run_of(state, child).is_kept = False
+    retries.begin_anew(state, child, keeps_keys=keeps_keys)
+    own = steps.of(state, child)
+    own.resumed_at = own.ended
 
 
 def _fail_refused(state: State, parent: Task, step: Step, new: NewTask) -> bool:

@@ -42,16 +42,18 @@ class NewStep(NamedTuple):
     inputs: str | None = None
     compensates: str | None = None
     attempt: NewAttempt | None = None  # With `error`, it has failed.
+    is_uncertain: bool = False  # With `error`, since version 6.
 
     @classmethod
     def of_plain(cls, values: tuple[Any, ...]) -> NewStep:
         """Build the step from unpacked *values*."""
-        if len(values) < len(_BLANK):  # `tuple.__new__` is three times as fast as `cls`.
+        if len(values) <= _ATTEMPT or values[_ATTEMPT] is None:
+            # `tuple.__new__` is three times as fast as `cls`.
             return tuple.__new__(cls, values + _BLANK[len(values) :])
-        attempt = NewAttempt(*values[-1])
+        attempt = NewAttempt(*values[_ATTEMPT])
         if attempt.backoff is not None:
             attempt = attempt._replace(backoff=Backoff(*attempt.backoff))
-        return cls._make((*values[:-1], attempt))
+        return cls(*values)._replace(attempt=attempt)
 
     @property
     def plain(self) -> tuple[Any, ...]:
@@ -60,6 +62,7 @@ class NewStep(NamedTuple):
 
 
 NEW_STEP_FIELDS_V4 = NewStep._fields.index("inputs")
+_ATTEMPT = NewStep._fields.index("attempt")
 _BLANK = NewStep("")
 
 

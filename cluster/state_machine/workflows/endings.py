@@ -20,7 +20,7 @@ from quorate.cluster.state_machine.tasks import (
     steps,
     transitions,
 )
-from quorate.cluster.state_machine.workflows import children, kept_children, notifications
+from quorate.cluster.state_machine.workflows import children, kept_children, notifications, resuming
 
 
 def task_ended(state: State, task: Task) -> None:
@@ -55,6 +55,7 @@ def _tell_parent(state: State, child: Task) -> None:
     step = steps.of(state, parent).by_name.get((child.extras or NO_EXTRAS).step or "")
     if step is not None and step.task_id == child.id and step.status is OPEN:
         dependencies.copy_ending(state, parent, step, dependencies.ending_of(state, child))
+        resuming.child_ended(state, parent, step, child)
         steps.announce(state, parent, step)
         kept_children.keep(state, parent, step, child)
 

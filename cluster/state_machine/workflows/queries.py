@@ -3,18 +3,30 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Refused
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
+from quorate.cluster.state_machine.model import COMPLETED
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, NO_EXTRAS
 from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.queue_patterns import Patterns, matches
+from quorate.cluster.state_machine.records.steps import Steps, children_of
 from quorate.cluster.state_machine.records.tasks import steps_of
 from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.scope import Hides, no_queue
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import BATCH_STEPS_MAX, StepCursor, StepPage
-from quorate.cluster.state_machine.tasks import later_signals, retries, step_pages
+from quorate.cluster.state_machine.step_values import (
+    ANCESTORS_MAX,
+    BATCH_STEPS_MAX,
+    REJECTION_PREFIX,
+    STEPS_MAX,
+    StepCursor,
+    StepPage,
+    StepStatus,
+)
+from quorate.cluster.state_machine.tasks import later_signals, retries, step_pages, step_retries
+from quorate.cluster.state_machine.workflows import resuming
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,3 +76,85 @@ def get_later_signals(state: State, query: GetLaterSignals) -> LaterSignals | No
     return LaterSignals(
         task.spec.queue, tuple(each.name for each in later_signals.since(own, start))
     )
+
+
+class StepNames(NamedTuple):
+    """Names of steps, or ids, that belong to a task in this queue."""
+
+    queue: str
+    names: tuple[str, ...]
+
+
+NEW_KEYS_MAX: Final = 100  # The names in an answer, and the children that are examined for them.
+
+
+@dataclass(frozen=True, slots=True)
+class GetNewKeys(Query[StepNames | None]):
+    """The functions to which a plain retry gives new keys; None if the task does not exist.
+
+    One of a descendant is named by its path, such as `order#1/charge#1`.
+    """
+
+    task_id: str
+    visible: Patterns = None  # Descendants in other queues are left out.
+    namespace: str = DEFAULT_NAMESPACE
+
+
+@answers(GetNewKeys, scope=no_queue, hides=Hides.ANSWER)
+def get_new_keys(state: State, query: GetNewKeys) -> StepNames | None:
+    """The first of those functions. Each level of descendants follows the one above it."""
+    root = lookups.read_task(state, query.namespace, query.task_id)
+    if root is None:
+        return None
+    names: list[str] = []
+    found, examined = [("", root.id)], 0
+    for path, task_id in found:
+        task = lookups.read_task(state, query.namespace, task_id)
+        own = None if task is None else steps_of(task)
+        if task is None or own is None or not matches(query.visible, task.spec.queue):
+            continue
+        children = [(name, each.task_id) for name, each in (own.resumable or {}).items()]
+        for step in step_retries.lost_steps(own, None):
+            if step.stake:
+                children.append((step.name, step.task_id or ""))
+            elif step_retries.needs_new_key(task, step, keeps_keys=False):
+                names += [] if step.name.startswith(REJECTION_PREFIX) else [path + step.name]
+        found += [(f"{path}{name}/", each) for name, each in children[: NEW_KEYS_MAX - len(found)]]
+        examined += len(own.by_name)
+        if examined >= STEPS_MAX:
+            break
+    return StepNames(root.spec.queue, tuple(names[:NEW_KEYS_MAX]))
+
+
+@dataclass(frozen=True, slots=True)
+class GetStrangers(Query[StepNames | None]):
+    """Those of the *ids* that a retry cannot start anew; None if the task does not exist."""
+
+    task_id: str
+    ids: tuple[str, ...]
+    namespace: str = DEFAULT_NAMESPACE
+
+
+@answers(GetStrangers, scope=no_queue, hides=Hides.ANSWER)
+def get_strangers(state: State, query: GetStrangers) -> StepNames | None:
+    """The ids that are not those of descendants, or whose tasks have completed."""
+    root = lookups.read_task(state, query.namespace, query.task_id)
+    if root is None:
+        return None
+    own = steps_of(root) or Steps(0)
+    unfinished = [step for step in own.by_name.values() if step.status is not StepStatus.COMPLETED]
+    known = dict.fromkeys([*children_of(unfinished), *own.resumable_children(), *own.anew])
+    # Only the error of a stopped retry still names a descendant that is gone.
+    known |= dict.fromkeys(resuming.named_in(root.run.error if root.run else None))
+    strangers = [each for each in query.ids if not _descends(state, query.namespace, each, known)]
+    return StepNames(root.spec.queue, tuple(strangers))
+
+
+def _descends(state: State, namespace: str, task_id: str, known: dict[str, None]) -> bool:
+    """Whether the task is one of the *known* ones, or an uncompleted descendant of one."""
+    for _ in range(ANCESTORS_MAX):
+        task = None if task_id in known else lookups.read_task(state, namespace, task_id)
+        if task is None or task.status is COMPLETED:
+            break
+        task_id = (task.extras or NO_EXTRAS).parent or ""
+    return task_id in known

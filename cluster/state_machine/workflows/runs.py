@@ -27,6 +27,7 @@ from quorate.cluster.state_machine.tasks import (
     outcomes,
     overruns,
     step_output,
+    step_retries,
     steps,
     suspects,
     transitions,
@@ -204,6 +205,7 @@ def _start_over(state: State, task: Task, own: Steps, read: dict[str, int]) -> N
             unread.append((name, step))
         elif step.kind is not StepKind.CANCEL and not step.is_dependency:
             lost.append(step)
+    step_retries.give_up_children(state, task, own, list(own.resumable or ()))
     steps.discard(state, task, lost)
     counts: dict[str, int] = {}
     for name, step in unread:
@@ -214,5 +216,5 @@ def _start_over(state: State, task: Task, own: Steps, read: dict[str, int]) -> N
     own.by_name = {step.name: step for step in own.by_name.values()}
     own.signal_counts, own.discarded = counts or None, None
     own.restarts += 1
-    own.seen, own.was_cut_off = None, False
+    own.seen, own.was_cut_off, own.resumed_at = None, False, None
     steps.grow(state, task, own, sizes.steps_bytes(own) - own.memory)

@@ -15,6 +15,7 @@ from collections.abc import Callable
 from typing import Any, cast
 
 from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
+from quorate.cluster.state_machine.step_values import THIRD_REPLAY
 from quorate.node.worker.context import Context, GiveUp
 from quorate.node.worker.exceptions import frames_of_handler
 from quorate.node.worker.outcomes import Completed, HandlerCancelledError
@@ -25,6 +26,7 @@ from quorate.node.worker.steps.functions import Ended, FunctionRun, call_on, fai
 from quorate.node.worker.steps.kinds import Single
 from quorate.node.worker.steps.replay import Replay
 from quorate.node.worker.steps.saving import Link
+from quorate.node.worker.steps.uncertainty import is_uncertain
 from quorate.node.worker.steps.waiters import Waiter
 
 THREADS_MAX = 32  # How many plain functions of one run may run at the same time.
@@ -228,10 +230,13 @@ class Attempts:
         choice = error.choice if isinstance(error, Retry) else {}
         is_last = function.own.attempt >= function.own.max_attempts and "counts" not in choice
         fields = function.variables.copy().run(failure_fields, error)
+        doubt = (
+            {"uncertain": True} if replay.version >= THIRD_REPLAY and is_uncertain(error) else {}
+        )
         if (isinstance(error, GiveUp) or is_last) and not replay.ends_at_errors:
             if function.has_timed_out:  # Without an exception, it keeps its `step_key`.
                 fields = {"error": fields["error"]}
-            replay.gave_up(step, fields, len(str(fields)))
+            replay.gave_up(step, {**fields, **doubt}, len(str(fields)))
             self._log(function, error, "failed")
             return
         with contextlib.suppress(Exception):  # The exception may be immutable.
@@ -241,7 +246,8 @@ class Attempts:
             return
         replay.is_leaving |= choice.pop("pause", None) is not None  # Only its end pauses a limit.
         attempt = self._attempt_fields(step) | choice
-        replay.backs_off(step, {"error": fields["error"][:EVENT_ERROR_MAX], "attempt": attempt})
+        failed = {"error": fields["error"][:EVENT_ERROR_MAX], "attempt": attempt, **doubt}
+        replay.backs_off(step, failed)
         self._raised[step] = function, error
 
     def _log_attempt(self, function: FunctionRun, error: BaseException) -> None:

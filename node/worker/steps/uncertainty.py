@@ -1,0 +1,72 @@
+"""Tells whether a function that has raised may still have had its effect.
+
+It imports no library, and goes by the names of classes and by attributes. In doubt it says yes: a
+key that is kept may repeat a refusal, but a new one may repeat a charge.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from collections.abc import Iterator
+from typing import Any
+
+from quorate.node.worker.steps.errors import SavedError
+
+GATEWAY_STATUSES = (502, 503, 504)
+
+# For an exception's class and its bases. Each line names some of those that it stands for.
+_CLASS_NAME = re.compile(
+    "Time[dD]?[oO]ut|DeadlineExceeded"  # TimeoutError, ReadTimeout, APITimeoutError.
+    "|Connection(Error|Closed|Reset|Lost|Failure)|Disconnected"  # Also APIConnectionError.
+    "|Incomplete(Read|Body)|BadStatusLine|SSLEOFError|SSLZeroReturnError"  # The standard library.
+    "|ProtocolError|NetworkError|ChunkedEncodingError"  # urllib3, httpx and requests.
+    "|ClientPayloadError|ResponseStreamingError"  # aiohttp and botocore.
+    "|BadGateway|ServiceUnavailable|OutcomeUnknown"
+)
+_STATUS_ATTRIBUTES = ("status_code", "status", "http_status", "code")
+_GRPC_CODES = ("DEADLINE_EXCEEDED", "UNAVAILABLE", "CANCELLED")
+
+
+def is_uncertain(error: BaseException) -> bool:
+    """Whether *error*, or one that led to it, is a timeout, a broken connection or a gateway's."""
+    for each in _related(error):
+        with contextlib.suppress(Exception):  # The attributes of a user's class may raise.
+            if _has_class(each) or _has_grpc_code(each) or _has_status(each):
+                return True
+    return False
+
+
+def _related(error: BaseException) -> Iterator[BaseException]:
+    found, seen = [error], {id(error)}
+    for each in found:
+        if isinstance(each, SavedError):
+            continue  # The handler is compensating for it, so it says nothing about this function.
+        yield each
+        members = each.exceptions if isinstance(each, BaseExceptionGroup) else ()
+        # Libraries also pass the cause as an argument, and raise outside the `except` block.
+        for other in (each.__cause__, each.__context__, *members, *each.args):
+            if isinstance(other, BaseException) and id(other) not in seen:
+                seen.add(id(other))
+                found.append(other)
+
+
+def _has_class(error: BaseException) -> bool:
+    return any(_CLASS_NAME.search(kind.__name__) for kind in type(error).__mro__)
+
+
+def _has_grpc_code(error: Any) -> bool:
+    is_grpc = any(kind.__name__ == "RpcError" for kind in type(error).__mro__)
+    return is_grpc and error.code().name in _GRPC_CODES
+
+
+def _has_status(error: BaseException) -> bool:
+    response = getattr(error, "response", None)
+    if isinstance(response, dict):  # As botocore has it.
+        return response.get("ResponseMetadata", {}).get("HTTPStatusCode") in GATEWAY_STATUSES
+    for owner in (error, response):
+        for name in _STATUS_ATTRIBUTES:
+            status = getattr(owner, name, None)
+            if isinstance(status, int):
+                return status in GATEWAY_STATUSES  # aiohttp warns if `code` is read too.
+    return False

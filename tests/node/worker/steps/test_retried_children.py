@@ -1,0 +1,209 @@
+"""A retry has the same effects whether code is called directly or as a child."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+
+import pytest
+
+from quorate import BlockingClient, GiveUp, RequestRefused, StepFailed, task
+from tests.node.worker.steps.test_changed_code import deployed
+from tests.node.worker.steps.trail import settle, started
+
+pytestmark = pytest.mark.slow
+
+effects: list[str] = []
+keys: dict[str, set[str]] = {}
+broken: dict[str, Exception] = {}
+
+
+@pytest.fixture(autouse=True)
+def _forget():
+    for each in (effects, keys, broken):
+        each.clear()
+
+
+async def do(context, name):
+    def act():
+        keys.setdefault(name, set()).add(context.step_key)
+        if name in broken:
+            raise broken[name]
+        effects.append(name)
+
+    await context.step(name, act)
+
+
+@task("order", max_attempts=1)
+async def order(context, item="book"):
+    await do(context, f"charge {item}")
+    await do(context, f"ship {item}")
+
+
+@task("saga", max_attempts=1)
+async def saga(context):
+    await do(context, "reserve")
+    try:
+        await do(context, "pay")
+    except StepFailed:
+        await do(context, "release")
+        raise
+
+
+@task("nest", max_attempts=1)
+async def nest(context, depth, leaf):
+    inner = {"order": order, "saga": saga}[leaf]
+    await (context.step("in", nest, depth - 1, leaf) if depth else context.step("in", inner))
+
+
+def run(cluster, depth, leaf):
+    cluster.serve(nest, order, saga)
+    handle = nest.submit(depth, leaf)
+    settle(cluster)
+    return handle
+
+
+def descendant(handle, levels):
+    with BlockingClient() as client:
+        found = handle.id
+        for _ in range(levels):
+            found = client.steps(found)[-1]["task_id"]
+    return found
+
+
+def retried(cluster, handle, **options):
+    broken.clear()
+    answer = handle.retry(**options)
+    settle(cluster)
+    return answer
+
+
+@pytest.mark.parametrize("depth", [0, 2])
+@pytest.mark.parametrize("how", ["id", "filter", "dead letters"])
+def test_a_retry_resumes_a_failed_child(quorate_cluster, depth, how):
+    broken["ship book"] = GiveUp("no van")
+    handle = run(quorate_cluster, depth, "order")
+    child = descendant(handle, depth + 1)
+    broken.clear()
+
+    with BlockingClient() as client:
+        retry = {"id": handle.retry, "dead letters": client.retry_dead_letters}
+        retry.get(how, lambda: client.retry_tasks(type="nest"))()
+    settle(quorate_cluster)
+
+    assert effects == ["charge book", "ship book"]
+    assert (handle.task()["status"], descendant(handle, depth + 1)) == ("completed", child)
+
+
+@pytest.mark.parametrize("depth", [0, 2])
+def test_a_child_that_has_compensated_stops_the_retry_until_it_starts_anew(quorate_cluster, depth):
+    broken["pay"] = GiveUp("declined")
+    handle = run(quorate_cluster, depth, "saga")
+    child = descendant(handle, depth + 1)
+
+    retried(quorate_cluster, handle)
+    error, before = handle.task()["error"], list(effects)
+    retried(quorate_cluster, handle, anew=[child])
+
+    assert "has compensated" in error
+    assert f"quorate retry {handle.id} --anew {child}" in error
+    assert (before, effects[2:]) == (["reserve", "release"], ["reserve", "pay"])
+    assert handle.task()["status"] == "completed"
+
+
+def test_a_retry_finishes_the_compensation_of_a_child(quorate_cluster):
+    broken.update(pay=GiveUp("declined"), release=GiveUp("down"))
+    handle = run(quorate_cluster, 0, "saga")
+
+    retried(quorate_cluster, handle)
+
+    assert effects == ["reserve", "release"]
+
+
+@task("flow", max_attempts=1)
+async def shopping(context):
+    await context.all(context.step(item, order, item) for item in ("book", "pen"))
+
+
+@task("flow", max_attempts=1)
+async def changed(context):
+    try:
+        await context.all(context.step("book", order, "book"), context.step("pen", order, "ink"))
+    except StepFailed:
+        await do(context, "refund")
+
+
+def test_changed_data_stop_the_retry_unseen_and_one_child_can_start_anew(quorate_cluster):
+    broken.update({"ship book": GiveUp("no van"), "ship pen": GiveUp("no van")})
+    handle = started(quorate_cluster, shopping, order)
+    pen = descendant(handle, 1)
+    deployed(quorate_cluster, changed, order)
+    effects.clear()
+
+    retried(quorate_cluster, handle)
+    error, before = handle.task()["error"], list(effects)
+    retried(quorate_cluster, handle, anew=[pen])
+
+    assert (before, f"--anew {pen}" in error) == ([], True)
+    assert sorted(effects) == ["charge ink", "ship book", "ship ink"]
+
+
+def test_a_stop_waits_for_the_other_children_and_interrupts_a_running_parent(quorate_cluster):
+    hangs = threading.Event()
+
+    async def linger():
+        if hangs.is_set():
+            hangs.clear()
+            await asyncio.Event().wait()
+        raise GiveUp("first run")
+
+    @task("waits")
+    async def waits(context):
+        await do(context, "ask")
+        await context.signal("go")
+        await do(context, "answer")
+
+    @task("flow", max_attempts=1)
+    async def flow(context):
+        lingering = context.step("linger", linger)
+        await context.all(context.step("saga", saga), context.step("waits", waits), lingering)
+
+    broken.update(pay=GiveUp("declined"), ask=GiveUp("down"))
+    handle = started(quorate_cluster, flow, saga, waits)
+    hangs.set()
+
+    retried(quorate_cluster, handle)
+    waiting = handle.task()
+    with BlockingClient() as client:
+        client.signal(next(s["task_id"] for s in handle.steps() if s["name"] == "waits#1"), "go")
+    settle(quorate_cluster)
+
+    assert (waiting["status"], "--anew" in waiting["warnings"][0]) == ("blocked", True)
+    assert effects == ["reserve", "release", "ask", "answer"]
+    assert "--anew" in handle.task()["error"]
+
+
+def test_only_an_ended_descendant_can_start_anew(quorate_cluster):
+    broken["ship book"] = GiveUp("no van")
+    handle, other = run(quorate_cluster, 0, "order"), order.submit()
+
+    for wrong in (other.id, "nobody", handle.id):
+        with pytest.raises(RequestRefused, match=f"anew.*{wrong}"):
+            handle.retry(anew=[wrong])
+
+
+@pytest.mark.parametrize(
+    ("error", "options", "new_keys", "count"),
+    [
+        (TimeoutError(), {}, [], 1),
+        (ValueError(), {}, ["in#1/in#1/charge book#1"], 2),
+        (ValueError(), {"keep_keys": True}, [], 1),
+    ],
+)
+def test_the_keys_of_a_child_follow_the_same_rule(quorate_cluster, error, options, new_keys, count):
+    broken["charge book"] = error
+    handle = run(quorate_cluster, 1, "order")
+
+    answer = retried(quorate_cluster, handle, **options)
+
+    assert (answer.get("new_keys", []), len(keys["charge book"])) == (new_keys, count)
