@@ -20,7 +20,8 @@ from quorate.cluster.state_machine.operations import archived_tasks, text_matche
 from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.workflows import kept_children
+from quorate.cluster.state_machine.tasks import deleting
+from quorate.cluster.state_machine.workflows import kept_children, orphans
 
 PAUSE_SECONDS = 1.0  # After a step that could not read what it needed.
 # While there is no such work, look only this often. Each look delays the answers to clients.
@@ -46,6 +47,12 @@ def all_work(
             Duty.MATCHES,
             text_matches.waiting,
             text_matches.FindMatches,
+        ),
+        ReadingWork(
+            "searching the archive for the children of deleted tasks",
+            Duty.ARCHIVE_ACTIONS,
+            deleting.needs_search,
+            orphans.PlanOrphans,
         ),
         ReadingWork(
             "searching the archive for a bulk action",

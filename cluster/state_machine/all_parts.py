@@ -32,6 +32,7 @@ from quorate.cluster.state_machine.tasks.submission_parts import (
 from quorate.cluster.state_machine.uploads.part import UPLOADS
 from quorate.cluster.state_machine.workflows.holds_part import HOLDS
 from quorate.cluster.state_machine.workflows.kept_children import KEPT_CHILDREN
+from quorate.cluster.state_machine.workflows.orphans import ORPHANS
 from quorate.cluster.state_machine.workflows.part import WORKFLOWS
 
 PARTS = Parts(
@@ -64,4 +65,5 @@ PARTS = Parts(
     REFUSED_STARTS,
     AUDIT,
     DEBOUNCE_KEYS,
+    ORPHANS,
 )

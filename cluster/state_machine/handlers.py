@@ -42,6 +42,7 @@ import quorate.cluster.state_machine.store.queries
 import quorate.cluster.state_machine.store.writes
 import quorate.cluster.state_machine.tasks.cancellation
 import quorate.cluster.state_machine.tasks.debounce_part
+import quorate.cluster.state_machine.tasks.deleting
 import quorate.cluster.state_machine.tasks.outcomes
 import quorate.cluster.state_machine.tasks.queries
 import quorate.cluster.state_machine.tasks.retries
@@ -52,6 +53,7 @@ import quorate.cluster.state_machine.uploads.queries
 import quorate.cluster.state_machine.versions
 import quorate.cluster.state_machine.workflows.adding
 import quorate.cluster.state_machine.workflows.kept_children
+import quorate.cluster.state_machine.workflows.orphans
 import quorate.cluster.state_machine.workflows.queries
 import quorate.cluster.state_machine.workflows.runs
 import quorate.cluster.state_machine.workflows.signals

@@ -201,3 +201,9 @@ ROUND_ROBIN_FROM: Final = 5
 # All stored results of steps count with a part of their size. One without room in the cluster
 # fails only its step, and leaves room for the compensation (`step_space.py`).
 STEP_SPACE_FROM: Final = 5
+
+# A workflow is treated as a tree:
+# - A bulk action reaches a child through its ancestor, and skips compensations (`ancestors.py`).
+# - A deletion takes the descendants with it (`deleting.py`).
+# - A child is kept for as long as its parent keeps its step (`kept_children.py`).
+TREES_FROM: Final = 6

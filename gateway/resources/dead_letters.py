@@ -91,7 +91,8 @@ async def retry_dead_letter(call: Call, task_id: str) -> Reply[types.MovedTask]:
 )
 async def delete_dead_letter(call: Call, task_id: str) -> Reply[types.Success]:
     """Delete a dead letter permanently."""
-    return succeeded(await call.service.propose(RemoveDead(task_id)))
+    command = RemoveDead(task_id, descendants_in=await call.service.deletable_queues())
+    return succeeded(await call.service.propose(command))
 
 
 @resource.route(

@@ -95,6 +95,12 @@ def _shown(view: OperationView) -> types.Operation:
         shown["cancelled"] = True
     if view.skipped:
         shown["skipped"] = view.skipped
+    if view.children:
+        shown["children"] = view.children
+    if view.unfinished:
+        shown["unfinished"] = view.unfinished
+    if view.hidden:
+        shown["hidden"] = view.hidden
     if view.is_held:
         shown["held"] = True
     if view.by is not None:

@@ -489,6 +489,8 @@ async def _act(call: Call, action: _Action) -> Reply[types.TaskActionStarted]:
         await call.service.check_rules(STEPS_FROM, "an action with the filter needs_limit")
     if command.filter.is_damaged:
         await call.service.check_rules(DAMAGED_FROM, "an action with the filter damaged")
+    if command.action is OperationKind.DELETE:
+        command = replace(command, descendants_in=await call.service.deletable_queues())
     return await started(call, command)
 
 

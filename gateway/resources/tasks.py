@@ -173,7 +173,8 @@ async def cancel(call: Call, task_id: str, query: Members) -> Reply[types.MovedT
 )
 async def delete_task(call: Call, task_id: str) -> Reply[types.Success]:
     """Delete a task permanently, unless it is running."""
-    return succeeded(await call.service.propose(DeleteTask(task_id)))
+    command = DeleteTask(task_id, descendants_in=await call.service.deletable_queues())
+    return succeeded(await call.service.propose(command))
 
 
 async def moved(call: Call, command: Command[Accepted | Refused]) -> Reply[types.MovedTask]:

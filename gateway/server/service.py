@@ -19,7 +19,7 @@ from quorate.cluster.state_machine.commands import Command, NoteChange, Refused
 from quorate.cluster.state_machine.event_queries import GetEventSpan
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.queries import Query
-from quorate.cluster.state_machine.rule_versions import AUDIT_FROM, SIGNED_FROM
+from quorate.cluster.state_machine.rule_versions import AUDIT_FROM, SIGNED_FROM, TREES_FROM
 from quorate.cluster.state_machine.searches.queries import GetTask, TaskView
 from quorate.cluster.state_machine.tasks.commands import Submit, SubmitEach
 from quorate.gateway import time_slices
@@ -191,6 +191,14 @@ class Service:
             while self.rules == FIRST_VERSION and self.now() < until:  # noqa: ASYNC110 - No event.
                 await asyncio.sleep(NEW_CLUSTER_PAUSE_SECONDS)
         self.knows_rules = True
+
+    async def deletable_queues(self) -> tuple[str, ...] | None:
+        """The value of `descendants_in` for a deletion by the current caller."""
+        if self.rules < TREES_FROM:
+            await self.learn_rules()
+        caller = renewed_caller()
+        queues = ("*",) if caller is None or caller.queues is None else caller.queues
+        return queues if self.rules >= TREES_FROM else None
 
     async def allowed(self, command: Command[R]) -> Command[R]:
         """Return *command* as `propose` would commit it for a token with some queues only.

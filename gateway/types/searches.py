@@ -78,8 +78,16 @@ class Operation(TypedDict):
         Annotated[
             Count,
             "Set if matching tasks are left: a deletion skips those that run or have ended since "
-            "the request, and a purge skips started workflows.",
+            "the request, and a purge skips started workflows. Both, and a cancel, skip "
+            "compensations.",
         ]
+    ]
+    children: NotRequired[Annotated[Count, "For a deletion: how many of `done` were children."]]
+    unfinished: NotRequired[
+        Annotated[Count, "For a deletion: children that are deleted once they have ended."]
+    ]
+    hidden: NotRequired[
+        Annotated[Count, "For a deletion: children that stay, because the token lacks their queue."]
     ]
     held: NotRequired[Annotated[bool, "Set while it waits for the end of the maintenance mode."]]
     by: NotRequired[Annotated[str, "The name of the token that started it."]]

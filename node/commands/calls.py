@@ -76,6 +76,7 @@ def confirm(question: str) -> None:
 
 
 SKIPPED = {
+    "cancel": "a compensation is not cancelled by a filter; to stop it, cancel it by its id",
     "delete": "a task that is running is not deleted; cancel it or wait, and delete again",
     "purge": "a workflow that has started is not purged; cancel or delete it",
 }

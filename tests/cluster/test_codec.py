@@ -119,6 +119,7 @@ from quorate.cluster.state_machine.workflows.commands import (
     Suspend,
 )
 from quorate.cluster.state_machine.workflows.kept_children import ReleaseChildren
+from quorate.cluster.state_machine.workflows.orphans import DeleteOrphans
 
 SPEC = TaskSpec(
     "resize",
@@ -162,6 +163,7 @@ WRITTEN = {
     ): "933791950102900393c40163c4016d9192a17104c0",
     EndAwaited(): "9138",
     ReleaseChildren(): "913d",
+    DeleteOrphans((("a", 1, 2),), ("b",)): "934d9193a161010291a162",
     BeginMaintenance("r"): "9241a172",
     EndMaintenance(): "9142",
     Audited(Announce(), "a", "b", (("t", "{}"),)): "95479149a161a1629192a174a27b7d",

@@ -12,7 +12,7 @@ from quorate.cluster.state_machine.packing import Packer, pack_reference
 from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.records.archive import NEVER, Block
 from quorate.cluster.state_machine.records.idempotency import Remembered
-from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, is_dead_letter
+from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, removal_ms
 from quorate.cluster.state_machine.state import State
 
 _REFERENCE_BYTES: Final = 84  # A body is listed in its manifest, and twice in its pack.
@@ -78,9 +78,8 @@ def write_keys(keys: Sequence[Remembered]) -> bytes:
 
 def expiry_of(task: Task) -> int:
     """When the retention of an ended task is over."""
-    if is_dead_letter(task) or (task.run is not None and task.run.is_kept):
-        return NEVER
-    return finished_ms(task) + task.spec.policy.retention_ms
+    expiry_ms = removal_ms(task)
+    return NEVER if expiry_ms is None else expiry_ms
 
 
 def finished_ms(task: Task) -> int:

@@ -63,7 +63,9 @@ def pack(packer: Packer, task: Task, packed_spec: bytes) -> bytes:
     run = task.run
     assert run is not None, "an ended task must have a Run record"
     rare: Any = (_rare_of_task(task), _rare_of_run(run))
-    if run.other_code_was_cut_off:
+    if run.kept_until_ms:
+        rare = (*rare, run.is_kept, run.other_code_was_cut_off, run.kept_until_ms)
+    elif run.other_code_was_cut_off:
         rare = (*rare, run.is_kept, run.other_code_was_cut_off)
     elif run.is_kept:  # Other rows stay as version 4 writes them.
         rare = (*rare, run.is_kept)
@@ -108,6 +110,7 @@ def unpack(row: bytes) -> Task:
             setattr(run, name, value)
         run.is_kept = rare[2] if rare[2:] else False
         run.other_code_was_cut_off = rare[3] if rare[3:] else False
+        run.kept_until_ms = rare[4] if rare[4:] else 0
     run.output, run.logs = stream_of_values(output), stream_of_values(logs)
     run.steps = None if steps is None else _steps_of_values(steps)
     return task

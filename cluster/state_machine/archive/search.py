@@ -92,6 +92,12 @@ class Search:
         recent = self._namespace.listing.search_oldest_first(number, self._wanted)
         return self._merged(recent, self._by_number(number, 1), 1)
 
+    def children(self, number: int) -> Iterator[Look]:
+        """Like `oldest_first`, but quicker, for a filter that has only `parent`."""
+        tasks = self._namespace.listing.children_after(self._wanted.parent or "", number)
+        recent = (Look(task.number, 1, task) for task in tasks)
+        return self._merged(recent, self._by_number(number, 1), 1)
+
     def dead(self, sort_key: int, direction: int) -> Iterator[Look]:
         """The dead letters after (1) or before (-1) a sort key, without the filter `error`."""
         dead = self._namespace.dead

@@ -15,6 +15,7 @@ from typing import Final
 from quorate.cluster.state_machine import calendar, payloads
 from quorate.cluster.state_machine.archive import blocks, rows, summaries, terms
 from quorate.cluster.state_machine.memory import disk_quota, quota
+from quorate.cluster.state_machine.model import by_sort_key
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.packing import Packer
 from quorate.cluster.state_machine.records import sizes
@@ -147,7 +148,7 @@ def _advance(state: State) -> bool:
                 if _due_ms(state, task) > now_ms:
                     break
                 state.archive.cursors[at] = task.sort_key
-                if _stage(state, task):
+                if stage(state, task):
                     break
             return True
     return False
@@ -181,7 +182,7 @@ def _keys_due_ms(state: State) -> int | None:
     return keys.in_order[settings.block_rows - 1].created_ms + settings.after_ms
 
 
-def _stage(state: State, task: Task) -> bool:
+def stage(state: State, task: Task) -> bool:
     """Stage *task*, unless other tasks depend on its record. Return whether a block was sealed."""
     own, size = steps_of(task), sizes.task_bytes(task)
     if task.has_key or (own is not None and own.open) or size > TASK_BYTES_MAX:
@@ -191,10 +192,9 @@ def _stage(state: State, task: Task) -> bool:
     archive = state.archive
     section = DEAD
     if not is_dead_letter(task):  # Each section's retentions are four times those of the last.
-        is_kept = task.run is not None and task.run.is_kept
-        section += (
-            1 + ((NEVER if is_kept else task.spec.policy.retention_ms) >> 20).bit_length() // 2
-        )
+        expiry_ms = blocks.expiry_of(task)
+        retention_ms = NEVER if expiry_ms == NEVER else expiry_ms - blocks.finished_ms(task)
+        section += 1 + (retention_ms >> 20).bit_length() // 2
     staged = archive.staged.get(section)
     if staged is None:
         staged = archive.staged[section] = Staged()
@@ -298,6 +298,7 @@ def _block_of(state: State, section: int, tasks: list[Task]) -> Block:
         task_class = rows.class_of(task)
         classes[task_class] = classes.get(task_class, 0) + 1
     written, created = blocks.write(tasks), [task.created.wall_ms for task in tasks]
+    first, last = min(tasks, key=by_sort_key), max(tasks, key=by_sort_key)
     state.archive.newest_block += 1
     return Block(
         number=state.archive.newest_block,
@@ -308,8 +309,8 @@ def _block_of(state: State, section: int, tasks: list[Task]) -> Block:
         count=len(tasks),
         classes=classes,
         created=(min(created), max(created)),
-        finished=(blocks.finished_ms(tasks[0]), blocks.finished_ms(tasks[-1])),
-        sort_keys=(tasks[0].sort_key, tasks[-1].sort_key),
+        finished=(blocks.finished_ms(first), blocks.finished_ms(last)),
+        sort_keys=(first.sort_key, last.sort_key),
         pages=tuple(dict.fromkeys([task.number >> PAGE_BITS for task in tasks])),
         expires_ms=min([blocks.expiry_of(task) for task in tasks]),
     )

@@ -19,10 +19,13 @@ from quorate.cluster.state_machine.archive.search import Search, classes_of
 from quorate.cluster.state_machine.commands import Command, Noted
 from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
+from quorate.cluster.state_machine.operations import ancestors
 from quorate.cluster.state_machine.operations.filtered_actions import (
     action_of,
+    awaits_children,
+    change,
     concerns,
-    is_meant,
+    decide,
 )
 from quorate.cluster.state_machine.operations.records import Operation, OperationKind, Operations
 from quorate.cluster.state_machine.payloads import Stored
@@ -30,11 +33,11 @@ from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.archive import Found
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.records.task_index import Look, with_error
+from quorate.cluster.state_machine.records.task_index import Look
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.text_search import with_text
 from quorate.cluster.state_machine.registry import UPKEEP, answers, handles
-from quorate.cluster.state_machine.rule_versions import ARCHIVE_FROM
+from quorate.cluster.state_machine.rule_versions import ARCHIVE_FROM, TREES_FROM
 from quorate.cluster.state_machine.scope import Hides, all_queues
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import restoring
@@ -83,23 +86,16 @@ def act_on_found(state: State, command: ActOnFound) -> Noted:
         return Noted(is_news=False)
     # One may have been archived since the search. The leader then searches again.
     lookups.require(state, DEFAULT_NAMESPACE, [task_id for task_id, _ in command.tasks])
-    action, wanted, end = action_of(operation), _wanted(state, operation), command.end
+    end = command.end
     state.actor = operation.by
-    for task_id, number in command.tasks:
-        task = lookups.known_task(state, DEFAULT_NAMESPACE, task_id)
-        if task is None or task.number != number or not _matches(wanted, task):
-            continue
-        if not is_meant(state, action, task, operation.end):
-            operation.skipped += concerns(state, operation, task)
-            continue
+    for task in _targets(state, operation, command):
         if operation.kind not in _REMOVING and restoring.refuse_retry(state, task):
             operation.is_cut_short, end = True, None
             break
-        restoring.restore(state, task)
-        action.act(state, task)
-        operation.done += 1
+        change(state, operation, task)
     state.actor = None
-    operation.total = max(operation.total, operation.done)
+    if end is None and awaits_children(state):
+        end = 0  # The next search finds nothing, and ends the operation.
     if end is not None:
         operation.cursor = end
     elif operation.kind is OperationKind.ERASE:
@@ -109,10 +105,60 @@ def act_on_found(state: State, command: ActOnFound) -> Noted:
     return Noted(is_news=True)
 
 
+def _targets(state: State, operation: Operation, command: ActOnFound) -> Iterator[Task]:
+    """The tasks to change. A deletion chooses them all first, while their ancestors exist."""
+    wanted, numbers = _wanted(state, operation), dict.fromkeys([at for _, at in command.tasks])
+    chooses_first = operation.kind is OperationKind.DELETE and state.machine_version >= TREES_FROM
+    wanted = wanted._replace(is_damaged=False)  # The leader has checked that, and the text.
+    chosen: dict[Task, None] = {}
+    for task_id, number in command.tasks:
+        if chooses_first and number < (command.end or 0):  # An ancestor, whose turn comes later.
+            continue
+        task = lookups.known_task(state, DEFAULT_NAMESPACE, task_id)
+        if task is None or task.number != number or not ancestors.selected(wanted, [task]):
+            continue
+        line = ancestors.lineage(state, operation, task)
+        above = [each for each in ancestors.selected(wanted, line[:-1]) if each.number in numbers]
+        task = decide(state, operation, line, above)
+        if task is not None and chooses_first:
+            chosen[task] = None
+        elif task is not None:
+            yield task
+    yield from chosen
+
+
 def waiting(state: State) -> Operation | None:
     """The current operation, if the leader must search for it."""
     operation = state.of(Operations).current
-    return operation if operation is not None and operation.reads_archive else None
+    is_waiting = operation is not None and operation.reads_archive
+    return operation if is_waiting and not awaits_children(state) else None
+
+
+class Selection:
+    """The tasks that the leader has found for one command, with the rows of the archived ones."""
+
+    def __init__(self, state: State) -> None:
+        self.tasks: dict[Task, None] = {}
+        self.found: list[Found] = []
+        self.examined = 0
+        self._newest_block = state.archive.newest_block
+        self._size = self._carried = 0
+
+    def add(self, task: Task, search: Search) -> None:
+        """Add a task that *search* has found, or one that is in memory."""
+        if task not in self.tasks:
+            self.tasks[task] = None
+            self.found.append(
+                search.rows.get(task.number) or Found(task.id, self._newest_block, ())
+            )
+            self._size += sizes.task_bytes(task)
+            self._carried += sum([len(row) for _, _, row in self.found[-1].rows])
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the search must stop."""
+        is_large = self._size >= BYTES_MAX or self._carried >= ROWS_BYTES_MAX
+        return is_large or self.examined >= EXAMINED_MAX
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,36 +177,43 @@ def plan_action(state: State, query: PlanAction) -> Command[Noted] | None:
         return None
     wanted = _wanted(state, operation)
     search = search_of(state, operation, query.lost())
-    tasks: list[Task] = []
-    end, examined, size, carried = None, 0, 0, 0
+    selection, end = Selection(state), None
     for look in with_text(_looks(search, operation), wanted.text, state.read):
         if look.task is not None and concerns(state, operation, look.task):
-            tasks.append(look.task)
-            size += sizes.task_bytes(look.task)
-            carried += _carried_bytes(search.rows.get(look.task.number))
-        examined += look.examined + look.surcharge
-        if examined >= EXAMINED_MAX or size >= BYTES_MAX or carried >= ROWS_BYTES_MAX:
+            selection.add(look.task, search)
+            _add_ancestors(state, operation, look.task, search, selection)
+        selection.examined += look.examined + look.surcharge
+        if selection.is_full:
             end = look.cursor
             break
+    tasks = list(selection.tasks)
     if end is None and tasks and wanted.is_damaged:
         end = tasks[-1].number  # Their blocks must still be rewritten.
     if operation.kind is OperationKind.ERASE and (tasks or end is not None):
         # Until they have gone, its tasks may get children, which the next search must find.
         end = state.newest_number if end is None else min(end, state.newest_number)
     named = tuple([(task.id, task.number) for task in tasks])
-    newest = state.archive.newest_block
-    found = [search.rows.get(task.number) or Found(task.id, newest, ()) for task in tasks]
-    return WithRows(ActOnFound(operation.id, operation.cursor, end, named), tuple(found))
+    command = ActOnFound(operation.id, operation.cursor, end, named)
+    return WithRows(command, tuple(selection.found))
+
+
+def _add_ancestors(
+    state: State, operation: Operation, task: Task, search: Search, selection: Selection
+) -> None:
+    wanted, above = _wanted(state, operation), ancestors.lineage(state, operation, task)[:-1]
+    selection.examined += len(above) * ancestors.LOOKS_AN_ANCESTOR
+    new = [each for each in above if each not in selection.tasks]
+    looks = iter([Look(0, 0, each) for each in ancestors.selected(wanted, new)])
+    for look in with_text(looks, wanted.text, state.read):
+        selection.examined += look.examined + look.surcharge
+        if look.task is not None:
+            selection.add(look.task, search)
 
 
 def search_of(state: State, operation: Operation, lost: Collection[Stored]) -> Search:
     """The search for the tasks of *operation*."""
     among = action_of(operation).applies_to_archived
     return Search(state, operation.namespace, _wanted(state, operation), among=among, lost=lost)
-
-
-def _carried_bytes(found: Found | None) -> int:
-    return 0 if found is None else sum([len(row) for _, _, row in found.rows])
 
 
 def _looks(search: Search, operation: Operation) -> Iterator[Look]:
@@ -173,11 +226,6 @@ def _looks(search: Search, operation: Operation) -> Iterator[Look]:
         yield from search.oldest_first(operation.cursor)
     else:
         yield from search.newest_first(operation.cursor)
-
-
-def _matches(wanted: TaskFilter, task: Task) -> bool:
-    wanted = wanted._replace(is_damaged=False)  # The leader has checked that.
-    return any(look.task for look in with_error(wanted.select((task,)), wanted))
 
 
 def _wanted(state: State, operation: Operation) -> TaskFilter:

@@ -1,8 +1,8 @@
 """Operations: requests that process a few tasks per log entry until all are done.
 
 An operation affects the tasks that existed when it was requested, and examines each one once. A
-purge removes the tasks that are waiting when it reaches them. It leaves running tasks and tasks
-with steps alone.
+purge removes the tasks that are waiting when it reaches them. It leaves running tasks, tasks
+with steps and compensations alone.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import NamedTuple
 from quorate.cluster.state_machine.commands import Noted, Refusal, Refused, too_early
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.model import WAITING
-from quorate.cluster.state_machine.operations import archived_tasks, filtered_actions
+from quorate.cluster.state_machine.operations import ancestors, archived_tasks, filtered_actions
 from quorate.cluster.state_machine.operations.commands import (
     ActOnTasks,
     CancelOperation,
@@ -39,6 +39,7 @@ from quorate.cluster.state_machine.rule_versions import (
     ERASING_FROM,
     FILTERS_FROM,
     MAINTENANCE_FROM,
+    TREES_FROM,
     WAKING_FROM,
 )
 from quorate.cluster.state_machine.scope import (
@@ -49,7 +50,7 @@ from quorate.cluster.state_machine.scope import (
     of_queue,
 )
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import retries, transitions
+from quorate.cluster.state_machine.tasks import deleting, retries, transitions
 
 # One step of an operation may skip this many tasks. Skipping a task is cheaper than changing it.
 LOOKS_A_UNIT_MAX = 20
@@ -124,6 +125,8 @@ def act_on_tasks(state: State, command: ActOnTasks) -> Started | Refused:
     if command.action is OperationKind.WAKE and state.machine_version < WAKING_FROM:
         return too_early(state.machine_version, "waking", WAKING_FROM)
     wanted = command.filter
+    is_deletion = command.action is OperationKind.DELETE
+    reaches_children = is_deletion and state.machine_version >= TREES_FROM
     action = filtered_actions.ACTIONS[command.action]
     return start(
         state,
@@ -138,6 +141,7 @@ def act_on_tasks(state: State, command: ActOnTasks) -> Started | Refused:
             # The tasks are not counted in advance, because that would take as long as the action.
             total=0,
             filter=wanted,
+            descendants_in=command.descendants_in if reaches_children else None,
         ),
     )
 
@@ -218,7 +222,7 @@ def next_step_ms(state: State) -> int | None:
         return state.now.cluster_ms
     operation = operations.current
     is_idle = operation is None or operation.awaits_matches or operation.reads_archive
-    return None if is_idle else state.now.cluster_ms
+    return None if is_idle or filtered_actions.awaits_children(state) else state.now.cluster_ms
 
 
 def advance(state: State) -> bool:
@@ -226,6 +230,8 @@ def advance(state: State) -> bool:
     operation = state.of(Operations).current
     if operation is None or operation.awaits_matches or operation.reads_archive:
         return False
+    if filtered_actions.awaits_children(state):
+        return deleting.delete_next(state)
     if archived_tasks.may_match(state, operation):
         operation.reads_archive = True
         return False
@@ -256,10 +262,8 @@ def _advance(state: State, operation: Operation) -> None:
     for looks, (cursor, task) in enumerate(scan.looks(state, operation), start=1):
         operation.cursor = cursor
         if task is not None:
-            operation.done += 1
-            # `done` can exceed `total`: a task that was running at the start was not counted, but
-            # may be waiting by now.
-            operation.total = max(operation.total, operation.done)
+            # `total` may grow: a task that was running at the start may be waiting by now.
+            operation.count(task)
             # `scan.act` modifies the collection that this loop iterates over, so return afterwards.
             scan.act(state, task)
             return
@@ -282,10 +286,13 @@ def _waiting(state: State, operation: Operation) -> Iterator[tuple[int, Task | N
     for number, task in listing.before(operation.cursor, TaskFilter(queue=operation.queue)):
         is_later = task is not None and state.debounce_keys.is_replaced_after(task, operation.end)
         waits = task is not None and task.status in WAITING and not is_later
-        has_steps = task is not None and task.spec.has_steps
-        if waits and has_steps and state.machine_version >= ERASING_FROM:
+        stays = task is not None and (
+            task.spec.has_steps
+            or ancestors.is_in_compensation(ancestors.lineage(state, operation, task))
+        )
+        if waits and stays and state.machine_version >= ERASING_FROM:
             operation.skipped += 1
-        yield number, task if waits and not has_steps else None
+        yield number, task if waits and not stays else None
 
 
 def _dead(state: State, operation: Operation) -> Iterator[tuple[int, Task | None]]:

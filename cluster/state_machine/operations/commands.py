@@ -7,7 +7,7 @@ following entries. The gateway supplies the operation's id.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, ClassVar, NamedTuple
 
 from quorate.cluster.state_machine.commands import Command, Noted, Refused
@@ -66,6 +66,8 @@ class ActOnTasks(Command[Started | Refused]):
     action: OperationKind  # RETRY, CANCEL, DELETE or, since version 5, WAKE.
     filter: TaskFilter  # The times in the filter are calendar time.
     namespace: str = DEFAULT_NAMESPACE
+    # For a deletion, as in `DeleteTask`.
+    descendants_in: tuple[str, ...] | None = field(default=None, metadata={"since": 6})
 
     def described(self) -> dict[str, Any]:
         """The fields for `/cluster/log`, without the text that is searched for."""

@@ -4,7 +4,7 @@ An action checks each task against the filter when it reaches that task. It skip
 were submitted, replaced by debounce or ended after the action was requested.
 
 Each task is changed as if it had been named in a request of its own. If that
-individual request would be refused, the task is skipped.
+individual request would be refused, the task is skipped. `ancestors.py` has the rules for children.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from types import MappingProxyType
 from typing import NamedTuple
 
 from quorate.cluster.state_machine.model import PROCESSING
+from quorate.cluster.state_machine.operations import ancestors
 from quorate.cluster.state_machine.operations.records import Operation, OperationKind, Operations
 from quorate.cluster.state_machine.records import text_search
 from quorate.cluster.state_machine.records.archive import TaskClass
@@ -22,7 +23,16 @@ from quorate.cluster.state_machine.records.task_index import Look
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.rule_versions import ERASING_FROM, SHORT_SEARCHES_FROM
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import cancellation, retries, steps, transitions, waking
+from quorate.cluster.state_machine.tasks import (
+    cancellation,
+    deleting,
+    restoring,
+    retries,
+    steps,
+    transitions,
+    waking,
+)
+from quorate.cluster.state_machine.workflows import children
 
 CHANGES_A_STEP_MAX = 20
 EXAMINED_A_UNIT = 50  # Changing one task takes about as long as examining this many tasks.
@@ -46,36 +56,100 @@ def advance(state: State, operation: Operation, wanted: TaskFilter) -> None:
     This function subtracts the cost of the step from the work budget `units_left`, except for one
     unit, which the caller subtracts.
     """
-    action = ACTIONS[operation.kind]
     changes_max = min(CHANGES_A_STEP_MAX, state.units_left)
-    found: list[Task] = []
-    examined = 0
+    found: dict[Task, None] = {}
+    examined, is_over = 0, False
     is_slow = state.machine_version >= SHORT_SEARCHES_FROM and (
         wanted.text is not None or wanted.error is not None or bool(wanted.meta)
     )
     for candidate in candidates(state, operation, wanted):
         look = _searched(state, operation, candidate, wanted.text)
-        if look is None:
+        task = None if look is None else look.task
+        line = [] if task is None else ancestors.lineage(state, operation, task)
+        above = _matching(state, operation, wanted, line[:-1]) if line[1:] else []
+        if look is None or above is None:
             operation.awaits_matches = True
             break
         operation.cursor = look.cursor
         examined += (look.examined + look.surcharge) * _SEARCH_FACTOR if is_slow else look.examined
-        if look.task is not None and is_meant(state, action, look.task, operation.end):
-            found.append(look.task)
-            if own := steps_of(look.task):
+        examined += len(line[1:]) * ancestors.LOOKS_AN_ANCESTOR * (_SEARCH_FACTOR if is_slow else 1)
+        task = decide(state, operation, line, above) if line else None
+        if task is not None and task not in found:
+            found[task] = None
+            if own := steps_of(task):
                 examined += len(own.by_name) * EXAMINED_A_UNIT // steps.STEPS_A_UNIT
-        elif look.task is not None and concerns(state, operation, look.task):
-            operation.skipped += 1
         if len(found) == changes_max or examined >= changes_max * EXAMINED_A_UNIT:
             break
     else:
-        state.of(Operations).finish(operation, state.now.cluster_ms)
+        is_over = True
     for task in found:
-        action.act(state, task)
-    operation.done += len(found)
-    operation.total = operation.done
+        change(state, operation, task)
+    if is_over and not awaits_children(state):
+        state.of(Operations).finish(operation, state.now.cluster_ms)
     units = len(found) + examined // EXAMINED_A_UNIT
     state.units_left = max(state.units_left - max(units - 1, 0), 1)
+
+
+def awaits_children(state: State) -> bool:
+    """Whether the current operation is a deletion that must let children follow their parents."""
+    operation = state.of(Operations).current if state.workflows.orphans else None
+    return operation is not None and operation.descendants_in is not None
+
+
+def decide(state: State, operation: Operation, line: list[Task], above: list[Task]) -> Task | None:
+    """The task to change for the match that ends *line*. *above* are its matching ancestors."""
+    if not concerns(state, operation, line[-1]):
+        return None
+    target = target_of(state, operation, line, above)
+    operation.skipped += target.is_skipped
+    return target.task
+
+
+def target_of(
+    state: State, operation: Operation, line: list[Task], above: list[Task]
+) -> ancestors.Target:
+    """Like `decide`, for a task that `concerns` the operation. This changes nothing."""
+    action = action_of(operation)
+
+    def is_changed(task: Task) -> bool:
+        return _must_end_first(state, operation, task) or is_meant(
+            state, action, task, operation.end
+        )
+
+    if operation.kind in (OperationKind.CANCEL, OperationKind.DELETE):
+        return ancestors.target(state, operation, line, above, is_changed)
+    return ancestors.Target(line[-1])
+
+
+def change(state: State, operation: Operation, task: Task) -> None:
+    """Apply the operation's action to *task*, and count that."""
+    deletion = deleting.requested(state, operation.descendants_in, operation.id)
+    if deletion is None:
+        restoring.restore(state, task)
+        action_of(operation).act(state, task)
+    elif _must_end_first(state, operation, task):
+        deleting.doom(state, task, deletion)
+        return
+    else:
+        deleting.delete(state, task, deletion)
+    operation.count(task)
+
+
+def _must_end_first(state: State, operation: Operation, task: Task) -> bool:
+    """Whether *task* has outlasted its parent. It is being cancelled then, and may compensate."""
+    if operation.descendants_in is None or not task.spec.is_child or task.status.is_final:
+        return False
+    is_damaged = operation.filter is not None and operation.filter.is_damaged
+    return not is_damaged and children.parent_of(state, task) is None
+
+
+def _matching(
+    state: State, operation: Operation, wanted: TaskFilter, tasks: list[Task]
+) -> list[Task] | None:
+    """Those of *tasks* that match. None if the leader must first search their stored bodies."""
+    selected = ancestors.selected(wanted.in_wall_time(state.calendar_offset_ms), tasks)
+    looks = [_searched(state, operation, Look(0, 0, task), wanted.text) for task in selected]
+    return None if None in looks else [look.task for look in looks if look and look.task]
 
 
 def candidates(state: State, operation: Operation, wanted: TaskFilter) -> Iterator[Look]:

@@ -21,7 +21,10 @@ from quorate.cluster.state_machine.parts import (
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.state import State
 
-_OPERATIONS = Layout(Operation, last={2: "finished_ms", 3: "by", 4: "is_cut_short"})
+_OPERATIONS = Layout(
+    Operation,
+    last={2: "finished_ms", 3: "by", 4: "is_cut_short", 5: "erase_before"},
+)
 
 
 def _dump(state: State) -> Contents:

@@ -36,6 +36,9 @@ class OperationView(NamedTuple):
     is_cancelled: bool = False
     by: str | None = None
     skipped: int = 0
+    children: int = 0
+    unfinished: int = 0
+    hidden: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,4 +90,7 @@ def _operation(operation: Operation) -> OperationView:
         is_cancelled=operation.is_cancelled,
         by=operation.by,
         skipped=operation.skipped,
+        children=operation.children,
+        unfinished=operation.unfinished,
+        hidden=operation.hidden,
     )

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.records.tasks import Task
 
 OPEN_MAX = 100  # The maximum number of unfinished operations. Further operations are refused.
 REMEMBERED_MS = 3_600_000  # How long a finished operation can still be queried, in cluster time.
@@ -65,13 +66,24 @@ class Operation:
     is_cut_short: bool = False  # Whether a retry has ended early, because the cluster was full.
     is_held: bool = False  # Whether it waits for the end of the maintenance mode.
     is_cancelled: bool = False
-    skipped: int = 0  # How many matching tasks a deletion or a purge has had to leave.
+    skipped: int = 0  # How many matching tasks it has had to leave.
     # Of the filter, which may have private text. If this is set, the filter goes at the end.
     digest: bytes | None = None
     # For an erasure: the wall time at which its last task had gone, and `Operations.erase_before`
     # as it has set it.
     emptied_ms: int | None = None
     erase_before: int | None = None
+    descendants_in: tuple[str, ...] | None = None  # As in `ActOnTasks`, like the next three.
+    children: int = 0  # How many of `done` were children.
+    unfinished: int = 0  # How many children go once they have ended.
+    hidden: int = 0  # How many stay, because they are in other queues.
+
+    def count(self, task: Task) -> None:
+        """Count a task that the operation has changed."""
+        self.done += 1
+        self.total = max(self.total, self.done)
+        if task.spec.is_child and self.descendants_in is not None:
+            self.children += 1
 
     @property
     def key(self) -> OperationKey:

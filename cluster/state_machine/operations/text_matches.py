@@ -13,6 +13,7 @@ from typing import ClassVar
 from quorate.cluster.state_machine.commands import Command, Noted
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
+from quorate.cluster.state_machine.operations import ancestors
 from quorate.cluster.state_machine.operations.filtered_actions import (
     candidates,
     concerns,
@@ -20,6 +21,7 @@ from quorate.cluster.state_machine.operations.filtered_actions import (
 from quorate.cluster.state_machine.operations.records import Operation, Operations
 from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query
 from quorate.cluster.state_machine.records import text_search
+from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.registry import UPKEEP, answers, handles
 from quorate.cluster.state_machine.rule_versions import STORED_FROM
 from quorate.cluster.state_machine.scope import Hides, all_queues
@@ -73,14 +75,17 @@ def find_matches(state: State, _query: FindMatches) -> ReportMatches | None:
     assert wanted is not None, "only an operation with a filter can wait"
     assert wanted.text is not None, "only a search for a text can wait"
     numbers: dict[bool, list[int]] = {True: [], False: []}
-    examined = 0
+    examined, searched = 0, dict[Task, None]()
     for look in candidates(state, operation, wanted):
-        task = look.task
-        examined += look.examined + look.surcharge
-        if task and not text_search.is_inline(task) and concerns(state, operation, task):
-            is_found, work, surcharge = text_search.search_payloads(task, wanted.text, state.read)
-            numbers[is_found].append(task.number)
-            examined += work + surcharge
+        line = [] if look.task is None else ancestors.lineage(state, operation, look.task)
+        examined += look.examined + look.surcharge + len(line[1:]) * ancestors.LOOKS_AN_ANCESTOR
+        for task in line:
+            is_new = task not in searched and not text_search.is_inline(task)
+            if is_new and concerns(state, operation, task):
+                has, work, surcharge = text_search.search_payloads(task, wanted.text, state.read)
+                numbers[has].append(task.number)
+                searched[task] = None
+                examined += work + surcharge
         if examined >= EXAMINED_MAX:
             break
     return ReportMatches(

@@ -9,13 +9,14 @@ cost one pointer per task in every index, and tasks would have to be moved betwe
 
 from __future__ import annotations
 
-from bisect import bisect_left
+from bisect import bisect_left, insort
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from operator import attrgetter
 from typing import Final, NamedTuple, TypeVar
 
 from quorate.cluster.state_machine.model import TaskStatus
+from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.records.error_patterns import (
     PATTERN_WORK,
     has_pattern,
@@ -77,11 +78,12 @@ class Page:
 class Listing:
     """All pages that contain tasks."""
 
-    __slots__ = ("_order", "_pages")
+    __slots__ = ("_order", "_pages", "children")
 
     def __init__(self) -> None:
         self._pages: dict[int, Page] = {}
         self._order: Ordered[Page] = Ordered(_number)
+        self.children: dict[str, list[Task]] = {}  # In order, by the id of their parent.
 
     def __iter__(self) -> Iterator[Task]:
         """All tasks, in the order of submission."""
@@ -142,6 +144,12 @@ class Listing:
             yield from with_error(wanted.select(tasks), wanted)
             yield Look(last, len(tasks), None, len(tasks) * wanted.surcharge)
 
+    def children_after(self, parent: str, number: int) -> Iterator[Task]:
+        """The tasks above *number* whose parent has this id. Do not change tasks meanwhile."""
+        tasks = self.children.get(parent, [])
+        for at in range(bisect_left(tasks, number + 1, key=_number), len(tasks)):
+            yield tasks[at]
+
     def extend(self, tasks: Iterable[Task]) -> None:
         """Add tasks in order. Their numbers must be higher than those of all stored tasks."""
         page = None
@@ -154,6 +162,8 @@ class Listing:
             page.statuses[task.status] += 1
             page.queues[spec.queue] = page.queues.get(spec.queue, 0) + 1
             page.types[spec.type] = page.types.get(spec.type, 0) + 1
+            if spec.is_child:
+                insort(self.children.setdefault(_parent_of(task), []), task, key=_number)
 
     def insert(self, task: Task) -> list[Task]:
         """Add a task at its place, and return the tasks before and after it."""
@@ -180,12 +190,21 @@ class Listing:
     def drain(self) -> Iterator[None]:
         """Remove all tasks, one page per step."""
         yield from self._order.drain()
+        while self.children:
+            for _ in range(min(len(self.children), 1 << PAGE_BITS)):
+                self.children.popitem()
+            yield
         while self._pages:
             self._pages.popitem()
             yield
 
     def remove(self, task: Task) -> None:
         """Remove a task."""
+        if task.spec.is_child:
+            siblings = self.children[_parent_of(task)]
+            del siblings[bisect_left(siblings, task.number, key=_number)]
+            if not siblings:
+                del self.children[_parent_of(task)]
         page = self._pages[task.number >> PAGE_BITS]
         del page.tasks[bisect_left(page.tasks, task.number, key=_number)]
         if not page.tasks:
@@ -207,6 +226,10 @@ def with_error(tasks: Iterable[Task], wanted: TaskFilter) -> Iterator[Look]:
             work, surcharge = PATTERN_WORK, surcharge_of_pattern(task)
             found = task if has_pattern(task, error) else None
         yield Look(task.number, work, found, surcharge)
+
+
+def _parent_of(task: Task) -> str:
+    return (task.extras or NO_EXTRAS).parent or ""
 
 
 def _discount(counts: dict[K, int], key: K) -> None:

@@ -247,11 +247,12 @@ class Run:
     output: Stream | None = None
     logs: Stream | None = None
     stepped_at_ms: int = 0  # The cluster time of the newest step, if the task has a timeout.
-    is_kept: bool = False  # Whether a failed child outlasts its retention: see `kept_children.py`.
+    is_kept: bool = False  # Whether a child is kept without an end: see `kept_children.py`.
     item: Item | None = None  # For an unfinished task that runs in batches.
     # Whether a run was cut off since the newest step, and is not known to have had this run's code.
     # It may have begun a function of which nothing is saved.
     other_code_was_cut_off: bool = False
+    kept_until_ms: int = 0  # For a child: when the retention of its parent ends.
     steps: Steps | None = None
     timeout: int | None = None  # The cluster time at which the run times out, encoded by `due_key`.
 
@@ -305,7 +306,7 @@ def blank_run() -> Run:
     run.started_at_ms = run.finished_at_ms = run.retry_at_ms = run.leased_at_ms = None
     run.progress = run.progress_content_type = run.result = run.result_content_type = None
     run.error = run.code_version = run.witness_of = None
-    run.attempts = run.deliveries = run.killed = run.stepped_at_ms = 0
+    run.attempts = run.deliveries = run.killed = run.stepped_at_ms = run.kept_until_ms = 0
     run.losses = run.suspects_max = run.killed_in_company = 0
     run.cancel_requested = run.is_suspect = run.is_kept = run.other_code_was_cut_off = False
     run.output = run.logs = run.steps = run.item = None
@@ -346,6 +347,14 @@ def batch_of(task: Task) -> Item | None:
 def is_dead_letter(task: Task) -> bool:
     """Whether *task* has failed and waits for a person. A failed child is its parent's business."""
     return task.status is FAILED and not task.spec.is_child
+
+
+def removal_ms(task: Task) -> int | None:
+    """The wall time at which *task* is removed. None if it is unfinished, or kept without end."""
+    run = task.run
+    if run is None or run.finished_at_ms is None or run.is_kept or is_dead_letter(task):
+        return None
+    return max(run.finished_at_ms + task.spec.policy.retention_ms, run.kept_until_ms)
 
 
 def ends_cancelled(task: Task, run: Run) -> bool:

@@ -36,6 +36,34 @@ class Cancellation(NamedTuple):
     children: list[str]
 
 
+class Release(NamedTuple):
+    """A child whose parent now keeps it for another time, or no longer: see `kept_children.py`."""
+
+    namespace: str
+    child: str
+    parent: str
+    until_ms: int = 0  # Wall time.
+    is_retryable: bool = False  # Whether the parent may still need a child that has not completed.
+
+
+class Deletion(NamedTuple):
+    """A request to delete descendants."""
+
+    queues: tuple[str, ...]  # The patterns of the queues that it may reach.
+    by: str | None
+    operation_id: str | None  # The operation that counts them.
+
+
+class Orphans(NamedTuple):
+    """The children of a deleted task that are still to follow, by the range of their numbers."""
+
+    namespace: str
+    parent: str
+    after: int
+    until: int
+    deletion: Deletion
+
+
 class SharedOutcome:
     """The outcome of a dependency. It is stored and counted once for all its dependants."""
 
@@ -54,9 +82,11 @@ class Workflows:
         "cancellations",
         "dated",
         "dependants",
+        "doomed",
         "endings",
         "holds",
         "newest",
+        "orphans",
         "released",
         "replaced",
         "shared",
@@ -74,8 +104,9 @@ class Workflows:
         # These can affect more tasks than one log entry may change.
         self.endings: deque[Ending] = deque()
         self.cancellations: deque[Cancellation] = deque()
-        # The namespace, id and parent of each failed child that need not be kept any longer.
-        self.released: deque[tuple[str, str, str]] = deque()
+        self.released: deque[Release] = deque()
+        self.orphans: deque[Orphans] = deque()
+        self.doomed: dict[int, Deletion] = {}  # By the child's number: see `deleting.py`.
         # By a workflow's namespace and id: the sources of output that its children have replaced.
         # This is empty between log entries.
         self.replaced: dict[tuple[str, str], list[Source]] = {}

@@ -218,6 +218,8 @@ class DeleteTask(Command[Removed | Refused]):
     op: ClassVar[str] = "delete_task"
     task_id: str
     namespace: str = DEFAULT_NAMESPACE
+    # The patterns of the queues whose descendants are deleted too. None: no descendant is.
+    descendants_in: tuple[str, ...] | None = field(default=None, metadata={"since": 6})
 
 
 @dataclass(frozen=True, slots=True)
@@ -227,3 +229,4 @@ class RemoveDead(Command[Removed | Refused]):
     op: ClassVar[str] = "remove_dead"
     task_id: str
     namespace: str = DEFAULT_NAMESPACE
+    descendants_in: tuple[str, ...] | None = field(default=None, metadata={"since": 6})

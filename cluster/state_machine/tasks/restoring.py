@@ -28,7 +28,7 @@ def refuse_retry(state: State, task: Task) -> Refused | None:
 def restore(state: State, task: Task) -> None:
     """If *task* was read from a row that the command carries, move it out of the archive.
 
-    Unless the caller retries it, it stays in memory: a task is archived once for each of its ends.
+    It stays in memory, unless the caller retries it or stages it again.
     """
     if not _is_archived(state, task):
         return

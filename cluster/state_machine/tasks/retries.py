@@ -1,4 +1,4 @@
-"""Retrying ended tasks and deleting tasks on request."""
+"""Retrying ended tasks on request."""
 
 from __future__ import annotations
 
@@ -9,8 +9,9 @@ from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.model import BLOCKED, TaskStatus
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.records import disk_use, sizes
+from quorate.cluster.state_machine.records.archive import NEVER
 from quorate.cluster.state_machine.records.steps import Step
-from quorate.cluster.state_machine.records.tasks import Run, Task, is_dead_letter, steps_of
+from quorate.cluster.state_machine.records.tasks import Run, Task, steps_of
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import (
     DELETING_FROM,
@@ -37,9 +38,6 @@ from quorate.cluster.state_machine.tasks import (
 )
 from quorate.cluster.state_machine.tasks.commands import (
     Accepted,
-    DeleteTask,
-    Removed,
-    RemoveDead,
     Retry,
 )
 
@@ -114,41 +112,6 @@ def is_retryable(state: State, task: Task) -> bool:
     )
 
 
-@handles(RemoveDead, code=19, since=1, traffic=UPKEEP, scope=of_task, describe=all_fields)
-def remove_dead(state: State, command: RemoveDead) -> Removed | Refused:
-    """Remove a dead letter permanently."""
-    task = lookups.named_task(state, command.namespace, command.task_id)
-    if task is None:
-        return leases.unknown(command.task_id)
-    if not is_dead_letter(task):
-        what = "a child" if task.spec.is_child else task.status
-        return Refused(
-            Refusal.NOT_REMOVABLE,
-            f"task {task.id} is {what}: only a dead letter is removed",
-            ("not_removable", task.id, task.status),
-        )
-
-    restoring.restore(state, task)
-    transitions.delete(state, task)
-    return Removed(task.id)
-
-
-@handles(
-    DeleteTask, code=60, since=DELETING_FROM, traffic=UPKEEP, scope=of_task, describe=all_fields
-)
-def delete_task(state: State, command: DeleteTask) -> Removed | Refused:
-    """Remove a task permanently, as a bulk deletion would."""
-    task = lookups.named_task(state, command.namespace, command.task_id)
-    if task is None:
-        return leases.unknown(command.task_id)
-    if task.status is TaskStatus.PROCESSING:
-        return Refused(Refusal.NOT_REMOVABLE, f"task {task.id} is running: cancel it first")
-
-    restoring.restore(state, task)
-    transitions.delete(state, task)
-    return Removed(task.id)
-
-
 def begin_anew(
     state: State,
     task: Task,
@@ -162,6 +125,7 @@ def begin_anew(
     A task with steps keeps its checkpoint, its output, and the steps that `step_retries` leaves.
     """
     run = transitions.run_of(state, task)
+    has_kept_children = transitions.keeps_children(task)
     awaited: dict[str, str] = {}
     stopping: list[str] = []  # The steps of children that must end before they can be resumed.
     if run.steps is not None:
@@ -180,6 +144,8 @@ def begin_anew(
     if not task.spec.has_steps:
         _forget_work(state, task, run)
     state.task_opened(task)
+    if not has_kept_children:
+        transitions.keep_children_until(state, task, NEVER, is_retryable=True)
     if not (awaited or stopping):
         transitions.make_ready(state, task)
         return

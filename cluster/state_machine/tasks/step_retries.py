@@ -14,6 +14,7 @@ from quorate.cluster.state_machine.records.steps import (
     Steps,
 )
 from quorate.cluster.state_machine.records.tasks import Run, Task, steps_of
+from quorate.cluster.state_machine.records.workflows import Release
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
     ANEW_MAX,
@@ -119,7 +120,7 @@ def give_up_children(state: State, task: Task, own: Steps, names: list[str]) -> 
     """Forget these entries of `Steps.resumable`, and let their children expire."""
     for name in names:
         child = (own.resumable or {})[name]
-        state.workflows.released.append((task.spec.namespace, child.task_id, task.id))
+        state.workflows.released.append(Release(task.spec.namespace, child.task_id, task.id))
         set_resumable(state, task, own, name, None)
 
 

@@ -14,6 +14,7 @@ from quorate.cluster.state_machine.model import (
     ARRIVAL_STEP,
     ARRIVALS_PER_MS,
     BLOCKED,
+    COMPLETED,
     FAILED,
     FINAL,
     PENDING,
@@ -25,6 +26,7 @@ from quorate.cluster.state_machine.model import (
     sort_key_of,
 )
 from quorate.cluster.state_machine.records import keys, sizes
+from quorate.cluster.state_machine.records.archive import NEVER
 from quorate.cluster.state_machine.records.ready.gathering import is_gathering
 from quorate.cluster.state_machine.records.steps import Step, children_of
 from quorate.cluster.state_machine.records.tasks import (
@@ -33,9 +35,11 @@ from quorate.cluster.state_machine.records.tasks import (
     blank_run,
     is_dead_letter,
     key_of,
+    removal_ms,
     steps_of,
 )
-from quorate.cluster.state_machine.rule_versions import CHILDREN_KEPT_FROM
+from quorate.cluster.state_machine.records.workflows import Release
+from quorate.cluster.state_machine.rule_versions import CHILDREN_KEPT_FROM, TREES_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import StepStatus
 from quorate.cluster.state_machine.tasks import counting, duplicates
@@ -170,7 +174,7 @@ def timer_of(task: Task) -> int | None:
         run = task.run
         assert run is not None, "an ended task must have a Run record"
         assert run.finished_at_ms is not None, "an ended task must have an end time"
-        due_ms = None if run.is_kept else run.finished_at_ms + task.spec.policy.retention_ms
+        due_ms = removal_ms(task)
     return None if due_ms is None else due_key(due_ms, task.number)
 
 
@@ -254,6 +258,12 @@ def expire(state: State, task: Task) -> None:
 
 def delete(state: State, task: Task) -> None:
     """Remove a task that is not running, at a user's request."""
+    _let_children_expire(state, task)
+    delete_without_release(state, task)
+
+
+def delete_without_release(state: State, task: Task) -> None:
+    """Like `delete`, if the caller takes care of the task's children."""
     duplicates.task_removed(state, task, is_deleted=True)
     _remove(state, task, None)
 
@@ -261,6 +271,7 @@ def delete(state: State, task: Task) -> None:
 def remove(state: State, task: Task, *, why: str | None = None) -> None:
     """Remove an ended task, because its retention period is over or for the reason *why*."""
     duplicates.task_removed(state, task, is_deleted=False)
+    _let_children_expire(state, task)
     _remove(state, task, why)
 
 
@@ -271,30 +282,57 @@ def leave_memory(state: State, task: Task) -> None:
 
 
 def release_children(state: State, task: Task, steps: Iterable[Step]) -> None:
-    """Let the failed children of these steps of *task* expire: see `kept_children.py`."""
-    if state.machine_version >= CHILDREN_KEPT_FROM:
-        for child in children_of([step for step in steps if step.status is StepStatus.FAILED]):
-            state.workflows.released.append((task.spec.namespace, child, task.id))
+    """Let the children of these steps of *task* expire: see `kept_children.py`."""
+    _tell_children(state, task, steps, 0, is_retryable=False)
 
 
-def release_all_children(state: State, task: Task) -> None:
-    """Like `release_children`, for all steps."""
+def keep_children_until(state: State, task: Task, until_ms: int, *, is_retryable: bool) -> None:
+    """Tell all children of *task* for how long it keeps them now. 0 releases them."""
     own = steps_of(task)
-    if own is not None and own.failed:
-        release_children(state, task, own.by_name.values())
-    for child in () if own is None else own.resumable_children():
-        state.workflows.released.append((task.spec.namespace, child, task.id))
+    if own is None or (until_ms and state.machine_version < TREES_FROM):
+        return
+    if own.children:
+        _tell_children(state, task, own.by_name.values(), until_ms, is_retryable=is_retryable)
+    for child in own.resumable_children():
+        release = Release(task.spec.namespace, child, task.id, until_ms, is_retryable)
+        state.workflows.released.append(release)
+
+
+def pass_on_retention(state: State, task: Task) -> None:
+    """Let the children of an ended task be kept for as long as it is."""
+    if state.machine_version < TREES_FROM:
+        keep_children_until(state, task, 0, is_retryable=False)
+        return
+    until_ms = removal_ms(task)
+    is_retryable = task.status is not COMPLETED
+    keep_children_until(
+        state, task, NEVER if until_ms is None else until_ms, is_retryable=is_retryable
+    )
 
 
 def keeps_children(task: Task) -> bool:
     """Whether *task* is unfinished or a dead letter, or is kept for an ancestor that is."""
-    is_kept = task.run is not None and task.run.is_kept
-    return is_kept or task.status not in FINAL or is_dead_letter(task)
+    return task.status not in FINAL or removal_ms(task) is None
+
+
+def _tell_children(
+    state: State, task: Task, steps: Iterable[Step], until_ms: int, *, is_retryable: bool
+) -> None:
+    if state.machine_version < CHILDREN_KEPT_FROM:
+        return
+    if state.machine_version < TREES_FROM:
+        steps = [step for step in steps if step.status is StepStatus.FAILED]
+    for child in children_of(steps):
+        release = Release(task.spec.namespace, child, task.id, until_ms, is_retryable)
+        state.workflows.released.append(release)
+
+
+def _let_children_expire(state: State, task: Task) -> None:
+    if task.spec.has_steps and keeps_children(task):
+        keep_children_until(state, task, 0, is_retryable=False)
 
 
 def _remove(state: State, task: Task, why: str | None) -> None:
-    if task.spec.has_steps and keeps_children(task):
-        release_all_children(state, task)
     _take_out(state, task)
     namespace = task.spec.namespace_record
     namespace.tally.removed_ever += 1

@@ -106,7 +106,6 @@ def add(
 
 def _resume(state: State, child: Task, *, keeps_keys: bool) -> None:
     restoring.restore(state, child)
-    transitions.run_of(state, child).is_kept = False
     retries.begin_anew(state, child, keeps_keys=keeps_keys)
     own = steps.of(state, child)
     own.resumed_at = own.ended

@@ -10,15 +10,16 @@ from quorate.cluster.state_machine.model import due_ms
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.records.steps import Step
 from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.rule_versions import TREES_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import OPEN, StepStatus
 from quorate.cluster.state_machine.tasks import (
     cancellation,
+    deleting,
     dependencies,
     holds,
     step_attempts,
     steps,
-    transitions,
 )
 from quorate.cluster.state_machine.workflows import children, kept_children, notifications, resuming
 
@@ -36,8 +37,10 @@ def task_ended(state: State, task: Task) -> None:
         workflows.endings.append(dependencies.ending_of(state, task))
     if spec.is_child:
         _tell_parent(state, task)
-    if spec.has_steps and not transitions.keeps_children(task):
-        transitions.release_all_children(state, task)
+        if workflows.doomed:
+            deleting.child_ended(state, task)
+    if spec.has_steps:
+        kept_children.parent_ended(state, task)
     if spec.notify is not None and task.status in spec.notify.on:
         notifications.submit(state, task, spec.notify)
 
@@ -50,14 +53,16 @@ def steps_removed(state: State, task: Task) -> None:
 
 def _tell_parent(state: State, child: Task) -> None:
     parent = children.parent_of(state, child)
-    if parent is None:
-        return
-    step = steps.of(state, parent).by_name.get((child.extras or NO_EXTRAS).step or "")
-    if step is not None and step.task_id == child.id and step.status is OPEN:
+    step = None if parent is None else kept_children.step_of(parent, child)
+    was_open = step is not None and step.status is OPEN
+    if parent is not None and step is not None and was_open:
         dependencies.copy_ending(state, parent, step, dependencies.ending_of(state, child))
         resuming.child_ended(state, parent, step, child)
         steps.announce(state, parent, step)
-        kept_children.keep(state, parent, step, child)
+    if state.machine_version >= TREES_FROM:
+        kept_children.keep(state, parent, child)
+    elif parent is not None and step is not None and was_open:
+        kept_children.keep_failed(state, parent, step, child)
 
 
 def next_follow_up_ms(state: State) -> int | None:

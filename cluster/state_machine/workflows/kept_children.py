@@ -1,9 +1,14 @@
-"""Keeps the child of a failed step for as long as its parent is unfinished or a dead letter.
+"""Keeps a child for as long as its parent keeps its step, or may resume it.
 
-This suspends only the child's retention. It is archived, evicted and deleted like other tasks.
+That holds for a child without a retention of its own or of its type. Any other is kept only if it
+has not completed, and only while its parent has not completed either, because a retry needs it.
+Before version 6, only a failed child is kept, while its parent is unfinished or a dead letter.
 
-A child is *released* when its step is discarded, or its parent ends in another way or is removed.
-Its retention then applies again, counted from its end, and its own children are released too.
+This extends only the child's retention. It is archived, evicted and deleted like other tasks.
+
+Each child stores for how long it is kept, so that it expires from the archive without its parent.
+When that time changes, the child gets a `Release`, and passes it on to its own children. It changes
+when the parent ends, is retried or is removed, and when the step is discarded.
 """
 
 from __future__ import annotations
@@ -12,13 +17,16 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import ClassVar, Final
 
-from quorate.cluster.state_machine.archive import lookups
+from quorate.cluster.state_machine.archive import blocks, lookups
 from quorate.cluster.state_machine.archive.commands import WithRows
+from quorate.cluster.state_machine.archiving import sealing
 from quorate.cluster.state_machine.commands import Command, Noted
 from quorate.cluster.state_machine.descriptions import all_fields
-from quorate.cluster.state_machine.new_task import NO_EXTRAS
+from quorate.cluster.state_machine.model import COMPLETED
+from quorate.cluster.state_machine.new_task import LEFT_OUT_BITS, NO_EXTRAS, Policy, TaskSpec
 from quorate.cluster.state_machine.parts import (
     Clock,
+    Contents,
     Loading,
     Part,
     Row,
@@ -28,26 +36,79 @@ from quorate.cluster.state_machine.parts import (
     batches,
 )
 from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.records.archive import NEVER
 from quorate.cluster.state_machine.records.steps import Step
-from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.records.tasks import Task, removal_ms, steps_of
+from quorate.cluster.state_machine.records.workflows import Release
 from quorate.cluster.state_machine.registry import UPKEEP, answers, handles
-from quorate.cluster.state_machine.rule_versions import CHILDREN_KEPT_FROM
+from quorate.cluster.state_machine.rule_versions import CHILDREN_KEPT_FROM, TREES_FROM
 from quorate.cluster.state_machine.scope import Hides, all_queues
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import StepStatus
 from quorate.cluster.state_machine.tasks import restoring, transitions
+from quorate.cluster.state_machine.workflows import children
 
 # For one command.
 CHILDREN_MAX: Final = 64
 BYTES_MAX: Final = 400_000
 
+_RETENTION_LEFT_OUT: Final = LEFT_OUT_BITS["retention_ms"]
+_USUAL_RETENTION_MS: Final = Policy().retention_ms
 
-def keep(state: State, parent: Task, step: Step, child: Task) -> None:
-    """Suspend the retention of a child that has just ended, if its step has failed."""
+
+def step_of(parent: Task, child: Task) -> Step | None:
+    """The step of *child*, unless it was discarded."""
+    own = steps_of(parent)
+    step = None if own is None else own.by_name.get((child.extras or NO_EXTRAS).step or "")
+    return step if step is not None and step.task_id == child.id else None
+
+
+def keep(state: State, parent: Task | None, child: Task) -> None:
+    """Set for how long a child is kept, if it has just ended."""
+    if child.status.is_final:
+        _set(state, child, 0 if parent is None else _time_by_parent(state, parent, child))
+
+
+def keep_failed(state: State, parent: Task, step: Step, child: Task) -> None:
+    """Like `keep`, before version 6."""
     is_needed = step.status is StepStatus.FAILED and transitions.keeps_children(parent)
     if is_needed and state.machine_version >= CHILDREN_KEPT_FROM:
-        transitions.run_of(state, child).is_kept = True
-        transitions.set_timer(state, child)
+        _set(state, child, NEVER)
+
+
+def parent_ended(state: State, task: Task) -> None:
+    """Tell the children of a task that has just ended, unless nothing changes for them."""
+    has_completed = task.status is COMPLETED and state.machine_version >= TREES_FROM
+    if has_completed or not transitions.keeps_children(task):
+        transitions.pass_on_retention(state, task)
+
+
+def _time_by_parent(state: State, parent: Task, child: Task) -> int:
+    own = steps_of(parent)
+    table = {} if own is None else own.resumable or {}
+    earlier = table.get((child.extras or NO_EXTRAS).step or "")
+    if step_of(parent, child) is None and (earlier is None or earlier.task_id != child.id):
+        return 0
+    until_ms = NEVER if transitions.keeps_children(parent) else removal_ms(parent) or 0
+    return _time(state, child, until_ms, is_retryable=parent.status is not COMPLETED)
+
+
+def _time(state: State, child: Task, until_ms: int, *, is_retryable: bool) -> int:
+    is_needed = is_retryable and child.status is not COMPLETED
+    return until_ms if is_needed or not _has_own_retention(state, child.spec.plain) else 0
+
+
+def _has_own_retention(state: State, spec: TaskSpec) -> bool:
+    if not spec.left_out & _RETENTION_LEFT_OUT or spec.policy.retention_ms != _USUAL_RETENTION_MS:
+        return True
+    options = state.type_options.get(spec.namespace, spec.type)
+    return options is not None and options.retention_ms is not None
+
+
+def _set(state: State, child: Task, until_ms: int) -> None:
+    run = transitions.run_of(state, child)
+    run.is_kept, run.kept_until_ms = until_ms == NEVER, 0 if until_ms == NEVER else until_ms
+    transitions.set_timer(state, child)
 
 
 def needs_rows(state: State) -> bool:
@@ -58,7 +119,7 @@ def needs_rows(state: State) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class ReleaseChildren(Command[Noted]):
-    """Release the next failed children, with the rows that come with this command."""
+    """Release the next children, with the rows that come with this command."""
 
     op: ClassVar[str] = "release_children"
 
@@ -92,8 +153,8 @@ class PlanReleases(Query[Command[Noted] | None]):
 def plan_releases(state: State, _query: PlanReleases) -> Command[Noted] | None:
     """Read the children."""
     found, size = [], 0
-    for _, task_id, _ in islice(state.workflows.released, CHILDREN_MAX):
-        found.append(lookups.read(state, task_id))
+    for release in islice(state.workflows.released, CHILDREN_MAX):
+        found.append(lookups.read(state, release.child))
         size += sum([len(row) for _, _, row in found[-1].rows])
         if size >= BYTES_MAX:
             break
@@ -107,23 +168,42 @@ def _next_ms(state: State) -> int | None:
 def _release_next(state: State) -> bool:
     if not state.workflows.released or needs_rows(state):
         return False
-    namespace, task_id, parent = state.workflows.released.popleft()
-    child = lookups.known_task(state, namespace, task_id)
-    if child and child.run and child.run.is_kept and (child.extras or NO_EXTRAS).parent == parent:
-        restoring.restore(state, child)
-        child.run.is_kept = False
-        transitions.set_timer(state, child)
-        transitions.release_all_children(state, child)
+    release = state.workflows.released.popleft()
+    child = lookups.known_task(state, release.namespace, release.child)
+    if child and child.status.is_final and (child.extras or NO_EXTRAS).parent == release.parent:
+        _release(state, child, release)
     return True
 
 
+def _release(state: State, child: Task, release: Release) -> None:
+    has_trees = state.machine_version >= TREES_FROM
+    # A parent in memory may have changed again since the release.
+    if has_trees and (parent := children.parent_of(state, child)):
+        until_ms = _time_by_parent(state, parent, child)
+    else:
+        until_ms = _time(state, child, release.until_ms, is_retryable=release.is_retryable)
+    run = transitions.run_of(state, child)
+    if until_ms == (NEVER if run.is_kept else run.kept_until_ms):
+        return
+    was_archived = state.task(release.namespace, child.id) is None
+    restoring.restore(state, child)
+    _set(state, child, until_ms)
+    transitions.pass_on_retention(state, child)
+    if has_trees and was_archived and blocks.expiry_of(child) > state.now.wall_ms:
+        sealing.stage(state, child)
+
+
+def _dump(state: State) -> Contents:
+    return batches(each if each.until_ms else each[:3] for each in state.workflows.released)
+
+
 def _load(loading: Loading, *rows: Row) -> None:
-    loading.state.workflows.released.extend(rows)
+    loading.state.workflows.released.extend([Release(*row) for row in rows])
 
 
 KEPT_CHILDREN = Part(
     records=None,
-    sections=(Section("released", lambda state: batches(state.workflows.released), _load),),
+    sections=(Section("released", _dump, _load),),
     free=None,
     check=None,
     bytes_used=None,

@@ -117,6 +117,7 @@ from quorate.cluster.state_machine.tasks.commands import (
 from quorate.cluster.state_machine.uploads.changes import AddChunk, DropUpload
 from quorate.cluster.state_machine.workflows.commands import AddSteps, Restart
 from quorate.cluster.state_machine.workflows.kept_children import ReleaseChildren
+from quorate.cluster.state_machine.workflows.orphans import DeleteOrphans, PlanOrphans
 from tests.cluster.state_machine import workload_steps
 from tests.cluster.state_machine.reference_debounce import edit
 
@@ -124,7 +125,7 @@ QUEUES = ("default", "images")
 TYPES = ("resize", "mail", "sum")
 TAGS = ("gpu", "ssd")
 NODES = ("node1", "node2")
-VERSIONS = (1, 2, 3, 4, 5)
+VERSIONS = (1, 2, 3, 4, 5, 6)
 ABILITIES = {"runs_steps": True, "replay": 2}
 SCHEDULES = ("hourly", "nightly")
 ITEMS = ((Kind.LIMIT, "api"), (Kind.QUEUE, "images"), (Kind.SCHEDULE, "hourly"))
@@ -302,6 +303,7 @@ def draw(rng: random.Random, index: int, machine: StateMachine) -> Command[Any]:
     task_id, token = rng.choice([*leases, stale, stale, stale])
     node = rng.choice(NODES)
     is_newest = machine.version >= 3
+    deletion = DeleteTask if machine.version >= 4 and index % 2 else RemoveDead
     result = body(b"r", index, machine)
     ahead = tuple((type_, 2) for type_ in TYPES if is_newest)
     submit = SubmitEach if is_newest and index > 40 and index % 2 else Submit
@@ -334,7 +336,7 @@ def draw(rng: random.Random, index: int, machine: StateMachine) -> Command[Any]:
         (1, PurgeQueue(f"purge{index // 20}", rng.choice(QUEUES))),
         (2, RetryDead(f"retry{index}", rng.choice((None, *QUEUES)), rng.choice((None, *TYPES)))),
         (3, act_on_tasks(rng, index, machine.version)),
-        (1, (DeleteTask if machine.version >= 4 and index % 2 else RemoveDead)(task_id)),
+        (1, deletion(task_id, descendants_in=descendants_in(index, machine.version))),
         (1, BeginTerm("node1", memory_bytes_max=rng.choice((None, 120_000, 1 << 30)))),
         (3, SuspendNode(node)),
         (3, ResumeNode(node)),
@@ -379,6 +381,8 @@ def archive_commands(machine: StateMachine) -> Iterator[Command[Any]]:
         yield RebuildPage(1, 0, 0, 0, 0, 0, b"")
         yield EraseTenant("erase", "nobody")
         yield machine.answer(PlanAction()) or FinishErasure("erase")
+    if machine.version >= 6:
+        yield machine.answer(PlanOrphans()) or DeleteOrphans((), ())
 
 
 def maintenance_draws(index: int, machine: StateMachine) -> tuple[tuple[int, Command[Any]], ...]:
@@ -507,7 +511,13 @@ def act_on_tasks(rng: random.Random, index: int, rules: int) -> ActOnTasks:
     )
     if rules >= 4 and index % 3 == 0:
         wanted = rng.choice((TaskFilter(signal="go"), TaskFilter(parent=f"task{index - 9}")))
-    return ActOnTasks(f"act{index}", rng.choice(ACTIONS), wanted)
+    action = rng.choice(ACTIONS)
+    queues = descendants_in(index, rules) if action is OperationKind.DELETE else None
+    return ActOnTasks(f"act{index}", action, wanted, descendants_in=queues)
+
+
+def descendants_in(index: int, rules: int) -> tuple[str, ...] | None:
+    return None if rules < 6 else (("*",), ("*",), QUEUES[:1])[index % 3]
 
 
 def register(rng: random.Random, worker_id: str, rules: int) -> Register:

@@ -88,6 +88,8 @@ def commands(rng, index, plain):
     if index % 25 == 24:
         action = rng.choice((OperationKind.RETRY, OperationKind.DELETE))
         command = ActOnTasks(f"action{index}", action, any_filter(rng, plain))
+        if action is OperationKind.DELETE:
+            command = replace(command, descendants_in=("*",))
     if isinstance(command, ActOnTasks) and command.action is OperationKind.RETRY:
         # Cancelled dependants would end again in another order, because they wait for a lookup.
         status = rng.choice((TaskStatus.FAILED, TaskStatus.EXPIRED))

@@ -141,7 +141,7 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
     }  # fmt: skip
     assert set(Workflows.__slots__) == {
         "cancellations", "dated", "dependants", "endings", "newest", "shared", "sleeps",
-        "holds", "released",
+        "holds", "released", "orphans", "doomed",
         "replaced",  # It is empty between log entries.
     }  # fmt: skip
     assert set(DeadLetters.__slots__) == {"_counts", "_tasks"}

@@ -1,7 +1,10 @@
 """A driver for workflows. Each task has its id as its type, so a test chooses which one runs."""
 
+from dataclasses import replace
+
 import pytest
 
+from quorate.cluster.state_machine.commands import NotLookedUp
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.new_task import NewTask, Policy
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
@@ -10,7 +13,8 @@ from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm, Offer, Register
 from quorate.cluster.state_machine.searches.queries import ListTasks
-from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Submit
+from quorate.cluster.state_machine.snapshot.writer import dump
+from quorate.cluster.state_machine.tasks.commands import Complete, DeleteTask, Fail, Submit
 from quorate.cluster.state_machine.workflows.commands import (
     AddSteps,
     NewStep,
@@ -19,10 +23,13 @@ from quorate.cluster.state_machine.workflows.commands import (
     Suspend,
 )
 from quorate.cluster.state_machine.workflows.queries import GetSteps
-from tests.cluster.state_machine.copying import copy_of
+from tests.cluster.state_machine.archive.archiving import Archiving, with_rows
+from tests.cluster.state_machine.copying import copy_of, load, msgpacked
 from tests.cluster.state_machine.flow_control.conftest import FlowDriver
 
 LEASE_MS = 3_600_000
+ALL = ("*",)
+DAY_MS = 86_400_000
 JSON = "application/json"
 
 
@@ -91,6 +98,13 @@ class WorkflowDriver(FlowDriver):
         self.add(task_id, *steps)
         return self.suspend(task_id, " ".join(self.steps(task_id)))
 
+    def compensate(self, task_id, child, kind="failure", **options):
+        """Run a task that waits for a compensating *child*."""
+        token = self.start(task_id, **options).token
+        step = NewStep(child.id, task=0, compensates=kind)
+        self.do(AddSteps(task_id, token, (step,), (child,), JSON, replay=2))
+        self.suspend(task_id, child.id)
+
     def restart(self, task_id, checkpoint=None, **read):
         return self.do(Restart(task_id, self.token(task_id), checkpoint, JSON, tuple(read.items())))
 
@@ -107,8 +121,13 @@ class WorkflowDriver(FlowDriver):
         """End a run as a handler does that has obeyed a request to cancel."""
         return self.do(Fail(task_id, self.token(task_id), "", is_cancelled=True))
 
-    def act(self, action, **wanted):
-        return self.do(ActOnTasks(f"o{self.index}", OperationKind(action), TaskFilter(**wanted)))
+    def act(self, action, queues=ALL, **wanted):
+        command = ActOnTasks(f"o{self.index}", OperationKind(action), TaskFilter(**wanted))
+        has_trees = action == "delete" and self.machine.version >= 6
+        return self.do(replace(command, descendants_in=queues) if has_trees else command)
+
+    def delete(self, task_id, queues=ALL):
+        return self.do(DeleteTask(task_id, descendants_in=queues))
 
     def crash(self, task_id, times=1):
         for _ in range(times):
@@ -142,6 +161,28 @@ class WorkflowDriver(FlowDriver):
     def settle(self):
         while not self.is_idle():
             self.after(0)
+
+
+class Leader(WorkflowDriver):
+    """Also does what nodes and leaders do for the archive."""
+
+    lost = frozenset()
+    settle, is_archived = Archiving.settle, Archiving.is_archived
+
+    def __init__(self, version=NEWEST_VERSION):
+        super().__init__(version)
+        self.replay = 2 if version >= 5 else 1
+
+    def do(self, command):
+        while isinstance(reply := super().do(command), NotLookedUp):
+            command = with_rows(self.machine, command, reply)
+        return reply
+
+    def left_after(self, ms, ids="bcg"):
+        self.machine = load(msgpacked(dump(self.machine)), self.machine.state.bodies)
+        self.after(ms)
+        self.settle()
+        return "".join(each for each in ids if self.find(each))
 
 
 class LargeDriver(WorkflowDriver):

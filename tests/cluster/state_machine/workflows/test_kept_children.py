@@ -1,35 +1,14 @@
-"""A failed child outlasts its retention while its workflow is unfinished or a dead letter."""
+"""A child outlasts its retention while its parent keeps its step."""
 
 import pytest
 
 from quorate.cluster.state_machine.archiving.part import SetArchive
-from quorate.cluster.state_machine.commands import NotLookedUp
-from quorate.cluster.state_machine.snapshot.writer import dump
+from quorate.cluster.state_machine.new_task import LEFT_OUT_BITS, TypeOptions
+from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, Retry
 from quorate.cluster.state_machine.workflows import kept_children
-from tests.cluster.state_machine.archive.archiving import TINY, Archiving, with_rows
-from tests.cluster.state_machine.copying import load, msgpacked
-from tests.cluster.state_machine.workflows.conftest import WorkflowDriver, new, saved
-
-DAY_MS = 86_400_000
-
-
-class Leader(WorkflowDriver):
-    """Also does what nodes and leaders do for the archive."""
-
-    lost = frozenset()
-    settle, is_archived = Archiving.settle, Archiving.is_archived
-
-    def do(self, command):
-        while isinstance(reply := super().do(command), NotLookedUp):
-            command = with_rows(self.machine, command, reply)
-        return reply
-
-    def left_after(self, ms):
-        self.machine = load(msgpacked(dump(self.machine)), self.machine.state.bodies)
-        self.after(ms)
-        self.settle()
-        return "".join(each for each in "bcg" if self.find(each))
+from tests.cluster.state_machine.archive.archiving import TINY
+from tests.cluster.state_machine.workflows.conftest import DAY_MS, Leader, new, saved
 
 
 @pytest.fixture(params=["memory", "archive"])
@@ -65,7 +44,6 @@ def test_failed_descendants_stay_until_the_dead_letter_goes(driver, command):
     "end",
     [
         lambda driver: driver.succeed("a"),
-        lambda driver: driver.do(Cancel("a", force=True)),
         lambda driver: driver.do(DeleteTask("a")),
         lambda driver: (driver.start("a"), driver.restart("a")),
     ],
@@ -105,8 +83,98 @@ def test_a_kept_child_can_be_deleted(driver):
     assert driver.left_after(0) == ""
 
 
+@pytest.mark.parametrize(
+    "end",
+    [
+        lambda driver: driver.succeed("a"),
+        lambda driver: driver.do(Cancel("a", force=True)),
+        lambda driver: (driver.give_up("a"), driver.do(Retry("a"))),
+    ],
+)
+def test_version_5_keeps_only_failed_children_and_not_for_a_cancelled_workflow(end):
+    driver = Leader(5)
+    fail_child(driver)
+    assert driver.left_after(3 * DAY_MS) == "cg"
+
+    end(driver)
+
+    assert driver.left_after(0) == ""
+
+
 def test_released_rules_keep_no_child():
     driver = Leader(4)
     fail_child(driver)
 
     assert driver.left_after(3 * DAY_MS) == ""
+
+
+def plain(task_id, **options):
+    """A task without a retention of its own."""
+    return new(task_id, left_out=LEFT_OUT_BITS["retention_ms"], **options)
+
+
+@pytest.fixture(params=["memory", "archive"])
+def waiting(request):
+    """`a` has a retention of ten days. It has waited for three since its descendants completed."""
+    driver = Leader()
+    driver.do(SetArchive(TINY._replace(block_rows=int(request.param == "archive"))))
+    driver.block("a", plain("b"), plain("c"), retention_ms=10 * DAY_MS)
+    driver.succeed("b")
+    driver.block("c", plain("g"))
+    driver.succeed("g")
+    driver.succeed("c")
+    assert driver.left_after(3 * DAY_MS) == "bcg"
+    assert driver.is_archived("g") == (request.param == "archive")
+    return driver
+
+
+@pytest.mark.parametrize(
+    "end", [lambda driver: driver.succeed("a"), lambda driver: driver.do(Cancel("a", force=True))]
+)
+def test_children_are_kept_for_as_long_as_their_workflow(waiting, end):
+    was_archived = waiting.is_archived("g")
+
+    end(waiting)
+
+    assert waiting.left_after(0) == "bcg"
+    assert waiting.is_archived("g") == was_archived
+    assert [waiting.left_after(ms, "abcg") for ms in (9 * DAY_MS, DAY_MS + 1_000)] == ["abcg", ""]
+
+
+def test_a_retry_of_a_cancelled_workflow_keeps_them_again(waiting):
+    waiting.do(Cancel("a", force=True))
+    waiting.left_after(DAY_MS)
+
+    waiting.do(Retry("a"))
+    waiting.settle()
+
+    assert waiting.left_after(30 * DAY_MS) == "bcg"
+
+
+def test_a_restart_releases_them(waiting):
+    waiting.start("a")
+    waiting.restart("a")
+
+    assert waiting.left_after(0) == ""
+
+
+@pytest.mark.parametrize("retention_ms", [DAY_MS, 1_000])
+def test_the_retention_of_its_type_applies_to_a_completed_child(retention_ms):
+    driver = Leader()
+    options = (TypeOptions("b", retention_ms=retention_ms),)
+    driver.do(SetTypeOptions(("b",), options))
+    driver.block("a", plain("b"), new("c"), plain("g"))
+    for each in "bcg":
+        driver.succeed(each)
+
+    assert driver.left_after(DAY_MS) == "g"
+
+
+def test_a_child_that_ends_after_its_cancelled_workflow_is_kept_for_a_retry():
+    driver = Leader()
+    driver.block("a", new("c", retention_ms=0))
+    driver.block("c", new("g", retention_ms=0))
+
+    driver.do(Cancel("a", force=True))
+
+    assert [driver.left_after(ms) for ms in (DAY_MS - 1, 1)] == ["cg", ""]

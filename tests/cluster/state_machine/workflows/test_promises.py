@@ -15,7 +15,7 @@ from quorate.cluster.state_machine import timers
 from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.scheduling.commands import Leave
-from quorate.cluster.state_machine.tasks.commands import Cancel, Complete, Fail, Retry
+from quorate.cluster.state_machine.tasks.commands import Cancel, Complete, DeleteTask, Fail, Retry
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep, Restart, Suspend
 from tests.cluster.state_machine.workflows.conftest import LargeDriver, failed, new, saved, sleep
@@ -177,7 +177,7 @@ class History:
                 self.model.force(task)
             case "delete":
                 chosen = self.rng.choice(self.tasks()[-8:])
-                self.driver.act("delete", type=chosen.id)
+                self.driver.do(DeleteTask(chosen.id))  # `test_deleting.py` has the descendants.
                 self.model.delete(chosen)
             case "late" if self.late:
                 assert isinstance(self.driver.do(self.late.pop()), Refused)

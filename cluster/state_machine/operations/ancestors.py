@@ -1,0 +1,105 @@
+"""What a bulk action does about a child that matches, given its ancestors.
+
+An action goes from the newest task to the oldest, so it meets a child before its parent. If an
+ancestor matches too, the action turns to that one at once, because it may not match any more when
+its turn comes. The child is then reached as by a request that names the ancestor.
+
+Only ancestors in memory count. An archived one has ended, so it neither waits nor compensates.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container
+from itertools import pairwise
+from typing import Final, NamedTuple
+
+from quorate.cluster.state_machine.operations.records import Operation, OperationKind
+from quorate.cluster.state_machine.queue_patterns import matches
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.records.task_index import with_error
+from quorate.cluster.state_machine.records.tasks import Task, steps_of
+from quorate.cluster.state_machine.rule_versions import TREES_FROM
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.step_values import CANCEL, OPEN
+from quorate.cluster.state_machine.workflows import children, kept_children
+
+LOOKS_AN_ANCESTOR: Final = 10  # The cost of one: see `Look.examined`.
+
+
+class Target(NamedTuple):
+    """The task that an action changes for one that matches."""
+
+    task: Task | None
+    is_skipped: bool = False  # Whether it must report that the matching task stays as it is.
+
+
+_SKIPPED: Final = Target(None, is_skipped=True)
+
+
+def lineage(state: State, operation: Operation, task: Task) -> list[Task]:
+    """*task*, and those of its ancestors that matter to *operation*. The oldest comes first."""
+    if not task.spec.is_child or state.machine_version < TREES_FROM:
+        return [task]
+    if operation.kind is OperationKind.DELETE:
+        # A damaged compensation could not run.
+        is_damaged = operation.filter is not None and operation.filter.is_damaged
+        matter = operation.descendants_in is not None and not is_damaged
+    else:
+        matter = operation.kind in (OperationKind.CANCEL, OperationKind.PURGE)
+    return children.lineage(state, task)[::-1] if matter else [task]
+
+
+def selected(wanted: TaskFilter, tasks: list[Task]) -> list[Task]:
+    """Those of *tasks* that match all filters but `text`."""
+    return [look.task for look in with_error(wanted.select(tasks), wanted) if look.task]
+
+
+def target(
+    state: State,
+    operation: Operation,
+    line: list[Task],
+    matching: Container[Task],
+    is_meant: Callable[[Task], bool],
+) -> Target:
+    """Decide about the last task of a `lineage`. *matching* are the ancestors that match too."""
+    if operation.kind is OperationKind.CANCEL:
+        return _of_cancel(line, matching, is_meant)
+    queues = operation.descendants_in
+    hidden = [at for at, task in enumerate(line) if not matches(queues, task.spec.queue)]
+    for at, task in enumerate(line):
+        leads_down = not hidden or at > hidden[-1]  # A deletion stops at a hidden child.
+        if leads_down and (deletion := state.workflows.doomed.get(task.number)):
+            return Target(None, is_skipped=deletion.operation_id != operation.id)
+        if at and compensates(line[at - 1], task):
+            return _SKIPPED
+        if (leads_down and task in matching) or task is line[-1]:
+            break
+    return Target(task) if is_meant(task) else _SKIPPED
+
+
+def _of_cancel(
+    line: list[Task], matching: Container[Task], is_meant: Callable[[Task], bool]
+) -> Target:
+    if is_in_compensation(line):
+        return _SKIPPED
+    for task in line[:-1]:
+        if task in matching and is_meant(task):
+            return Target(task)
+        if task.run is not None and task.run.cancel_requested and not task.status.is_final:
+            return Target(None)  # That request is on its way down.
+    return Target(line[-1])
+
+
+def is_in_compensation(line: list[Task]) -> bool:
+    """Whether the last task of a `lineage` compensates, or descends from a task that does."""
+    return any(compensates(parent, child) for parent, child in pairwise(line))
+
+
+def compensates(parent: Task, child: Task) -> bool:
+    """Whether *parent* waits for *child*, and a request to cancel the parent leaves that alone."""
+    own, step = steps_of(parent), kept_children.step_of(parent, child)
+    if own is None or step is None or step.status is not OPEN:
+        return False
+    cancel = own.by_name.get(CANCEL)
+    is_reaction = cancel is not None and cancel.added < step.added
+    return not parent.status.is_final and (step.compensates is not None or is_reaction)

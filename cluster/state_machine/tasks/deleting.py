@@ -1,0 +1,160 @@
+"""Deletes tasks on request, and then their descendants. Expiry and eviction never come here.
+
+A deleted workflow leaves an `Orphans` record, and its children follow a few in each log entry. A
+child that is unfinished is being cancelled. It is *doomed*, and follows when it has ended.
+
+Children are found by the id of their parent, so those of discarded steps are too. Ids can be used
+again, but numbers cannot: only a task that was added while the deleted one existed is its child.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from quorate.cluster.state_machine.archive import lookups
+from quorate.cluster.state_machine.commands import Refusal, Refused
+from quorate.cluster.state_machine.descriptions import all_fields
+from quorate.cluster.state_machine.model import PROCESSING
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, NO_EXTRAS
+from quorate.cluster.state_machine.operations.records import Operation, Operations
+from quorate.cluster.state_machine.queue_patterns import matches
+from quorate.cluster.state_machine.records.task_index import PAGE_BITS
+from quorate.cluster.state_machine.records.tasks import Task, is_dead_letter
+from quorate.cluster.state_machine.records.workflows import Deletion, Orphans, Release
+from quorate.cluster.state_machine.registry import UPKEEP, handles
+from quorate.cluster.state_machine.rule_versions import DELETING_FROM, TREES_FROM
+from quorate.cluster.state_machine.scope import of_task
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.tasks import leases, restoring, transitions
+from quorate.cluster.state_machine.tasks.commands import DeleteTask, Removed, RemoveDead
+
+
+@handles(RemoveDead, code=19, since=1, traffic=UPKEEP, scope=of_task, describe=all_fields)
+def remove_dead(state: State, command: RemoveDead) -> Removed | Refused:
+    """Remove a dead letter permanently."""
+    task = lookups.named_task(state, command.namespace, command.task_id)
+    if task is None:
+        return leases.unknown(command.task_id)
+    if not is_dead_letter(task):
+        what = "a child" if task.spec.is_child else task.status
+        return Refused(
+            Refusal.NOT_REMOVABLE,
+            f"task {task.id} is {what}: only a dead letter is removed",
+            ("not_removable", task.id, task.status),
+        )
+
+    delete(state, task, requested(state, command.descendants_in))
+    return Removed(task.id)
+
+
+@handles(
+    DeleteTask, code=60, since=DELETING_FROM, traffic=UPKEEP, scope=of_task, describe=all_fields
+)
+def delete_task(state: State, command: DeleteTask) -> Removed | Refused:
+    """Remove a task permanently, as a bulk deletion would."""
+    task = lookups.named_task(state, command.namespace, command.task_id)
+    if task is None:
+        return leases.unknown(command.task_id)
+    if task.status is PROCESSING:
+        return Refused(Refusal.NOT_REMOVABLE, f"task {task.id} is running: cancel it first")
+
+    delete(state, task, requested(state, command.descendants_in))
+    return Removed(task.id)
+
+
+def requested(
+    state: State, queues: tuple[str, ...] | None, operation_id: str | None = None
+) -> Deletion | None:
+    """The current actor's request to delete the descendants in *queues*, if there is one."""
+    if queues is None or state.machine_version < TREES_FROM:
+        return None
+    return Deletion(queues, state.actor, operation_id)
+
+
+def delete(state: State, task: Task, deletion: Deletion | None) -> None:
+    """Remove a task that is not running. With a *deletion*, its descendants follow."""
+    restoring.restore(state, task)
+    if deletion is None:
+        transitions.delete(state, task)
+        return
+    transitions.delete_without_release(state, task)
+    if task.spec.has_steps:
+        orphans = Orphans(task.spec.namespace, task.id, task.number, state.newest_number, deletion)
+        state.workflows.orphans.append(orphans)
+
+
+def doom(state: State, task: Task, deletion: Deletion) -> None:
+    """Have an unfinished child deleted when it has ended."""
+    state.workflows.doomed[task.number] = deletion
+    if operation := _operation_of(state, task, deletion):
+        operation.unfinished += 1
+
+
+def child_ended(state: State, child: Task) -> None:
+    """Let a doomed child follow its parent, unless it was removed before its end."""
+    deletion = state.workflows.doomed.pop(child.number, None)
+    if deletion is not None and child.status.is_final:
+        parent, number = (child.extras or NO_EXTRAS).parent or "", child.number
+        later = Deletion(deletion.queues, deletion.by, None)
+        state.workflows.orphans.append(
+            Orphans(child.spec.namespace, parent, number - 1, number, later)
+        )
+
+
+def needs_search(state: State) -> bool:
+    """Whether the next children to delete may be archived: see `workflows/orphans.py`."""
+    if not state.workflows.orphans:
+        return False
+    first = state.workflows.orphans[0]
+    page = next(state.archive.pages.after((first.after >> PAGE_BITS) - 1), None)
+    if page is None or page.number > first.until >> PAGE_BITS:
+        return False
+    child = next(in_memory(state, first), None)
+    is_next = child is not None and child.number == first.after + 1
+    return first.namespace == DEFAULT_NAMESPACE and first.after < first.until and not is_next
+
+
+def in_memory(state: State, orphans: Orphans) -> Iterator[Task]:
+    """Those of the *orphans* that are not archived, the oldest first."""
+    listing = state.namespace(orphans.namespace).listing
+    for child in listing.children_after(orphans.parent, orphans.after):
+        if child.number > orphans.until:
+            return
+        yield child
+
+
+def delete_next(state: State) -> bool:
+    """Go on by one child. Return False if there is none, or if the leader must find it."""
+    pending = state.workflows.orphans
+    if not pending or needs_search(state):
+        return False
+    first = pending.popleft()
+    child = next(in_memory(state, first), None)
+    if child is not None:
+        pending.appendleft(first._replace(after=child.number))
+        delete_child(state, child, first.deletion)
+    return True
+
+
+def delete_child(state: State, child: Task, deletion: Deletion) -> None:
+    """Do what *deletion* means for the child of a deleted task."""
+    operation = _operation_of(state, child, deletion)
+    if not matches(deletion.queues, child.spec.queue):
+        parent = (child.extras or NO_EXTRAS).parent or ""
+        state.workflows.released.append(Release(child.spec.namespace, child.id, parent))
+        if operation is not None:
+            operation.hidden += 1
+    elif not child.status.is_final:
+        doom(state, child, deletion)
+    else:
+        actor, state.actor, state.last_task = state.actor, deletion.by, child.id
+        delete(state, child, deletion)
+        state.actor = actor
+        if child.spec.has_steps:  # Its own children go next, so that the list stays short.
+            state.workflows.orphans.rotate(1)
+        if operation is not None:
+            operation.count(child)
+
+
+def _operation_of(state: State, task: Task, deletion: Deletion) -> Operation | None:
+    return state.of(Operations).find(task.spec.namespace, deletion.operation_id or "")

@@ -1,0 +1,203 @@
+"""Deleting a workflow deletes its descendants, and no other task."""
+
+import pytest
+
+from quorate.cluster.state_machine.archiving.part import SetArchive
+from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance
+from quorate.cluster.state_machine.operations.queries import GetOperation
+from quorate.cluster.state_machine.tasks.commands import Cancel, RemoveDead, Retry, Wake
+from tests.cluster.state_machine.archive.archiving import TINY, planned
+from tests.cluster.state_machine.workflows.conftest import DAY_MS, Leader, new
+
+DELETIONS = [
+    lambda driver: driver.delete("a"),
+    lambda driver: driver.act("delete", type="a"),
+    lambda driver: driver.act("delete"),
+]
+
+
+@pytest.fixture(params=["memory", "archive"])
+def driver(request):
+    driver = Leader()
+    driver.do(SetArchive(TINY._replace(block_rows=int(request.param == "archive"))))
+    return driver
+
+
+def run_tree(driver, **of_c):
+    """`a` has the children `b` and `c`, and `c` has `g`. All of them but `a` complete."""
+    driver.block("a", new("b"), new("c", **of_c))
+    driver.succeed("b")
+    driver.block("c", new("g"))
+    driver.succeed("g")
+    driver.succeed("c")
+    driver.left_after(2_000)
+
+
+@pytest.mark.parametrize(
+    "delete", [*DELETIONS, lambda driver: driver.do(RemoveDead("a", descendants_in=("*",)))]
+)
+def test_ended_descendants_go_with_the_workflow(driver, delete):
+    run_tree(driver)
+    driver.give_up("a")
+    driver.left_after(2_000)
+
+    delete(driver)
+
+    assert driver.left_after(0) == ""
+
+
+@pytest.mark.parametrize("wanted", [{}, {"type": "a"}])
+def test_an_operation_counts_the_children_before_it_finishes(driver, wanted):
+    run_tree(driver)
+
+    query = GetOperation(driver.act("delete", **wanted).operation_id)
+    while not (view := driver.machine.answer(query)).is_finished:
+        driver.entry(*planned(driver.machine))
+
+    assert (view.done, view.children, view.skipped) == (4, 3, 0)
+
+
+def test_the_children_of_earlier_restarts_and_retries_go_too(driver):
+    run_tree(driver)
+    driver.start("a")
+    driver.restart("a")
+    driver.block("a", new("d"))
+    driver.succeed("d")
+    driver.give_up("a")
+    driver.do(Retry("a", from_step="d"))
+
+    driver.delete("a")
+
+    assert driver.left_after(0, "bcdg") == ""
+
+
+@pytest.mark.parametrize("delete", DELETIONS)
+def test_an_unfinished_child_compensates_and_goes_when_it_has_ended(driver, delete):
+    driver.block("a", new("c"))
+    driver.block("c", new("b"), new("d"))
+    driver.succeed("b")
+    driver.left_after(2_000)
+
+    delete(driver)
+
+    assert driver.left_after(0, "abcd") == "bcd"
+    driver.compensate("c", new("g"))
+    driver.act("delete")
+    driver.succeed("g")
+    assert driver.left_after(0) == "bcg"
+    driver.start("c")
+    driver.stop("c")
+    assert driver.left_after(0, "abcdg") == ""
+
+
+def test_a_child_that_outlasts_its_parent_may_finish_its_compensation(driver):
+    driver.block("a", new("c"))
+    driver.block("c", new("g"))
+    driver.do(Wake("a"))
+    driver.start("a")
+    driver.restart("a")
+    driver.succeed("a")
+    driver.left_after(DAY_MS)
+
+    driver.act("delete", type="c")
+
+    assert driver.left_after(0, "c") == "c"
+    driver.succeed("c")
+    assert driver.left_after(0, "cg") == ""
+
+
+def test_a_child_can_be_deleted_before_it_has_compensated(driver):
+    driver.block("a", new("c"))
+    driver.block("c", new("g"))
+    driver.delete("a")
+
+    driver.delete("c")
+
+    driver.succeed("c")  # Another task, with the same id.
+    assert driver.left_after(0) == "c"
+
+
+def test_a_token_leaves_the_children_of_other_queues(driver):
+    run_tree(driver, queue="other")
+
+    driver.delete("a", queues=("def*",))
+
+    assert driver.left_after(0) == "cg"
+
+
+def test_a_task_below_a_hidden_child_goes_if_it_matches_itself(driver):
+    run_tree(driver, queue="other")
+
+    driver.act("delete", queue="default", queues=("default",))
+
+    assert driver.left_after(0, "abcg") == "c"
+
+
+def test_an_operation_counts_the_children_that_stay_or_go_later(driver):
+    driver.block("a", new("b"), new("c", queue="other"))
+    driver.start("b")
+
+    started = driver.act("delete", type="a", queues=("default",))
+    driver.settle()
+
+    view = driver.machine.answer(GetOperation(started.operation_id))
+    assert (view.done, view.children, view.unfinished, view.hidden) == (1, 0, 1, 1)
+
+
+def test_a_reused_id_does_not_delete_the_children_of_the_earlier_task(driver):
+    driver.block("a", new("b"), retention_ms=0)
+    driver.succeed("b")
+    driver.succeed("a")
+    driver.left_after(2_000)
+    driver.block("a", new("c"))
+
+    driver.delete("a")
+
+    assert driver.left_after(0) == "b"
+
+
+def test_a_reused_id_does_not_lose_its_children_to_an_earlier_deletion(driver):
+    run_tree(driver)
+    driver.delete("a")
+
+    driver.block("a", new("d"))
+
+    assert driver.left_after(0, "abcdg") == "ad"
+
+
+def test_a_plan_that_is_applied_twice_changes_nothing(driver):
+    run_tree(driver)
+    driver.delete("a")
+    commands = planned(driver.machine)
+    driver.entry(*commands, *commands)
+    driver.settle()
+    driver.succeed("b")
+
+    driver.entry(*commands)
+
+    assert driver.left_after(0) == "b"
+
+
+def test_it_goes_on_in_maintenance_mode(driver):
+    run_tree(driver)
+    driver.do(BeginMaintenance("a bad task"))
+
+    driver.delete("a")
+
+    assert driver.left_after(0) == ""
+
+
+def test_the_end_of_a_retention_deletes_no_child(driver):
+    driver.block("a", new("b"), retention_ms=0)
+    driver.do(Cancel("a", force=True))
+
+    assert driver.left_after(2_000, "ab") == "b"
+
+
+def test_released_rules_delete_no_child():
+    driver = Leader(5)
+    run_tree(driver)
+
+    driver.delete("a")
+
+    assert driver.left_after(0) == "bcg"
