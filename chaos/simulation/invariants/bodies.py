@@ -297,7 +297,8 @@ def judge_reads(attempts: Sequence[Attempt], *, intact: Container[str]) -> Itera
 def _has_expired(task: Task, now_ms: int) -> bool:
     if task.run is None or task.run.is_kept or (task.status == "failed" and not task.spec.is_child):
         return False
-    return (task.run.finished_at_ms or 0) + task.spec.policy.retention_ms <= now_ms
+    own_ms = (task.run.finished_at_ms or 0) + task.spec.policy.retention_ms
+    return max(own_ms, task.run.kept_until_ms) <= now_ms
 
 
 def _listed(snapshot: File) -> list[Stored]:

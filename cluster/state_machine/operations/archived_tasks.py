@@ -152,7 +152,7 @@ class Selection:
                 search.rows.get(task.number) or Found(task.id, self._newest_block, ())
             )
             self._size += sizes.task_bytes(task)
-            self._carried += sum([len(row) for _, _, row in self.found[-1].rows])
+            self._carried += _carried_bytes(self.found[-1])
 
     @property
     def is_full(self) -> bool:
@@ -214,6 +214,10 @@ def search_of(state: State, operation: Operation, lost: Collection[Stored]) -> S
     """The search for the tasks of *operation*."""
     among = action_of(operation).applies_to_archived
     return Search(state, operation.namespace, _wanted(state, operation), among=among, lost=lost)
+
+
+def _carried_bytes(found: Found) -> int:
+    return sum([len(row) for _, _, row in found.rows])
 
 
 def _looks(search: Search, operation: Operation) -> Iterator[Look]:

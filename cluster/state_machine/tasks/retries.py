@@ -14,7 +14,6 @@ from quorate.cluster.state_machine.records.steps import Step
 from quorate.cluster.state_machine.records.tasks import Run, Task, steps_of
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import (
-    DELETING_FROM,
     DISCARDED_SIGNALS_FROM,
     THIRD_REPLAY_FROM,
 )

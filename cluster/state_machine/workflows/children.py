@@ -28,7 +28,6 @@ from quorate.cluster.state_machine.tasks import (
     step_retries,
     steps,
     submissions,
-    transitions,
     uploads,
 )
 
