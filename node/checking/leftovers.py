@@ -67,11 +67,11 @@ class Leftovers:
         """Note the dry run of a workflow."""
         handler, task_id = self._handlers[saved.task["type"]], saved.task["id"]
         steps = {each["name"]: each for each in saved.steps}
-        for name in run.made:
+        for name, made in run.made.items():
             if name.startswith(PATCH_PREFIX):
                 patch = name.removeprefix(PATCH_PREFIX)
                 self._get("patch", handler, patch)
-                if (steps.get(name) or run.steps.added.get(name, {})).get("result") is not True:
+                if not made.value:
                     self._need("patch", handler, patch, task_id)
         if handler.renamed_steps:
             names = (*steps, *(saved.page or {}).get("discarded", ()))

@@ -55,6 +55,7 @@ from quorate.node.worker.steps.journal import is_resumed
 from quorate.node.worker.steps.leased import LeasedWorkflow
 from quorate.node.worker.steps.link import RunLink, WorkerSteps
 from quorate.node.worker.steps.ordered import OrderedWorkflow
+from quorate.node.worker.steps.versions import rules_of
 
 END_SECONDS = 3.0  # How long an async handler may clean up when its worker stops.
 KILL_SECONDS = 3.0  # How long a cancelled workflow in a process may take to react.
@@ -193,8 +194,11 @@ class HandlerRun:
             self._handler.name
         )
         if uses is not False and not self._is_first_replay:
-            self._activity = Activity(self._loop, self.context, is_late=False)
+            self._activity = self._new_activity(is_late=False)
             self._activity.expects_steps = bool(uses)
+
+    def _new_activity(self, *, is_late: bool) -> Activity:
+        return Activity(self._loop, self.context, rules_of(self._lease["replay"]), is_late=is_late)
 
     @property
     def _is_first_replay(self) -> bool:
@@ -251,9 +255,7 @@ class HandlerRun:
         root = self._work if isinstance(self._work, asyncio.Task) else self._thread
         if isinstance(root, asyncio.Task) and not self._is_first_replay:
             link.shared.uses_steps[self._handler.name] = True
-            activity = self._activity = self._activity or Activity(
-                self._loop, context, is_late=True
-            )
+            activity = self._activity = self._activity or self._new_activity(is_late=True)
             workflow: LeasedWorkflow = OrderedWorkflow(
                 context, link.lease, root, link, link.shared, activity
             )

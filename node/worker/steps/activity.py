@@ -1,7 +1,8 @@
 """Watches what the code of a run schedules on the worker's event loop.
 
 asyncio cannot say whether a group of tasks has anything left to do. So this module wraps two
-methods of the loop, only while it watches a run. No other module may do that.
+methods of the loop and the hooks of async generators, only while it watches a run. No other module
+may do that.
 """
 
 from __future__ import annotations
@@ -9,12 +10,15 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import sys
+import weakref
 from collections.abc import Callable
 from typing import Any, Protocol
 
 from quorate.gateway.client.current_run import current_run
 from quorate.node.worker.steps import compensation
 from quorate.node.worker.steps.functions import running_step
+from quorate.node.worker.steps.generators import Generators
+from quorate.node.worker.steps.versions import Rules
 
 Task = asyncio.Task[Any]
 
@@ -24,7 +28,7 @@ _ASYNCIO_TIMEOUTS = ("asyncio.tasks", "asyncio.timeouts")
 _SLEEP = "_set_result_unless_cancelled"  # The callback of `asyncio.sleep`.
 
 
-class TimerListener(Protocol):
+class Listener(Protocol):
     """The steps of a run."""
 
     def on_timer(self, timer: Timer) -> None:
@@ -32,6 +36,9 @@ class TimerListener(Protocol):
 
     def on_timer_cancelled(self, timer: Timer) -> None:
         """A timer is no longer needed."""
+
+    def on_wait_cancelled(self, task: Task, future: asyncio.Future[Any]) -> None:
+        """The *future* that a cancelled *task* waits for is done. The task has not gone on yet."""
 
 
 class Timer:
@@ -46,7 +53,7 @@ class Timer:
         self.when = when
         self.is_sleep = callback.__name__ == _SLEEP
         self.task = asyncio.current_task()
-        self.scope = compensation.current()
+        self.scope = compensation.current(with_cleanup=run.rules.protects_cleanup)
         self._run = run
         self._call = (callback, *args)
         self._variables = contextvars.copy_context()
@@ -87,16 +94,20 @@ class Timer:
 class Activity:
     """What one run has scheduled, apart from the functions of its steps."""
 
-    listener: TimerListener | None = None
+    listener: Listener | None = None
     expects_steps = False
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, run: object, *, is_late: bool) -> None:
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, run: object, rules: Rules, *, is_late: bool
+    ) -> None:
         """Watch the code whose `current_run` is *run*, until `close`."""
+        self.rules = rules
         self.is_late = is_late  # Whether the handler may have made tasks and timers before.
         self.callbacks = 0  # If this stays equal for a turn of the loop, the run is at rest.
         self.tasks: dict[Task, Task | None] = {}  # The unfinished ones, with their creators.
         self.timers: dict[Timer, bool] = {}
         self.new_timeouts: dict[Timer, None] = {}  # The listener takes them from here.
+        self.generators: Generators | None = None  # Set once it has begun one.
         self._key = id(run)
         self._wrapper = _wrappers.get(loop) or _Wrapper(loop)
         self._wrapper.runs[self._key] = self
@@ -118,6 +129,8 @@ class Activity:
     def close(self) -> None:
         """Stop watching."""
         self.release_timers()
+        if self.generators is not None:
+            self._wrapper.release_generators(self, self.generators)
         if self._wrapper.runs.pop(self._key, None) and not self._wrapper.runs:
             self._wrapper.remove()
 
@@ -135,10 +148,15 @@ class _Wrapper:
         self._replaced = {name: vars(loop).get(name) for name in ("call_soon", timer)}
         self._unwatched = contextvars.Context()
         vars(loop).update({"call_soon": self._call_soon, timer: self._call_timer})
+        self._hooks = sys.get_asyncgen_hooks()
+        self._owners: dict[int, Activity] = {}  # By the id of a generator.
+        sys.set_asyncgen_hooks(self._on_first_iteration, self._on_abandoned)
         _wrappers[loop] = self
 
     def remove(self) -> None:
         del _wrappers[self._loop]
+        if sys.get_asyncgen_hooks().finalizer == self._on_abandoned:
+            sys.set_asyncgen_hooks(*self._hooks)
         for name, replaced in self._replaced.items():
             delattr(self._loop, name)
             if replaced is not None:
@@ -146,6 +164,33 @@ class _Wrapper:
 
     def call_unwatched(self, callback: Callable[..., None], *args: Any) -> None:
         self._soon(callback, *args, context=self._unwatched)
+
+    def release_generators(self, run: Activity, generators: Generators) -> None:
+        self._owners = {key: each for key, each in self._owners.items() if each is not run}
+        while generators.collected:
+            self._on_abandoned(generators.collected.pop())
+
+    def _on_first_iteration(self, generator: Any) -> None:
+        if self._hooks.firstiter is not None:
+            self._hooks.firstiter(generator)
+        self._owners.pop(id(generator), None)
+        run = self._current()
+        # `async with` always finishes the generator of a context manager.
+        is_managed = sys._getframe(1).f_globals.get("__name__") == "contextlib"
+        if run is not None and run.rules.closes_generators and not is_managed:
+            run.generators = run.generators or Generators(run.tasks)
+            run.generators.begun[id(generator)] = weakref.ref(generator), asyncio.current_task()
+            self._owners[id(generator)] = run
+
+    def _on_abandoned(self, generator: Any) -> None:
+        run = self._owners.pop(id(generator), None)
+        if run is None or run.generators is None or run.listener is None:
+            if self._hooks.finalizer is not None:
+                self._hooks.finalizer(generator)
+        elif run is self._current() and asyncio._get_running_loop() is self._loop:
+            run.generators.close(generator, contextvars.copy_context())
+        else:
+            run.generators.collected.append(generator)
 
     def _current(self) -> Activity | None:
         return self.runs.get(id(current_run.get())) if running_step.get() is None else None
@@ -162,8 +207,11 @@ class _Wrapper:
             and (run := self.runs.get(id(context[current_run])))
         ):
             run.callbacks += 1
-            if not args and isinstance(task := getattr(callback, "__self__", None), asyncio.Task):
-                self._note(run, task, context)
+            if isinstance(task := getattr(callback, "__self__", None), asyncio.Task):
+                if not args:
+                    self._note(run, task, context)
+                elif task.cancelling() and run.listener and asyncio.isfuture(args[0]):
+                    run.listener.on_wait_cancelled(task, args[0])
         return self._soon(callback, *args, context=context)
 
     def _note(self, run: Activity, task: Task, variables: contextvars.Context) -> None:
@@ -171,7 +219,7 @@ class _Wrapper:
         if task is not creator and task not in run.tasks:
             run.tasks[task] = creator
             task.add_done_callback(run.tasks.pop, context=self._unwatched)
-            compensation.pass_on(variables, sys.exception())
+            compensation.pass_on(variables, with_cleanup=run.rules.protects_cleanup)
 
     def _call_timer(
         self, time: float, callback: Any, *args: Any, context: contextvars.Context | None = None

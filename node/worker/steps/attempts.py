@@ -23,7 +23,8 @@ from quorate.node.worker.retry import Retry
 from quorate.node.worker.session.actions import Object
 from quorate.node.worker.steps import compensation
 from quorate.node.worker.steps.functions import Ended, FunctionRun, call_on, failure_fields
-from quorate.node.worker.steps.kinds import Single
+from quorate.node.worker.steps.kinds import Part, Single
+from quorate.node.worker.steps.matching import base_of
 from quorate.node.worker.steps.replay import Replay
 from quorate.node.worker.steps.saving import Link
 from quorate.node.worker.steps.uncertainty import is_uncertain
@@ -63,6 +64,7 @@ class Attempts:
         self._functions: dict[Single, FunctionRun] = {}  # With the losers of races.
         self._threads: set[Single] = set()  # The plain ones, without the losers.
         self._deadlines: dict[FunctionRun, float] = {}  # Of those with a timeout of their own.
+        self._timed_out: list[FunctionRun] = []  # Their threads may still run.
         self._raised: dict[Single, tuple[FunctionRun, BaseException]] = {}  # Not logged yet.
 
     def carry_out(self) -> None:
@@ -99,9 +101,27 @@ class Attempts:
             else:
                 self._start(function)
 
+    def announce_running(self) -> None:
+        """Save which functions are running, because the worker may stop before they end."""
+        replay = self._replay
+        for step, wait in replay.running.items() if replay.rules.keeps_one_path else ():
+            if self._functions[step].has_started and step.name not in replay.saved:
+                replay.backlog.add(step, {"attempt": self._attempt_fields(step)}, 0, wait)
+
     def untimed_seconds(self) -> float:
         """How long the functions with a timeout of their own may still run."""
         return max(0, max(self._deadlines.values()) - self._loop.time()) if self._deadlines else 0
+
+    def warn_of_overtaking(self, undoing: Part) -> None:
+        """Say so if a function that has timed out or lost a race still runs on its thread."""
+        losers = (each for each in self._functions.values() if each.step.is_needless)
+        for each in (*losers, *self._timed_out):
+            if each.is_on_thread and each.has_started and not each.has_returned:
+                self._replay.backlog.warn(
+                    f"the compensation {base_of(undoing.name)!r} began while the function of"
+                    f" {base_of(each.step.name)!r} still ran on its thread: make that function"
+                    " async, or a child"
+                )
 
     def take_failure(self) -> tuple[Single, BaseException] | None:
         """An exception that ends the run, because the handler waits for another attempt."""
@@ -139,8 +159,10 @@ class Attempts:
         replay = self._replay
         if replay.is_first_version:
             return False
-        if step.compensates or self._has_lost_worker or "timeout" in step.options:
+        if step.undoes or self._has_lost_worker or "timeout" in step.options:
             return True
+        if replay.uses_patches and replay.rules.keeps_one_path:
+            return True  # Otherwise other code could take the other path after a crash.
         if not replay.journal.is_of_workflow:
             # After a crash, the task would be cancelled or expire as an ordinary one.
             return self._may_be_cut_off or compensation.is_possible()
@@ -194,6 +216,8 @@ class Attempts:
                 if self._in_process:
                     self._link.tell("retire")
                     self._replay.is_leaving = True
+                else:
+                    self._timed_out.append(function)
                 self._on_end(function, asyncio.CancelledError())
 
     def _on_end(self, function: FunctionRun, ended: Ended) -> None:

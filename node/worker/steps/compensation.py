@@ -1,4 +1,7 @@
-"""Tells whether the caller is undoing earlier steps: it handles an exception, or says so itself."""
+"""Tells whether the caller is undoing earlier steps, or cleaning up after them.
+
+It undoes them if it handles an exception, or says so itself.
+"""
 
 from __future__ import annotations
 
@@ -12,37 +15,48 @@ from contextvars import ContextVar
 from types import FrameType
 from typing import Any, NamedTuple
 
+from quorate.node.worker.steps import blocks
+
 
 class Scope(NamedTuple):
-    """A block of code that is a compensation, or that is declared to be none."""
+    """A block of code that is a compensation or a cleanup, or that is declared to be none."""
 
     compensates: bool
     error: BaseException | None  # The exception that was being handled when the block began.
     task: asyncio.Task[Any] | None  # The asyncio task that runs the block.
+    cleanup: int = 0  # The id of the innermost frame that cleans up, if any does.
+
+    @property
+    def is_protected(self) -> bool:
+        """Whether its functions and children finish despite a cancel."""
+        return self.compensates or bool(self.cleanup)
 
 
+OUTSIDE = Scope(False, None, None)
 _CATCHES = opcode.opmap["PUSH_EXC_INFO"]  # Each `try` and each `with` compiles to this.
-_CALLER = "quorate.node.worker.runs.calling"  # The module that calls handlers.
 _OWN = "quorate.node.worker."
-_OUTSIDE = Scope(False, None, None)
-_scope: ContextVar[Scope] = ContextVar("quorate.compensation", default=_OUTSIDE)
+_scope: ContextVar[Scope] = ContextVar("quorate.compensation", default=OUTSIDE)
 # A program may run its whole worker in an `except` block.
 of_program: ContextVar[BaseException | None] = ContextVar("quorate.of_program", default=None)
 
 
-def current() -> Scope:
+def current(*, with_cleanup: bool = False) -> Scope:
     """The caller's scope. An `except` block begins a new one, also inside `declared`."""
     scope, error = _scope.get(), sys.exception()
-    if error is None or error is scope.error or error is of_program.get():
-        return scope
-    return Scope(True, error, _current_task())
+    if not (error is None or error is scope.error or error is of_program.get()):
+        scope = Scope(True, error, _current_task(), scope.cleanup)
+    if with_cleanup and (frame := blocks.cleaning(blocks.of_caller())) is not None:
+        task = scope.task if scope.compensates else _current_task()
+        return Scope(scope.compensates, scope.error, task, id(frame))
+    return scope
 
 
 @contextlib.contextmanager
 def declared(compensates: bool) -> Iterator[None]:
     """Say whether the steps of a block are a compensation."""
     before = _scope.get()
-    _scope.set(Scope(compensates, sys.exception() or before.error, _current_task()))
+    error = sys.exception() or before.error
+    _scope.set(Scope(compensates, error, _current_task(), before.cleanup))
     try:
         yield
     finally:
@@ -54,7 +68,7 @@ def is_possible() -> bool:
     frame: FrameType | None = sys._getframe(1)
     while frame is not None:
         module = frame.f_globals.get("__name__") or ""
-        if module == _CALLER:
+        if module == blocks.CALLER:
             return False
         if not module.startswith(_OWN) and _CATCHES in frame.f_code.co_code[::2]:
             return True
@@ -62,11 +76,16 @@ def is_possible() -> bool:
     return True  # The caller is not the handler's own asyncio task or thread.
 
 
-def pass_on(variables: contextvars.Context, error: BaseException | None) -> None:
-    """Give a new asyncio task the scope of its creator, whose *error* it cannot see."""
-    if error is not None:
+def pass_on(variables: contextvars.Context, *, with_cleanup: bool) -> None:
+    """Give a new asyncio task the scope of its creator, whose blocks it cannot see."""
+    scope = current(with_cleanup=with_cleanup)
+    # Just after asyncio has thrown into a coroutine, Python hides what its callers are handling.
+    if with_cleanup and _scope.get() is OUTSIDE and not scope.compensates:
+        is_hidden = blocks.handling(blocks.of_caller()) is not None
+        scope = Scope(True, None, _current_task(), scope.cleanup) if is_hidden else scope
+    if scope is not _scope.get() or sys.exception() is not None:
         with contextlib.suppress(RuntimeError):  # The task shares the variables of its creator.
-            variables.run(_scope.set, current())
+            variables.run(_scope.set, scope)
 
 
 def _current_task() -> asyncio.Task[Any] | None:

@@ -44,7 +44,7 @@ class FunctionRun:
     """One call of a step's function. Its asynchronous part, if it has one, runs on *loop*."""
 
     has_started = False  # Until then, it waits for the cluster to save that it begins.
-    has_timed_out = False
+    has_timed_out = has_returned = False
     timer: asyncio.TimerHandle | None = None
 
     def __init__(
@@ -84,6 +84,7 @@ class FunctionRun:
     def run(self, call: Callable[[Single], Ended | Awaitable[Any]] | None = None) -> None:
         """Call a plain function on this thread."""
         ended = self.variables.run(call or called, self.step)
+        self.has_returned = True
         if isinstance(ended, Completed | BaseException):
             self._on_end(self, ended)
         else:

@@ -14,6 +14,7 @@ import msgpack
 from quorate.cluster.state_machine.step_values import (
     BEGUN_PREFIX,
     CANCEL,
+    CLEANUP,
     PATCH_PREFIX,
     SIGNAL_PREFIX,
 )
@@ -128,7 +129,7 @@ class Journal:
         self.seen = page.get("seen")
 
     def _note(self, name: str, saved: Saved) -> None:
-        self.has_compensations |= saved.compensates is not None
+        self.has_compensations |= saved.compensates not in (None, CLEANUP)
         for digest in (saved.inputs, name.rpartition("#")[2]) if saved.inputs else ():
             if KEY_SEPARATOR in digest:
                 self.key_ids |= {digest.partition(KEY_SEPARATOR)[0]}

@@ -12,7 +12,7 @@ from collections.abc import Callable, Generator, Iterator, Sequence
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
 
-from quorate.cluster.state_machine.step_values import SIGNAL_PREFIX, signal_step
+from quorate.cluster.state_machine.step_values import CLEANUP, SIGNAL_PREFIX, signal_step
 from quorate.gateway.conversion.annotations import Misfit
 from quorate.gateway.conversion.results import ANYTHING, ResultType
 from quorate.node.worker.context import NotStarted
@@ -35,7 +35,7 @@ Claims = dict[str, int]  # How many signals of each name the earlier parts of on
 Until = list[list[str]]  # As in the call `suspend`.
 Call = tuple[Any, tuple[Any, ...], dict[str, Any]]  # A function or a child, and its arguments.
 
-_numbers = itertools.count()
+next_rank = itertools.count().__next__
 
 
 class StepsChanged(NotStarted):
@@ -51,6 +51,7 @@ class Wait:
     is_started = False
     is_remote = False  # Whether it includes a step that the cluster ends.
     is_cancelled = False  # Whether the task's cancellation has hit it.
+    is_held = False  # Whether it waits for an abandoned generator to be closed.
     must_finish = False  # Whether the handler has returned, and its functions must still run.
     # Whether saving its steps tells nothing new about how the handler reacted to a failure. If it
     # does, a retry keeps that failure, because the steps may be a compensation.
@@ -59,7 +60,7 @@ class Wait:
     def __init__(self, step: Part) -> None:
         self.step = step
         # Sorts waits that end together. `as_completed` starts its branches in a random order.
-        self.rank = step.name, next(_numbers)
+        self.rank = step.name, next_rank()
 
 
 class Part(Step[Any]):
@@ -69,7 +70,7 @@ class Part(Step[Any]):
     position: int | None = None  # Where in the journal it has ended.
     is_settled = False  # Whether `value` or `error` is final.
     has_lost = False  # Whether another step has won a race against it.
-    compensates: str | None = None  # What it reacts to, if it is part of a compensation.
+    compensates: str | None = None  # What it reacts to, if it is part of a compensation or cleanup.
     is_protected = False  # Whether it does the work of a compensation, which no cancel may cut.
     value: Any = None
     error: Exception | None = None
@@ -80,6 +81,11 @@ class Part(Step[Any]):
 
     def __await__(self) -> Generator[Any, None, Any]:
         return self.workflow.wait(self)
+
+    @property
+    def undoes(self) -> bool:
+        """Whether it is part of a compensation, and not only of a cleanup."""
+        return self.compensates not in (None, CLEANUP)
 
     @abstractmethod
     def look(self, replay: Replay, claims: Claims, /) -> int | None:
@@ -155,7 +161,7 @@ class Single(Part):
     def mark(self, compensates: str) -> None:
         saved = self.workflow.replay.saved.get(self.name)
         is_new = not self.is_started if saved is None else saved.compensates
-        if is_new and not self.compensates:
+        if is_new and self.compensates in (None, CLEANUP):
             self.compensates, self.is_protected = compensates, self.kind != "sleep"
 
     def _was_rejected(self, saved: Saved) -> bool:
@@ -320,6 +326,10 @@ class Group(Part):
     @abstractmethod
     def _is_protected(self) -> bool:
         """Whether the members make this the work of a compensation."""
+
+    @property
+    def undoes(self) -> bool:
+        return any(each.undoes for each in self._members)
 
     def mark(self, compensates: str) -> None:
         for each in self._members:

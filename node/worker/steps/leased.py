@@ -10,18 +10,20 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import contextvars
+import sys
+import threading
 from collections.abc import Callable, Generator, Sequence, Set
 from concurrent.futures import Future
 from functools import partial
 from typing import Any, Literal, NoReturn, cast
 
-from quorate.cluster.state_machine.step_values import CANCEL, FIRST_REPLAY, NEWEST_REPLAY
+from quorate.cluster.state_machine.step_values import CANCEL, CLEANUP, FIRST_REPLAY, NEWEST_REPLAY
 from quorate.node.worker.context import Context, GiveUp
 from quorate.node.worker.kept_values import kept
 from quorate.node.worker.outcomes import Suspended
 from quorate.node.worker.session.actions import Object
 from quorate.node.worker.session.output import OfStep
-from quorate.node.worker.steps import hash_order
+from quorate.node.worker.steps import blocks, compensation, hash_order
 from quorate.node.worker.steps.attempts import Attempts
 from quorate.node.worker.steps.branches import Owner
 from quorate.node.worker.steps.functions import (
@@ -31,6 +33,7 @@ from quorate.node.worker.steps.functions import (
 from quorate.node.worker.steps.journal import Journal, is_resumed
 from quorate.node.worker.steps.kinds import Part, Single, StepsChanged, Until
 from quorate.node.worker.steps.matching import base_of
+from quorate.node.worker.steps.patches import OtherPath
 from quorate.node.worker.steps.replay import AT_ONCE
 from quorate.node.worker.steps.saving import Link, Saver, Shared
 from quorate.node.worker.steps.step import Step
@@ -75,6 +78,8 @@ class LeasedWorkflow(Workflow):
             salt=context.task_id,
             match=lease.get("match_steps"),
             renamed=lease.get("renamed_steps"),
+            failed_starts=lease.get("failed_starts", 0),
+            other_code_was_cut_off=lease.get("other_code_was_cut_off", False),
         )
         super().__init__(context, replay, root, lease.get("depends_on") or ())
         self._link = link
@@ -214,7 +219,7 @@ class LeasedWorkflow(Workflow):
     def _on_first_wait(self, step: Part) -> None:
         if not self._is_closed:
             del self._unwaited[step]
-        if not step.compensates and (compensates := self._compensation()):
+        if step.compensates in (None, CLEANUP) and (compensates := self._compensation()):
             step.mark(compensates)
         if self.replay.journal.has_compensations or not self.replay.is_loaded:
             for each in step.singles():
@@ -228,6 +233,8 @@ class LeasedWorkflow(Workflow):
         """Add a wait that has not ended at once."""
         if self.replay.waits and not self.replay.is_first_version:
             self._warn_of_threads()
+        if self._branches.has_others and not self.replay.is_first_version:
+            self._warn_of_hidden_except(waiter)
         self.replay.begin(waiter)
         self.replay.start(waiter)
 
@@ -237,10 +244,24 @@ class LeasedWorkflow(Workflow):
             " differently: use context.all, or asyncio tasks in an async handler"
         )
 
+    def _warn_of_hidden_except(self, waiter: Waiter) -> None:
+        root = self._branches.root
+        if waiter.owner is root or not isinstance(root, threading.Thread):
+            return
+        frames = blocks.of_stack(sys._current_frames().get(root.ident or 0))
+        if compensation.current() is compensation.OUTSIDE and blocks.handling(frames):
+            self.replay.backlog.warn(
+                f"another thread waits for {base_of(waiter.step.name)!r} while the handler is in an"
+                " except block. If it undoes something, put it inside"
+                " `with context.compensating():` on that thread"
+            )
+
     def _begin(self, waiter: Waiter) -> None:
         if self._ending is None:
             if self._branches.uses:  # Reading its dependencies does not make a task a workflow.
                 self._link.tell("use")
+            if waiter.step.is_protected and waiter.step.undoes:
+                self._attempts.warn_of_overtaking(waiter.step)
             self._admit(waiter)
             if waiter.is_started:
                 self._attempts.start_due()
@@ -274,6 +295,8 @@ class LeasedWorkflow(Workflow):
                 self._end(asyncio.CancelledError())
             elif notice == "drain":
                 self.replay.is_leaving = True
+                if self._ending is None:
+                    self._attempts.announce_running()
             elif self._ending is None and self._request_cancel():
                 self._saver.must_read = True
             self._plan()
@@ -328,7 +351,7 @@ class LeasedWorkflow(Workflow):
             self.replay.release()
         if type(ending) is GiveUp and (children := self.replay.matching.compensating_children()):
             ending = Suspended("suspend", {"until": [children]})  # The end would cancel them.
-        if isinstance(ending, StepsChanged) and self._shared.replays:
+        if type(ending) is StepsChanged and self._shared.replays:
             raise GiveUp(str(ending))  # A test must not pass because a later try is lucky.
         if isinstance(ending, BaseException):
             raise ending
@@ -346,7 +369,10 @@ class LeasedWorkflow(Workflow):
     def _own_ending(self, error: BaseException | None) -> BaseException | None:
         if mixed := self.replay.matching.mix_up():
             return mixed
-        if self.replay.has_shown_cancel:
+        patches = self.replay.matching.patches
+        if patches is not None and isinstance(other := patches.objection(), OtherPath):
+            return other  # The wrong path may be the cause of *error*.
+        if self.replay.has_shown_cancel and not self.replay.has_failed:
             if isinstance(error, asyncio.CancelledError):
                 self._cancelled.set()
             elif error is not None:
@@ -421,13 +447,17 @@ class LeasedWorkflow(Workflow):
         if replay.failure is not None:
             self._end(replay.failure)
         elif self._is_closed and not (replay.has_shown_cancel or self._owes_steps):
-            replay.warn_of_cut_compensations("the end of the handler", replay.waits)
-            if replay.backlog.warnings:
-                self._plan()
-            else:
-                self._finish()
+            self._leave_branches()
         elif replay.waits or self._is_closed:
             self._await_quiet(_QUIET_TURNS, self._branches.uses)
+
+    def _leave_branches(self) -> None:
+        """Finish a run whose handler has ended, once its warnings are saved."""
+        self.replay.warn_of_cut_compensations("the end of the handler", self.replay.waits)
+        if self.replay.backlog.warnings:
+            self._plan()
+        else:
+            self._finish()
 
     def _deliver(self) -> bool:
         """End waits, and start steps. Returns whether more of that follows by itself."""
@@ -469,7 +499,7 @@ class LeasedWorkflow(Workflow):
         if missed := [each for each in self._waiters() if each.is_cancelled]:
             self._interrupt(missed)  # The root has not passed the cancellation on to these.
         elif not replay.waits:
-            self._finish()
+            self._leave_branches()
         elif replay.show_cancel():
             self._cancelled.clear()
             self._link.tell("spare")
@@ -509,7 +539,9 @@ class LeasedWorkflow(Workflow):
             return
         # `gather` and `TaskGroup` pass this on, once. A `TaskGroup` would ignore it in a branch.
         root.cancel()
-        self._loop.call_soon(root.uncancel)
+        # A timeout that has fired must go on seeing that the cancel is not its own.
+        if root.cancelling() == 1 or not self.replay.rules.keeps_cancel:
+            self._loop.call_soon(root.uncancel)
         self._plan()
 
     def _end(self, ending: Suspended | BaseException) -> None:

@@ -6,9 +6,10 @@ still go away. So it only keeps new steps from starting, and ends the run if not
 
 from __future__ import annotations
 
+import math
 import re
 from collections import Counter, defaultdict
-from collections.abc import Callable, Mapping, Sequence, Set
+from collections.abc import Callable, Mapping, Set
 from copy import copy
 from functools import cached_property
 from itertools import chain
@@ -16,7 +17,7 @@ from itertools import chain
 from quorate.cluster.state_machine.step_values import (
     AFTER_EXCEPTION,
     BEGUN_PREFIX,
-    PATCH_PREFIX,
+    CLEANUP,
     TIMER_PREFIX,
 )
 from quorate.gateway.conversion.encryption.keys import Key, key_of
@@ -26,6 +27,8 @@ from quorate.node.worker.steps import inputs
 from quorate.node.worker.steps.journal import Journal, is_asked_for
 from quorate.node.worker.steps.keyed_digests import keyed
 from quorate.node.worker.steps.kinds import Call, Single, StepsChanged
+from quorate.node.worker.steps.patches import FormerPatches, Patches
+from quorate.node.worker.steps.versions import Rules
 
 REMEDIES = (
     "Loop over sorted(…), give each item a step name of its own, or pass the item as an argument"
@@ -43,7 +46,7 @@ class Matching:
 
     _has_loaded = False
     _has_differences = False
-    _new_paths: Sequence[tuple[str, str]] = ()  # Each true patch, and the step that followed it.
+    patches: Patches | None = None  # Set if earlier runs have saved any.
 
     def __init__(
         self,
@@ -67,14 +70,15 @@ class Matching:
         self._forms: dict[str, str] = {}  # Equal calls must keep one form of their digest.
         self._odd: list[tuple[Single, bool]] = []  # Unsaved steps, and saved ones that differ.
 
-    def load(self) -> None:
+    def load(self, rules: Rules, failed_starts: int) -> None:
         """Note that the journal has all steps of earlier runs. It may raise `EncryptionError`."""
         self._keys = [key_of(each) for each in self._journal.key_ids]
         self._has_loaded = True
         if self._journal.has_compensations:
             self._unreached = self._compensations()
         if self._journal.has_patches:
-            self._new_paths = self._steps_after_patches()
+            kind = Patches if rules.keeps_one_path else FormerPatches
+            self.patches = kind(self._journal, self.asked, failed_starts)
         if self._journal.is_by_inputs:  # Matching by number would run its steps again.
             self.mode = "inputs"
         for step in self._early:
@@ -103,11 +107,8 @@ class Matching:
         """Why the run must have no new effect, unless it asks for further saved steps first."""
         if self._has_differences and (mixed := self.mix_up()):
             return mixed
-        for patch, name in self._new_paths:
-            if patch not in self.asked and name not in self.asked:
-                change = patch.removeprefix(PATCH_PREFIX)
-                how = f"was saved on the new path of the patch {change!r}, which this code lacks"
-                return StepsChanged(name, how)
+        if self.patches is not None and (other_path := self.patches.objection()):
+            return other_path
         if not self._unreached:
             return None
         first, last = next(iter(self._unreached)), next(reversed(self._unreached))
@@ -120,6 +121,17 @@ class Matching:
             f" nothing was undone, retry from {first!r}, and make that step inside"
             " `with context.compensating(False):`"
         )
+
+    @property
+    def misses_compensation(self) -> bool:
+        """Whether an earlier run began to compensate for an exception, and this one has not."""
+        saved = (self._saved.get(name) for name in self._unreached)
+        return any(each is None or each.compensates == AFTER_EXCEPTION for each in saved)
+
+    def is_behind(self, position: int) -> bool:
+        """Whether an earlier run went on to an ordinary step that had not ended at *position*."""
+        unasked = (each for name, each in self._saved.items() if _is_left(name, self.asked))
+        return any(not e.compensates and (e.position or math.inf) > position for e in unasked)
 
     def compensating_children(self) -> list[str]:
         """The unfinished children of compensations that this run has not reached."""
@@ -341,18 +353,6 @@ class Matching:
             found[_family_of(name), saved.inputs].append(name)
         return found
 
-    def _steps_after_patches(self) -> list[tuple[str, str]]:
-        """Code that makes such a step without asking for the patch has only lost the old path."""
-        found: list[tuple[str, str]] = []
-        patches: list[str] = []
-        for name, saved in sorted(self._saved.items(), key=lambda item: item[1].added):
-            if name.startswith(PATCH_PREFIX) and saved.result() is True:
-                patches.append(name)
-            elif is_asked_for(name) and not name.startswith(TIMER_PREFIX):
-                found += [(patch, name) for patch in patches]
-                patches.clear()
-        return found
-
     def _compensations(self) -> dict[str, None]:
         """The saved steps that the run must reach before it has a new effect.
 
@@ -367,7 +367,7 @@ class Matching:
         return {
             name.removeprefix(BEGUN_PREFIX): None
             for name, each in steps
-            if each.compensates and each.kind != "sleep"
+            if each.compensates not in (None, CLEANUP) and each.kind != "sleep"
             if each.compensates == AFTER_EXCEPTION or each.added > went_on
         }
 
@@ -375,6 +375,10 @@ class Matching:
 def base_of(name: str) -> str:
     """The name of a step without its number."""
     return name.rpartition("#")[0] or name
+
+
+def _is_left(name: str, asked: Mapping[str, Single]) -> bool:
+    return name not in asked and is_asked_for(name) and not name.startswith(TIMER_PREFIX)
 
 
 def _family_of(name: str) -> str:

@@ -86,7 +86,7 @@ class Order:
 
     def _position(self, wait: Wait) -> float:
         replay = self._replay
-        if wait.is_cancelled or not (wait in replay.waits or wait in self.timeouts):
+        if wait.is_cancelled or wait.is_held or not (wait in replay.waits or wait in self.timeouts):
             return math.inf
         if wait.step.is_settled:
             return wait.step.position or 0

@@ -7,22 +7,28 @@ ends (`order.py`). New steps start only if neither is possible. A lone branch ne
 from __future__ import annotations
 
 import asyncio
+import contextvars
 import math
 from collections.abc import Generator
 from functools import cached_property
 from typing import Any, NoReturn, cast
 
-from quorate.node.worker.context import Context
+from quorate.cluster.state_machine.step_values import CLEANUP
+from quorate.node.worker.context import Context, GiveUp, NotStarted
+from quorate.node.worker.retry import Retry
 from quorate.node.worker.session.actions import Object
-from quorate.node.worker.steps import compensation
+from quorate.node.worker.steps import blocks, compensation
 from quorate.node.worker.steps.activity import Activity, Task, Timer
+from quorate.node.worker.steps.cancels import Cancels
+from quorate.node.worker.steps.errors import is_saved
+from quorate.node.worker.steps.generators import Generators
 from quorate.node.worker.steps.kinds import Part, Single, Until, Wait
 from quorate.node.worker.steps.leased import LeasedWorkflow
 from quorate.node.worker.steps.matching import base_of
 from quorate.node.worker.steps.order import Order
 from quorate.node.worker.steps.saving import Link, Shared
 from quorate.node.worker.steps.timeouts import Timeout, Timeouts
-from quorate.node.worker.steps.waiters import OrderedWaiter, Waiter
+from quorate.node.worker.steps.waiters import Asking, OrderedWaiter, Waiter
 
 MISSING_SECONDS = 2.0  # How long a branch that waits for I/O gets to come to a saved step.
 
@@ -31,7 +37,8 @@ class OrderedWorkflow(LeasedWorkflow):
     """The steps of one lease, for a handler on the worker's event loop."""
 
     _is_probing = False
-    _timed_out: compensation.Scope | None = None  # That of a timeout that has just fired.
+    _failure: BaseException | None = None  # The handler's last error, until branches know of it.
+    _of_root: contextvars.Context | None = None  # Its variables at the end, if it has generators.
     _missing: tuple[str, float] | None = None  # The step that the run waits for, and until when.
 
     def __init__(
@@ -47,10 +54,8 @@ class OrderedWorkflow(LeasedWorkflow):
         self._activity = activity
         self._order = Order(self.replay)
         self._calm = -1 if activity.is_late else 0  # `Activity.callbacks` at the last rest.
-        self._to_cancel: list[OrderedWaiter] = []
-        self._owed_cancels: dict[Task, None] = {}  # They were cancelled during a compensation.
-        self._left_children: list[Single] = []  # Their waits were cancelled.
-        self._knows_of_cancel: dict[object, bool] = {}  # By asyncio task, once that was shown.
+        self._root = root
+        self._cancels = Cancels(self.replay, activity)
         self._patience_seconds = min(MISSING_SECONDS, (lease.get("timeout") or math.inf) / 2)
         self._has_final_names = self.replay.is_loaded
         self.replay.is_leaving = activity.is_late  # The next run is watched with all its timers.
@@ -73,7 +78,10 @@ class OrderedWorkflow(LeasedWorkflow):
         """If asyncio has just thrown an exception into a coroutine, Python hides the `except`
         blocks of that coroutine's callers until its next turn.
         """
-        if not (compensation.current().compensates or self._is_closed or self._ending):
+        is_known = compensation.current().compensates or (
+            step.compensates == CLEANUP and blocks.handling(blocks.of_caller()) is None
+        )
+        if not (is_known or self._is_closed or self._ending):
             try:
                 yield
             except asyncio.CancelledError:
@@ -88,21 +96,21 @@ class OrderedWorkflow(LeasedWorkflow):
         super().restart(checkpoint)
 
     def _new_waiter(self, step: Part, owner: Any) -> OrderedWaiter:
-        return OrderedWaiter(step, owner, self._on_cancel)
+        with_cleanup = step.is_protected and self.replay.rules.protects_cleanup
+        scope = compensation.current(with_cleanup=with_cleanup)
+        return OrderedWaiter(step, owner, scope, self._on_cancel)
 
     def _may_end_at_once(self) -> bool:
         activity = self._activity
         return activity.callbacks == self._calm and not (
-            self.replay.waits or activity.tasks or activity.timers or self._owed_cancels
+            self.replay.waits or activity.tasks or activity.timers or self._cancels.owed
         )
 
     def _admit(self, waiter: Waiter) -> None:
         if type(waiter) is not OrderedWaiter:
             self._warn_of_threads()
-        if self._left_children and waiter.step.is_protected:
-            self._warn_of_left_children(waiter.step)
-        if self._knows_of_cancel:
-            waiter.is_cancelled = self._has_missed_cancel(waiter)
+        if self._cancels.has_begun:
+            self._cancels.admit(waiter)
         is_alone = self._may_end_at_once()
         self.replay.begin(waiter)
         if is_alone:
@@ -112,24 +120,15 @@ class OrderedWorkflow(LeasedWorkflow):
 
     def _on_cancel(self, waiter: OrderedWaiter) -> None:
         with self._lock:
-            self._to_cancel.append(waiter)
+            self._cancels.asked.append(waiter)
             self._plan()
-
-    def _close_branches(self, error: BaseException | None, /) -> bool:
-        if self._may_end_at_once():
-            return False
-        if not self.replay.has_shown_cancel:  # After that, all branches may be compensating.
-            self.replay.is_closing = True
-            for each in self.replay.waits:
-                each.must_finish = error is None
-        return True
 
     # Timers.
 
     def on_timer(self, timer: Timer) -> None:
         with self._lock:
             if self._ending is not None or not self._timeouts.defers(timer):
-                self._timed_out = timer.scope
+                self._cancels.timed_out = timer.scope
                 self._timeouts.forget(timer)
                 timer.fire()
             if timer in self._activity.timers or self._saver.is_busy:
@@ -156,23 +155,26 @@ class OrderedWorkflow(LeasedWorkflow):
     # The event loop.
 
     def _deliver(self) -> bool:
-        replay, activity = self.replay, self._activity
+        replay, activity, cancels = self.replay, self._activity, self._cancels
         if self._woken or self._is_probing or not replay.is_loaded:
             return replay.is_loaded
         if not self._has_final_names:
             self._has_final_names = True
             for each in replay.waits:
                 each.rank = each.step.final_name(), each.rank[1]
-        if not (replay.waits or self._is_closed or self._order.timeouts or self._owed_cancels):
+        if not (replay.waits or self._is_closed or self._order.timeouts or cancels.owed):
             self._fire_unnamed()
             return False
         if activity.callbacks != self._calm:
             self._is_probing = True
             activity.when_at_rest(self._on_rest)
             return True
-        if (self._to_cancel or self._owed_cancels or replay.has_shown_cancel) and self._cancel():
+        if (cancels.asked or cancels.owed or replay.has_shown_cancel) and self._cancel():
             return True
-        self._timed_out = None
+        cancels.timed_out = None
+        if (activity.generators and self._tend(activity.generators)) or self._show_failure():
+            self._plan()
+            return True
         if len(replay.waits) == 1 and not (activity.tasks or activity.timers):
             return self._end_only_wait()
         if activity.timers and replay.waits:
@@ -232,7 +234,7 @@ class OrderedWorkflow(LeasedWorkflow):
             if (wait := order.take()) is None:
                 continue
             if type(wait) is Timeout:
-                self._timed_out = wait.timer.scope
+                self._cancels.timed_out = wait.timer.scope
                 self._timeouts.end(wait)
                 self._plan()
             else:
@@ -260,81 +262,93 @@ class OrderedWorkflow(LeasedWorkflow):
             )
         return False
 
-    # Cancelled branches.
+    # The end of the handler.
 
-    def _show_cancel(self) -> None:
-        self._knows_of_cancel = dict.fromkeys(self._activity.tasks, False)
-        self._knows_of_cancel |= {each.owner: True for each in self._waiters()}
-        super()._show_cancel()
-
-    def _has_missed_cancel(self, waiter: Waiter) -> bool:
-        """Whether the task's cancellation found this branch, or its creator, at no step."""
-        task, knows = cast("Task | None", waiter.owner), self._knows_of_cancel
-        while task is not None and task not in knows:
-            task = self._activity.tasks.get(task)
-        has_missed = task is not None and not (knows[task] or task.cancelling())
-        knows[waiter.owner] = True
-        return has_missed and compensation.current().error is None
-
-    def _cancel(self) -> bool:
-        """Cancel the waits that were asked to. `TaskGroup` asks them in a random order."""
-        if self._repeat_owed_cancels():
-            self._plan()
-            return True
-        asked, self._to_cancel = sorted(self._to_cancel, key=lambda each: each.rank), []
-        cancelled = [each for each in asked if each in self.replay.waits and not self._spares(each)]
-        self._woken.update(cancelled)
-        cut = (each for each in cancelled if self._is_from_outside(each) and not each.is_cancelled)
-        self.replay.warn_of_cut_compensations("the cancellation of its branch", cut)
-        for each in cancelled:
-            self._left_children += [step for step in each.step.singles() if step.kind == "task"]
-            each.cancel()
-        if not cancelled and self.replay.has_shown_cancel:
-            missed = [each for each in self._waiters() if each.is_cancelled]
-            self._interrupt(sorted(missed, key=lambda each: each.rank))
-        return bool(self._woken)
-
-    def _is_from_outside(self, waiter: OrderedWaiter) -> bool:
-        """Whether the wait is part of a compensation, which code outside it wants to cancel."""
-        scope = waiter.scope
-        if not scope.compensates or scope == self._timed_out:
+    def _close_branches(self, error: BaseException | None, /) -> bool:
+        replay = self.replay
+        if self._activity.generators is not None and self._ending is None:
+            self._of_root = contextvars.copy_context()
+            self._activity.generators.close_left(self.context, self._of_root)
+        if self._may_end_at_once():
             return False
-        return bool((scope.task or cast("Task", waiter.owner)).cancelling())
-
-    def _spares(self, waiter: OrderedWaiter) -> bool:
-        if not (waiter.step.is_protected and self._is_from_outside(waiter)):
-            return False
-        if waiter.scope.task is not waiter.owner:
-            self.replay.backlog.warn(
-                f"a compensation was cancelled while it waited for {base_of(waiter.step.name)!r}"
-                " with gather or wait_for. That step finishes, but the code after it does not run:"
-                " use context.all or asyncio.timeout instead"
-            )
-        self._owed_cancels[cast("Task", waiter.owner)] = None
+        if not replay.has_shown_cancel:  # After that, all branches may be compensating.
+            replay.is_closing = True
+            for each in replay.waits:
+                each.must_finish = error is None
+            if replay.rules.cancels_branches and error is not None and self._is_final(error):
+                self._failure = error
         return True
 
-    def _repeat_owed_cancels(self) -> bool:
-        """Cancel the spared asyncio tasks again that have come to the end of their compensation."""
-        if not self._owed_cancels:
+    def _is_final(self, error: BaseException) -> bool:
+        """Whether *error* makes the task a dead letter, or an earlier run has taken it for that."""
+        if isinstance(error, NotStarted) or (isinstance(error, Retry) and not error.counts):
             return False
-        protected = [each for each in self._waiters() if each.step.is_protected]
-        spared: set[object] = {each.owner for each in protected}
-        spared.update(each.scope.task for each in protected if type(each) is OrderedWaiter)
-        due = [each for each in self._owed_cancels if each not in spared]
-        for task in due:
-            del self._owed_cancels[task]
-            if task.cancelling() and not task.done():
-                task.uncancel()
-                task.cancel()
-        return bool(due)
+        if is_saved(error) or isinstance(error, GiveUp) or self.context.is_last_attempt:
+            return True
+        return self.replay.matching.misses_compensation  # Its steps have reset the attempts.
 
-    def _warn_of_left_children(self, step: Part) -> None:
-        left, self._left_children = self._left_children, []
-        for child in left:
-            saved = self.replay.saved.get(child.name)
-            if child.is_started if saved is None else saved.position is None:
-                self.replay.backlog.warn(
-                    f"the compensation {base_of(step.name)!r} began while the child"
-                    f" {base_of(child.name)!r} of a cancelled branch was unfinished: await that"
-                    " step first, or run the children with context.all"
-                )
+    def _show_failure(self) -> bool:
+        """Cancel the branches of a handler that has failed for good, once none is compensating."""
+        replay, error = self.replay, self._failure
+        if error is None or replay.owes_steps:
+            return False
+        self._failure = None
+        branches = (self._branches.alive() | {e.owner for e in self._waiters()}) - {self._root}
+        if not branches or replay.failure is not None:
+            return False
+        if not is_saved(error) and replay.matching.is_behind(replay.shown):
+            replay.backlog.warn(
+                "the handler has failed before it came to its saved steps, so its branches were"
+                " not cancelled, and have not compensated: mend the code, and retry the task"
+            )
+            return False
+        replay.show_own_failure()
+        self._cancelled.clear()
+        self._cancels.show(self._waiters())
+        self._cancels.cancel_branches(branches)
+        return True
+
+    def _leave_branches(self) -> None:
+        for each in self._branches.alive() - {each.owner for each in self._waiters()}:
+            if isinstance(each, asyncio.Task) and each is not self._root:
+                self._cancels.warn_of_cut_except("the end of the handler", each)
+        super()._leave_branches()
+
+    def _tend(self, generators: Generators) -> bool:
+        """Hold the waits that must not overtake a generator. Returns whether it closes another."""
+        replay = self.replay
+        while generators.warnings:
+            replay.backlog.warn(generators.warnings.pop())
+        if self._of_root is not None and generators.close_left(self.context, self._of_root):
+            return True
+        if generators.closers:
+            held = generators.held((each, cast("Task", each.owner)) for each in self._waiters())
+            for each in replay.waits:
+                replay.has_news |= each.is_held != (each in held)
+                each.is_held = each in held
+        return False
+
+    # Cancelled branches.
+
+    def on_wait_cancelled(self, task: Task, future: asyncio.Future[Any]) -> None:
+        with self._lock:
+            is_cut = future.cancelled() and not isinstance(future, Asking) and self._ending is None
+            if is_cut and task in self._branches.by_owner and not self._cancels.is_from_inside:
+                self._cancels.warn_of_cut_except("the cancellation of its branch", task)
+
+    def _show_cancel(self) -> None:
+        self._cancels.show(self._waiters())
+        super()._show_cancel()
+
+    def _cancel(self) -> bool:
+        """Cancel the waits that were asked to, and then those that a cancellation has missed."""
+        if self._cancels.repeat_owed(self._waiters()):
+            self._plan()
+            return True
+        cancelled = self._cancels.take_asked()
+        self._woken.update(cancelled)
+        for each in cancelled:
+            each.cancel()
+        if not cancelled and self.replay.has_shown_cancel:
+            self._interrupt(self._cancels.missed(self._waiters()))
+        return bool(self._woken)

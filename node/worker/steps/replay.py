@@ -12,7 +12,12 @@ from collections.abc import Iterable, Mapping, Set
 from typing import Any
 
 from quorate.cluster.errors import EncryptionError
-from quorate.cluster.state_machine.step_values import CANCEL, FIRST_REPLAY, NEWEST_REPLAY
+from quorate.cluster.state_machine.step_values import (
+    CANCEL,
+    FIRST_REPLAY,
+    NEWEST_REPLAY,
+    PATCH_PREFIX,
+)
 from quorate.gateway.conversion.results import ResultType
 from quorate.gateway.conversion.scrubbing import NO_RUN
 from quorate.gateway.conversion.sorted_sets import with_sorted_sets
@@ -23,6 +28,7 @@ from quorate.node.worker.steps.journal import Journal
 from quorate.node.worker.steps.kinds import Part, Patch, Signal, Single, StepsChanged, Until, Wait
 from quorate.node.worker.steps.matching import Matching, base_of
 from quorate.node.worker.steps.unsaved import Backlog, Unsaved
+from quorate.node.worker.steps.versions import rules_of
 
 AT_ONCE: Until = [[]]
 
@@ -39,6 +45,8 @@ class Replay:
     is_leaving = False  # Whether further steps are left to the next run.
     _lacks_key = False  # Whether the run cannot tell which saved step is which.
     is_frozen = False  # Whether the results of steps are left to it too.
+    has_failed = False  # Whether the handler has failed for good, and so cancelled its branches.
+    uses_patches = False
     is_closing = False  # Whether the handler has ended, so that only what it owes goes on.
     _is_live = False  # Whether the run has come to a step that has not ended.
     _unsaved_patch: str | None = None  # No step may start before this answer is saved.
@@ -58,12 +66,17 @@ class Replay:
         salt: str = "",
         match: str | None = "number",
         renamed: Mapping[str, str] | None = None,
+        failed_starts: int = 0,
+        other_code_was_cut_off: bool = False,
     ) -> None:
         self.journal = journal
         self.secrets = NO_RUN  # The workflow sets those of its run.
         self.saved = journal.steps
         self.is_loaded = is_loaded  # Whether the journal has all steps of earlier runs.
         self.version = version
+        self.rules = rules_of(version)
+        self._failed_starts = failed_starts
+        self._other_code_was_cut_off = other_code_was_cut_off
         self.is_first_version = version == FIRST_REPLAY
         self.backlog = Backlog(journal)
         mode = "number" if self.is_first_version else match
@@ -79,12 +92,14 @@ class Replay:
         self.to_begin: list[Single] = []  # Running functions whose beginning is saved now.
         self._held: list[Unsaved] = []  # Final failures, until the functions beside them end.
         self._backing_off: dict[str, Single] = {}
+        self._stopping: list[str] = []  # The children that this run has cancelled.
         if is_loaded:
             self._load()
 
     def _load(self) -> None:
         try:
-            self.matching.load()
+            self.uses_patches = self.journal.has_patches
+            self.matching.load(self.rules, self._failed_starts)
         except EncryptionError as error:
             self._lacks_key = self.is_frozen = True
             self.fail(NotStarted(f"the saved steps cannot be matched: {error}"))
@@ -184,15 +199,27 @@ class Replay:
         A new answer is False if an earlier run has come further than this one. The handler has made
         the steps in *unawaited*, but has not come to their waits.
         """
-        self.matching.asked[note.name] = note
-        if (saved := self.saved.get(note.name)) is not None:
-            return saved.result() is True
+        self.matching.asked[note.name], self.uses_patches = note, True
+        patches = self.matching.patches
+        note.value = None if patches is None else patches.answer(note.name)
+        if note.value is None:
+            note.value = not self._may_have_passed(note.name, unawaited)
+            self.backlog.add(note, {"result": note.value})
+            self._unsaved_patch = note.name
+        return bool(note.value)
+
+    def _may_have_passed(self, patch: str, unawaited: Set[str]) -> bool:
         seen = self.journal.seen
         has_passed = seen is not None and self.shown <= seen
-        answer = not (has_passed or self.matching.has_steps_after(self.shown, unawaited))
-        self.backlog.add(note, {"result": answer})
-        self._unsaved_patch = note.name
-        return answer
+        if has_passed or self.matching.has_steps_after(self.shown, unawaited):
+            return True
+        if self._is_live or not (self._other_code_was_cut_off and self.rules.keeps_one_path):
+            return False
+        self.backlog.warn(
+            f"the patch {patch.removeprefix(PATCH_PREFIX)!r} is false, because a run that was cut"
+            " off may have begun its old path. With --code-version, the same code is not suspected"
+        )
+        return True
 
     # Waits.
 
@@ -221,6 +248,8 @@ class Replay:
             return
         if wait.step.is_protected and any(each not in self.waits for each in self.running.values()):
             return  # A compensation must not overtake the function of a cancelled branch.
+        if wait.is_held or (self._stopping and self._children_before(wait)):
+            return
         wait.is_started = self._is_live = True
         if not wait.continues:  # An earlier run may have saved a part of these steps.
             own = (each for each in wait.step.singles() if not (each.is_settled or each.is_started))
@@ -236,12 +265,12 @@ class Replay:
         if self.is_leaving or (self.is_cancelling and CANCEL not in self.saved):
             return AT_ONCE
         if not (self.is_cancelling or self.is_closing):
-            return [names for wait in self.waits for names in wait.step.until()]
+            return [names for wait in self.waits for names in self._until_of(wait)]
         children = self.journal.cancelled_children() if self.is_cancelling else []
         until = [children] if children else []
         for wait in filter(self._owes, self.waits):
             if wait.step.is_protected:
-                until += wait.step.until()
+                until += self._until_of(wait)
             else:
                 until += [[each.name] for each in wait.step.unended() if self._may_end(each, wait)]
         return until or AT_ONCE
@@ -262,12 +291,29 @@ class Replay:
     @property
     def waits_for_cluster(self) -> bool:
         """Whether the cluster may end a step or a backoff that the run waits for."""
-        return bool(self._backing_off) or any(wait.is_remote for wait in self.waits)
+        if self._backing_off or any(wait.is_remote for wait in self.waits):
+            return True
+        return bool(self._stopping) and any(map(self._children_before, self.waits))
 
     @property
     def _may_start(self) -> bool:
         is_held = self.is_leaving or self._held or self._unsaved_patch
         return self.is_loaded and self.failure is None and not is_held
+
+    def _until_of(self, wait: Wait) -> Until:
+        if wait.is_held:
+            return []
+        children = self._children_before(wait) if self._stopping else None
+        return [children] if children else wait.step.until()
+
+    def _children_before(self, wait: Wait) -> list[str]:
+        """The cancelled children that must stop before *wait* starts a compensation."""
+        new = (each for each in wait.step.singles() if each.name not in self.saved)
+        if wait.is_started or not any(each.is_protected and each.undoes for each in new):
+            return []
+        saved = ((name, self.saved.get(name)) for name in self._stopping)
+        self._stopping = [name for name, each in saved if each is None or each.position is None]
+        return self._stopping
 
     def _owes(self, wait: Wait) -> bool:
         finishes = wait.must_finish and not self.is_cancelling
@@ -286,7 +332,9 @@ class Replay:
         return not self.is_cancelling and (wait.must_finish or not self.is_closing)
 
     def _start_step(self, step: Single, wait: Wait) -> None:
-        saved = self.saved.get(step.name)
+        saved, patches = self.saved.get(step.name), self.matching.patches
+        for name, answer in patches.take_notes() if patches and saved is None else ():
+            self.backlog.add(Single(step.workflow, name, "function"), {"result": answer})
         if step.kind != "function":
             if saved is None:
                 step.is_started = True
@@ -401,6 +449,8 @@ class Replay:
             self.has_news = True
             return
         queued = self.backlog.steps.get(step.name)
+        if step.kind == "task" and self.rules.awaits_children:
+            self._stopping.append(step.name)
         if step.kind == "sleep":
             self.backlog.needless.append(step)
         elif queued is None or "attempt" in queued.fields:
@@ -424,19 +474,27 @@ class Replay:
             return False
         if self.journal.cancelled_children() or self.owes_steps:
             return False
+        self.shown = max(self.shown, self.saved[CANCEL].position or 0)
+        self._cancel_waits("a request to cancel")
+        return True
+
+    def show_own_failure(self) -> None:
+        """Let the handler's failure hit the open waits as a cancellation does."""
+        self.has_failed, self.is_closing = True, False
+        self._cancel_waits("the failure of the handler")
+
+    def _cancel_waits(self, cause: str) -> None:
         self.is_cancelling = False
         self.has_shown_cancel = self.has_shown_failure = self.has_news = True
-        self.shown = max(self.shown, self.saved[CANCEL].position or 0)
-        self.warn_of_cut_compensations("a request to cancel", self.waits)
+        self.warn_of_cut_compensations(cause, self.waits)
         for wait in self.waits:
             wait.is_cancelled = True
-        return True
 
     def warn_of_cut_compensations(self, cause: str, waits: Iterable[Wait]) -> None:
         """Say so if one of the *waits* that *cause* ends is part of a compensation."""
         for wait in waits:
             for step in wait.step.unended():
-                if step.compensates:
+                if step.undoes:
                     name = base_of(step.name)
                     self.backlog.warn(f"{cause} has ended a compensation that waited for {name!r}")
 

@@ -49,7 +49,7 @@ class TaskWaiter(Waiter):
             self.woken.set_result(None)
 
 
-class _Asking(asyncio.Future[None]):
+class Asking(asyncio.Future[None]):
     """A future whose `cancel` only asks for that, as the future of `gather` does."""
 
     ask: Callable[[], None] | None = None
@@ -66,16 +66,17 @@ class _Asking(asyncio.Future[None]):
 class OrderedWaiter(TaskWaiter):
     """The wait of an asyncio task whose cancellation takes effect when *on_cancel* decides so."""
 
-    woken: _Asking
+    woken: Asking
 
     def __init__(
         self,
         step: Part,
         owner: Owner,
+        scope: compensation.Scope,
         on_cancel: Callable[[OrderedWaiter], None],
     ) -> None:
-        super().__init__(step, owner, _Asking())
-        self.scope = compensation.current()
+        super().__init__(step, owner, Asking())
+        self.scope = scope
         self.woken.ask = partial(on_cancel, self)
 
     def cancel(self) -> None:

@@ -17,6 +17,7 @@ from quorate.cluster.errors import EncryptionError
 from quorate.cluster.state_machine.step_values import (
     AFTER_EXCEPTION,
     AFTER_FAILURE,
+    CLEANUP,
     DEPENDENCY_PREFIX,
     PATCH_PREFIX,
     RETRIES_FROM,
@@ -248,12 +249,13 @@ class Workflow(ABC):
             self.replay.matching.add(step)
 
     def _compensation(self) -> str | None:
-        """What the caller compensates for, if anything."""
-        scope = compensation.current()
-        if not scope.compensates or self.replay.is_first_version:
-            return None
-        if isinstance(scope.error, asyncio.CancelledError) and self.replay.has_shown_cancel:
-            return AFTER_FAILURE
+        """What the caller compensates for, or `CLEANUP`, or None."""
+        replay = self.replay
+        scope = compensation.current(with_cleanup=replay.rules.protects_cleanup)
+        if not scope.compensates or replay.is_first_version:
+            return CLEANUP if scope.cleanup else None
+        if isinstance(scope.error, asyncio.CancelledError) and replay.has_shown_cancel:
+            return AFTER_EXCEPTION if replay.has_failed else AFTER_FAILURE
         return (
             AFTER_FAILURE if scope.error is not None and is_saved(scope.error) else AFTER_EXCEPTION
         )

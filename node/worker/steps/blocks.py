@@ -1,0 +1,120 @@
+"""Tells from a frame's bytecode whether it stands in an `except` block, or cleans up.
+
+Python shows an exception that is being handled, but not a `finally` block that none has entered.
+The compiler emits that block twice, and only one copy runs while an exception is handled. So a line
+is in a `finally` block if its calls lie at different depths of exception handlers.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import dis
+import sys
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from types import CodeType, FrameType
+from typing import Any
+
+CALLER = "quorate.node.worker.runs.calling"  # The module that calls handlers.
+_EXITS = ("__exit__", "__aexit__")
+_OWN = "quorate.node.worker."
+_CODES_MAX = 4_096
+
+
+class _Blocks:
+    """The blocks of one function."""
+
+    __slots__ = ("_ends", "_entries", "_lines", "_starts", "code", "is_exit")
+
+    def __init__(self, code: CodeType) -> None:
+        self.code = code  # Its id is a key, so it must stay alive.
+        self.is_exit = code.co_name in _EXITS
+        bytecode: Any = dis.Bytecode(code)
+        self._entries = [(e.start, e.end, e.target) for e in bytecode.exception_entries]
+        instructions = list(bytecode) if self._entries else []
+        # Each handler begins with this instruction, and is itself covered by the code that ends it.
+        self._starts = {each.offset for each in instructions if each.opname == "PUSH_EXC_INFO"}
+        self._ends = {self._target_of(offset) for offset in self._starts}
+        depths = defaultdict(set)
+        for each in filter(_runs_other_code, instructions if self._ends else ()):
+            depths[each.positions and each.positions.lineno].add(self.depth_at(each.offset))
+        self._lines = {line for line, found in depths.items() if len(found) > 1}
+
+    def cleans_up(self, frame: FrameType) -> bool:
+        return self.is_exit or (bool(self._lines) and frame.f_lineno in self._lines)
+
+    def depth_at(self, offset: int) -> int:
+        """How many exceptions the function is handling at this instruction."""
+        depth, target = 0, self._target_of(offset) if self._ends else None
+        while target is not None:  # Follow an exception on its way out of the function.
+            depth += (target in self._ends) - (target in self._starts)
+            target = self._target_of(target)
+        return depth
+
+    def _target_of(self, offset: int) -> int | None:
+        return next((target for start, end, target in self._entries if start <= offset < end), None)
+
+
+_known: dict[int, _Blocks] = {}
+
+
+def of_caller() -> list[FrameType]:
+    """The frames of the calling asyncio task or thread, innermost first, without the worker's."""
+    loop = asyncio._get_running_loop()
+    if loop is None:
+        return of_stack(sys._getframe(1))
+    task = asyncio.current_task(loop)
+    outermost = None if task is None else getattr(task.get_coro(), "cr_frame", None)
+    return [] if outermost is None else of_stack(sys._getframe(1), outermost)
+
+
+def of_stack(frame: FrameType | None, outermost: FrameType | None = None) -> list[FrameType]:
+    """*frame* and its callers, up to *outermost* or to the handler, without the worker's."""
+    frames = []
+    while frame is not None:
+        module = frame.f_globals.get("__name__") or ""
+        if module == CALLER:
+            break
+        if not module.startswith(_OWN):
+            frames.append(frame)
+        frame = None if frame is outermost else frame.f_back
+    return frames
+
+
+def of_task(task: asyncio.Task[Any]) -> Iterator[FrameType]:
+    """The frames of an asyncio task that is waiting, outermost first."""
+    waiting: Any = task.get_coro()
+    while (frame := getattr(waiting, "cr_frame", None)) is not None:
+        yield frame
+        waiting = waiting.cr_await
+
+
+def cleaning(frames: Iterable[FrameType]) -> FrameType | None:
+    """The first of *frames* that is in a `finally` block, or is `__exit__` or `__aexit__`."""
+    for frame in frames:
+        if _blocks_of(frame).cleans_up(frame):
+            return frame
+    return None
+
+
+def handling(frames: Iterable[FrameType]) -> FrameType | None:
+    """The first of *frames* that is handling an exception."""
+    return next((each for each in frames if _blocks_of(each).depth_at(each.f_lasti)), None)
+
+
+def _blocks_of(frame: FrameType) -> _Blocks:
+    blocks = _known.get(id(frame.f_code))  # The hash of a code object takes long to compute.
+    if blocks is None:
+        if len(_known) >= _CODES_MAX:
+            _known.clear()
+        blocks = _known[id(frame.f_code)] = _Blocks(frame.f_code)
+    return blocks
+
+
+def _runs_other_code(instruction: dis.Instruction) -> bool:
+    """This leaves out the end of a `with` block after an exception, which has the block's line."""
+    name = instruction.opname
+    if name == "GET_AWAITABLE":
+        return not instruction.arg
+    is_call = name.startswith("CALL") and not name.startswith("CALL_INTRINSIC")
+    return is_call or name in ("GET_ANEXT", "FOR_ITER")

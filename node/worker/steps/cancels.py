@@ -1,0 +1,176 @@
+"""Decides what the cancellation of an asyncio task does to its steps, in an async handler.
+
+A compensation is spared, and its asyncio task is cancelled again afterwards. `ordered.py` calls
+this module when the handler's code is at rest, and when a wait begins.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Set
+from typing import cast
+
+from quorate.cluster.state_machine.step_values import CLEANUP
+from quorate.node.worker.steps import blocks, compensation
+from quorate.node.worker.steps.activity import Activity, Task
+from quorate.node.worker.steps.kinds import Part, Single
+from quorate.node.worker.steps.matching import base_of
+from quorate.node.worker.steps.replay import Replay
+from quorate.node.worker.steps.waiters import OrderedWaiter, Waiter
+
+
+class Cancels:
+    """The cancelled branches of one run."""
+
+    has_begun = False  # Whether any wait was cancelled.
+    timed_out: compensation.Scope | None = None  # That of a timeout that has just fired.
+
+    def __init__(self, replay: Replay, activity: Activity) -> None:
+        self.asked: list[OrderedWaiter] = []  # Their asyncio tasks were cancelled.
+        self.owed: dict[Task, None] = {}  # They were cancelled during a compensation.
+        self._replay = replay
+        self._activity = activity
+        self._left: list[Single] = []  # Children whose waits were cancelled.
+        self._just_left: list[Single] = []  # Those that no ordinary wait has followed.
+        self._knows: dict[object, bool] = {}  # By asyncio task, once a cancellation was shown.
+
+    @property
+    def is_from_inside(self) -> bool:
+        """Whether a compensation's own timeout has just fired."""
+        return self.timed_out is not None and self.timed_out.is_protected
+
+    def show(self, waiters: list[Waiter]) -> None:
+        """Note that the task's cancellation, or the handler's failure, hits all *waiters*."""
+        self.has_begun = True
+        self._knows = dict.fromkeys(self._activity.tasks, False)
+        self._knows |= {each.owner: True for each in waiters}
+        if self._replay.rules.keeps_cancel:  # A timeout would take the cancel for its own.
+            for timer in [each for each in self._activity.timers if not each.is_sleep]:
+                timer.cancel()
+
+    def cancel_branches(self, branches: Set[object]) -> None:
+        """Cancel the children of all waits, and the outermost asyncio tasks around *branches*.
+
+        `gather` and `TaskGroup` pass that on. Other asyncio tasks may belong to a library.
+        """
+        for wait in self._replay.waits:
+            for child in _children_of(wait.step):
+                self._replay.cancel(child)
+        creators, outermost = self._activity.tasks, set()
+        for task in (each for each in creators if each in branches):
+            outer = task
+            while (creator := creators[outer]) is not None and creator in creators:
+                outer = creator
+            outermost.add(outer)
+        for task in [each for each in creators if each in outermost]:
+            task.cancel()
+
+    def admit(self, waiter: Waiter) -> None:
+        """Note a new wait. It is cancelled if the task's cancellation has missed its branch."""
+        if self._knows:
+            waiter.is_cancelled = self._has_missed(waiter)
+        if self._just_left and not waiter.is_cancelled:
+            self._stop_left_children(waiter.step)
+        if self._left and waiter.step.is_protected and waiter.step.undoes:
+            self._warn_of_left_children(waiter.step)
+
+    def take_asked(self) -> list[OrderedWaiter]:
+        """The waits to cancel now. `TaskGroup` asks them in a random order."""
+        replay = self._replay
+        asked, self.asked = sorted(self.asked, key=lambda each: each.rank), []
+        cancelled = [each for each in asked if each in replay.waits and not self._spares(each)]
+        cut = (each for each in cancelled if self._is_from_outside(each) and not each.is_cancelled)
+        replay.warn_of_cut_compensations("the cancellation of its branch", cut)
+        for each in cancelled:
+            self.has_begun = True
+            self._left += [step for step in each.step.singles() if step.kind == "task"]
+            self._just_left += _children_of(each.step) if replay.rules.awaits_children else ()
+        return cancelled
+
+    def missed(self, waiters: list[Waiter]) -> list[Waiter]:
+        """Those to which no other branch has passed the task's cancellation on."""
+        missed = sorted((each for each in waiters if each.is_cancelled), key=lambda each: each.rank)
+        for owner in (each.owner for each in missed) if self._replay.rules.keeps_cancel else ():
+            if isinstance(owner, asyncio.Task) and owner.cancelling():
+                owner.cancel()  # A timeout that has fired must see that the cancel is not its own.
+        return missed
+
+    def repeat_owed(self, waiters: list[Waiter]) -> bool:
+        """Cancel the spared asyncio tasks again that have come to the end of their compensation."""
+        if not self.owed:
+            return False
+        protected = [each for each in waiters if each.step.is_protected]
+        spared: set[object] = {each.owner for each in protected}
+        spared.update(each.scope.task for each in protected if type(each) is OrderedWaiter)
+        due = [each for each in self.owed if each not in spared]
+        for task in due:
+            del self.owed[task]
+            if task.cancelling() and not task.done():
+                task.uncancel()
+                task.cancel()
+        return bool(due)
+
+    def warn_of_cut_except(self, cause: str, task: Task) -> None:
+        """Say so if *cause* ends an asyncio task that is in an `except` block, but at no step."""
+        frames = {each: each.f_globals.get("__name__") or "" for each in blocks.of_task(task)}
+        own = (each for each, module in frames.items() if not module.startswith("asyncio."))
+        if "asyncio.taskgroups" not in frames.values() and (frame := blocks.handling(own)):
+            self._replay.backlog.warn(
+                f"{cause} has ended an except block of {frame.f_code.co_name}(), which did not wait"
+                " directly for a step. If it compensates, move that wait into a step"
+            )
+
+    def _has_missed(self, waiter: Waiter) -> bool:
+        """Whether the task's cancellation found this branch, or its creator, at no step."""
+        task, knows = cast("Task | None", waiter.owner), self._knows
+        while task is not None and task not in knows:
+            task = self._activity.tasks.get(task)
+        has_missed = task is not None and not (knows[task] or task.cancelling())
+        if has_missed and any(each.compensates == CLEANUP for each in waiter.step.singles()):
+            return False  # The cancellation hits the wait after the cleanup.
+        knows[waiter.owner] = True
+        return has_missed and compensation.current().error is None
+
+    def _is_from_outside(self, waiter: OrderedWaiter) -> bool:
+        """Whether the wait is part of a compensation, which code outside it wants to cancel."""
+        scope = waiter.scope
+        if not scope.is_protected or scope == self.timed_out:
+            return False
+        return bool((scope.task or cast("Task", waiter.owner)).cancelling())
+
+    def _spares(self, waiter: OrderedWaiter) -> bool:
+        if not (waiter.step.is_protected and self._is_from_outside(waiter)):
+            return False
+        if waiter.scope.task is not waiter.owner:
+            self._replay.backlog.warn(
+                f"a compensation was cancelled while it waited for {base_of(waiter.step.name)!r}"
+                " with gather or wait_for. That step finishes, but the code after it does not run:"
+                " use context.all or asyncio.timeout instead"
+            )
+        self.owed[cast("Task", waiter.owner)] = None
+        return True
+
+    def _stop_left_children(self, step: Part) -> None:
+        """Cancel them for a compensation. After a `TimeoutError`, they may be awaited again."""
+        left, self._just_left = self._just_left, []
+        scope = compensation.current()
+        if scope.compensates and not isinstance(scope.error, TimeoutError):
+            steps = (step, *(each.step for each in self._replay.waits if not each.is_cancelled))
+            awaited = {single for each in steps for single in each.singles()}
+            for child in (each for each in left if each not in awaited):
+                self._replay.cancel(child)
+
+    def _warn_of_left_children(self, step: Part) -> None:
+        left, self._left = self._left, []
+        for child in (each for each in left if not each.is_needless):
+            saved = self._replay.saved.get(child.name)
+            if child.is_started if saved is None else saved.position is None:
+                self._replay.backlog.warn(
+                    f"the compensation {base_of(step.name)!r} began while the child"
+                    f" {base_of(child.name)!r} of a cancelled branch was unfinished: await that"
+                    " step first, or run the children with context.all"
+                )
+
+
+def _children_of(step: Part) -> list[Single]:
+    return [each for each in step.singles() if each.kind == "task" and hasattr(each, "call")]

@@ -1,0 +1,281 @@
+"""What plain asyncio cleans up is cleaned up, and a cancel that it keeps is kept."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+
+import pytest
+
+from quorate import StepFailed, task
+from tests.node.worker.steps.flows import double
+from tests.node.worker.steps.test_compensation import refuse
+from tests.node.worker.steps.trail import settle, started, statuses
+
+pytestmark = pytest.mark.slow
+
+
+async def destroy(context):
+    await context.step("destroy", double.using(delay=20), 1)
+    await context.step("forget", int)
+
+
+async def in_finally(context):
+    try:
+        await context.step("work", int)
+    finally:
+        await destroy(context)
+
+
+async def in_branch_of_finally(context):
+    try:
+        await context.step("work", int)
+    finally:
+        await asyncio.gather(destroy(context))
+
+
+async def in_exit_stack(context):
+    async with contextlib.AsyncExitStack() as stack:
+        stack.push_async_callback(destroy, context)
+        await context.step("work", int)
+
+
+async def in_context_manager(context):
+    @contextlib.asynccontextmanager
+    async def machine():
+        yield
+        await destroy(context)
+
+    async with machine():
+        await context.step("work", int)
+
+
+PLACES = [in_finally, in_branch_of_finally, in_exit_stack, in_context_manager]
+
+
+@pytest.mark.parametrize("place", PLACES)
+def test_a_cleanup_finishes_despite_a_cancel(quorate_cluster, place):
+    @task("flow")
+    async def flow(context):
+        await place(context)
+        await context.step("later", int)
+
+    handle = started(quorate_cluster, flow, double)
+    handle.cancel()
+    quorate_cluster.advance(21)
+
+    assert (handle.status(), handle.task()["warnings"]) == ("cancelled", [])
+    assert statuses(handle) == dict.fromkeys(
+        ["work#1", "cancel", "destroy#1", "forget#1"], "completed"
+    )
+
+
+def test_a_cleanup_of_a_plain_handler_finishes_despite_a_cancel(quorate_cluster):
+    @task("flow")
+    def flow(context):
+        try:
+            context.step("work", int).result()
+        finally:
+            context.step("destroy", double.using(delay=20), 1).result()
+        context.sleep("rest", 600).result()
+
+    handle = started(quorate_cluster, flow, double)
+    handle.cancel()
+    quorate_cluster.advance(21)
+
+    assert (handle.status(), statuses(handle)["destroy#1"]) == ("cancelled", "completed")
+
+
+@pytest.mark.parametrize("place", [in_finally, in_exit_stack])
+def test_a_cleanup_finishes_despite_an_outer_timeout(quorate_cluster, place):
+    async def both(context):
+        await place(context)
+        await context.step("later", int)
+
+    @task("flow")
+    async def flow(context):
+        try:
+            await asyncio.wait_for(both(context), 5)
+        except TimeoutError:
+            return "timed out"
+
+    handle = started(quorate_cluster, flow, double)
+    quorate_cluster.advance(21)
+
+    assert (handle.result(timeout=30), statuses(handle)["forget#1"]) == ("timed out", "completed")
+    assert "later#1" not in statuses(handle)
+
+
+def test_a_timeout_inside_a_cleanup_limits_it(quorate_cluster):
+    @task("flow")
+    async def flow(context):
+        try:
+            await context.step("work", int)
+        finally:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(5):
+                    await destroy(context)
+
+    handle = started(quorate_cluster, flow, double)
+    quorate_cluster.advance(6)
+
+    assert (handle.status(), "forget#1" in statuses(handle)) == ("completed", False)
+
+
+def test_a_cancel_interrupts_a_sleep_in_a_cleanup(quorate_cluster):
+    @task("flow")
+    async def flow(context):
+        try:
+            await context.step("work", int)
+        finally:
+            await context.sleep("rest", 600)
+
+    handle = started(quorate_cluster, flow)
+    handle.cancel()
+    settle(quorate_cluster)
+
+    assert handle.status() == "cancelled"
+
+
+def test_a_retry_goes_on_past_a_cleanup_that_new_code_lacks(quorate_cluster):
+    is_mended = []
+
+    @task("flow")
+    async def flow(context):
+        try:
+            await context.step("work", int)
+        finally:
+            if not is_mended:
+                await context.step("destroy", refuse)
+        return await context.step("later", str, 1)
+
+    handle = started(quorate_cluster, flow)
+    is_mended.append(True)
+    handle.retry()
+
+    assert handle.result(timeout=30) == "1"
+
+
+@pytest.mark.parametrize("replay", [False, True])
+@pytest.mark.parametrize("cancel_at", [1, 7])
+def test_a_timeout_does_not_swallow_a_cancel(quorate_cluster, cancel_at, replay):
+    calls = []
+
+    @task("flow")
+    async def flow(context):
+        try:
+            async with asyncio.timeout(5):
+                try:
+                    await context.signal("approved")
+                except asyncio.CancelledError:
+                    await context.sleep("grace", 3)
+                    await context.step("release", double.using(delay=20), 1)
+                    raise
+        except TimeoutError:
+            await context.step("charge", calls.append, "charge")
+
+    handle = started(quorate_cluster, flow, double, replay=replay)
+    quorate_cluster.advance(cancel_at)
+    handle.cancel()
+    quorate_cluster.advance(60)
+
+    assert (handle.status(), calls) == ("cancelled", [])
+
+
+async def locked(context, calls, name):
+    await context.step("lock", calls.append, f"lock {name}")
+    try:
+        yield 1
+        yield 2
+    finally:
+        await context.step("rest", double.using(delay=5), 1)
+        await context.step("unlock", calls.append, f"unlock {name}")
+
+
+@pytest.mark.parametrize("replay", [False, True])
+@pytest.mark.parametrize("ending", ["fails", "returns", "breaks"])
+def test_abandoned_generators_are_closed_before_the_next_step(quorate_cluster, ending, replay):
+    calls = []
+
+    async def loop(context):
+        async for _ in locked(context, calls, "a"):
+            async for _ in locked(context, calls, "b"):
+                if ending == "fails":
+                    await context.step("work", refuse)
+                if ending == "returns":
+                    return
+                break
+            break
+
+    @task("flow")
+    async def flow(context):
+        with contextlib.suppress(StepFailed):
+            await loop(context)
+        await context.step("next", calls.append, "next")
+
+    handle = started(quorate_cluster, flow, double, replay=replay)
+    quorate_cluster.advance(60)
+
+    assert calls == ["lock a", "lock b", "unlock b", "unlock a", "next"]
+    assert (handle.status(), handle.task()["warnings"]) == ("completed", [])
+
+
+@pytest.mark.parametrize("is_kept", [False, True])
+@pytest.mark.parametrize("status", ["completed", "failed", "cancelled"])
+def test_an_abandoned_generator_is_closed_before_the_run_ends(quorate_cluster, status, is_kept):
+    calls = []
+
+    @task("flow")
+    async def flow(context):
+        kept = locked(context, calls, "a")
+        async for _ in kept if is_kept else locked(context, calls, "a"):
+            if status == "cancelled":
+                await context.signal("never")
+            try:
+                await context.step("work", refuse)
+            except StepFailed:
+                if status == "completed":
+                    return
+                raise
+
+    handle = started(quorate_cluster, flow, double)
+    if status == "cancelled":
+        handle.cancel()
+    quorate_cluster.advance(60)
+
+    assert (handle.status(), calls) == (status, ["lock a", "unlock a"])
+
+
+def test_a_generator_that_other_runs_share_stays_open(quorate_cluster):
+    async def count():
+        with contextlib.nullcontext():
+            for number in range(10):
+                yield number
+
+    numbers = count()
+
+    @task("flow")
+    async def flow(context):
+        await context.step("work", int)
+        return await anext(numbers)
+
+    quorate_cluster.serve(flow)
+
+    assert [flow.submit().result(timeout=30) for _ in range(2)] == [0, 1]
+
+
+def test_a_generator_that_fails_while_it_is_closed_gives_a_warning(quorate_cluster):
+    async def pages(context):
+        try:
+            yield await context.step("lock", int)
+        finally:
+            await context.step("unlock", refuse)
+
+    @task("flow")
+    async def flow(context):
+        async for _ in pages(context):
+            break
+
+    (warning,) = started(quorate_cluster, flow).task()["warnings"]
+
+    assert "pages() raised StepFailed while it was closed" in warning

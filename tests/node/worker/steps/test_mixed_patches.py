@@ -1,0 +1,196 @@
+"""Under any mix of old and new workers, a workflow takes one path of a patch."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+
+import pytest
+
+from quorate import BlockingClient, Client, GiveUp, Worker, WorkerSettings, task
+from tests.node.worker.steps.test_changed_code import answers, deployed
+from tests.node.worker.steps.trail import settle, started, statuses
+from tests.waiting import until
+
+pytestmark = pytest.mark.slow
+
+
+async def is_new(context, version):
+    """`old` code is older than the patch, `both` has it, and `new` has had it removed."""
+    return await context.patched("bank") if version == "both" else version == "new"
+
+
+def beside_a_sibling(calls, version):
+    async def pay(context):
+        bank = "new bank" if await is_new(context, version) else "old bank"
+        await context.step(bank, calls.append, bank)
+
+    @task("flow")
+    async def flow(context):
+        await asyncio.gather(context.step("confirm", int), pay(context))
+        await context.signal("go")
+
+    return flow
+
+
+def after_a_common_step(calls, version):
+    @task("flow")
+    async def flow(context):
+        bank = "new bank" if await is_new(context, version) else "old bank"
+        await context.step("log", int)
+        await context.step(bank, calls.append, bank)
+        await context.signal("go")
+
+    return flow
+
+
+def under_one_name(calls, version):
+    @task("flow")
+    async def flow(context):
+        bank = "new bank" if await is_new(context, version) else "old bank"
+        await context.step("hold", str, bank)
+        await context.signal("go")
+        await context.step("charge", calls.append, bank)
+
+    return flow
+
+
+@pytest.mark.parametrize("program", [beside_a_sibling, after_a_common_step, under_one_name])
+def test_old_code_leaves_the_new_path_to_new_code(quorate_cluster, program):
+    calls = []
+    handle = started(quorate_cluster, program(calls, "both"))
+
+    deployed(quorate_cluster, program(calls, "old"))
+    handle.signal("go")
+    quorate_cluster.advance(2)
+    refusal = handle.task()["error"]
+    deployed(quorate_cluster, program(calls, "both"))
+    quorate_cluster.advance(60)
+
+    assert (handle.status(), calls) == ("completed", ["new bank"])
+    assert "on the new path of the patch 'bank'" in refusal
+
+
+def after_a_signal(calls, version):
+    @task("flow")
+    async def flow(context):
+        bank = "new bank" if await is_new(context, version) else "old bank"
+        await context.signal("approved")
+        await context.step(bank, calls.append, bank)
+        await context.signal("go")
+        await context.step(f"receipt of {bank}", calls.append, f"receipt of {bank}")
+
+    return flow
+
+
+@pytest.mark.parametrize("replay", [False, True])
+@pytest.mark.parametrize("decides", ["old", "new"])
+def test_new_code_follows_the_path_that_code_without_the_patch_took(
+    quorate_cluster, decides, replay
+):
+    calls = []
+    handle = started(quorate_cluster, after_a_signal(calls, "both"))
+    deployed(quorate_cluster, after_a_signal(calls, decides))
+    handle.signal("approved")
+    settle(quorate_cluster)
+
+    deployed(quorate_cluster, after_a_signal(calls, "both"), replay=replay)
+    handle.signal("go")
+    quorate_cluster.advance(2)
+
+    assert (handle.status(), calls) == (
+        "completed",
+        [f"{decides} bank", f"receipt of {decides} bank"],
+    )
+    assert list(answers(handle).values()) == [True, None, decides == "new"]
+
+
+def test_a_patch_that_is_removed_too_early_stops_the_workflow(quorate_cluster):
+    calls = []
+    handle = started(quorate_cluster, after_a_signal(calls, "old"))
+    handle.signal("approved")
+    settle(quorate_cluster)
+    deployed(quorate_cluster, after_a_signal(calls, "both"))
+    handle.wake()
+    settle(quorate_cluster)
+
+    deployed(quorate_cluster, after_a_signal(calls, "new"))
+    handle.signal("go")
+    quorate_cluster.advance(3_600)
+
+    assert (handle.status(), calls) == ("failed", ["old bank"])
+    assert "on the old path of the patch 'bank'" in handle.task()["error"]
+
+
+def charging(calls, version, after_charge):
+    def charge(context, bank):
+        calls.append(bank)
+        if len(calls) == 1:
+            after_charge(context)
+
+    @task("flow")
+    async def flow(context):
+        await context.step("begin", int)
+        bank = "new bank" if await is_new(context, version) else "old bank"
+        await context.step(bank, charge, context, bank)
+
+    return flow
+
+
+def crash(context, *, pauses=True):
+    client = BlockingClient()
+    if pauses:
+        client.pause_queue("default")
+    lease = {"id": context.task_id, "lease_token": context.lease_token}
+    client.call("fail", {**lease, "error": "killed", "crashed": True})
+
+
+def time_out(_context):
+    raise GiveUp("no answer")
+
+
+@pytest.mark.parametrize("fault", [crash, time_out])
+@pytest.mark.parametrize(("first", "then"), [("old", "both"), ("both", "old")])
+def test_a_function_without_a_result_fixes_the_path(quorate_cluster, first, then, fault):
+    calls = []
+    handle = started(quorate_cluster, charging(calls, first, fault))
+
+    for version in (then, "both"):
+        deployed(quorate_cluster, charging(calls, version, fault))
+        BlockingClient().resume_queue("default")
+        if handle.status() == "failed":
+            handle.retry()
+        quorate_cluster.advance(10)
+
+    assert (handle.status(), len(calls), len(set(calls))) == ("completed", 2, 1)
+
+
+@pytest.mark.parametrize("version", [None, "1"])
+async def test_a_crash_makes_a_patch_false_unless_the_code_is_the_same(quorate_cluster, version):
+    @task("flow", backoff={"initial": 0.01})
+    def flow(context):
+        context.step("begin", int).result()
+        if context.deliveries == 1:
+            crash(context, pauses=False)
+        return context.patched("bank").result()
+
+    worker = Worker([flow], WorkerSettings(urls=quorate_cluster.url, code_version=version))
+    async with Client() as client, asyncio.TaskGroup() as group:
+        group.create_task(worker.run())
+        ended = await (await client.submit(flow)).ended(timeout=30)
+        worker.stop()
+
+    assert (ended["result"], len(ended["warnings"])) == ((True, 0) if version else (False, 1))
+
+
+def test_a_worker_that_stops_saves_which_functions_are_running(quorate_cluster):
+    calls, go = [], threading.Event()
+    flow = charging(calls, "old", lambda _context: go.wait(30))
+    quorate_cluster.serve(flow)
+    handle = flow.submit()
+    until(lambda: calls)
+
+    BlockingClient().drain(handle.task()["worker_id"])
+
+    until(lambda: statuses(handle).get("old bank#1") == "open")
+    go.set()
