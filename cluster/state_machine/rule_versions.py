@@ -106,7 +106,7 @@ REFUSED_STARTS_FROM: Final = 5
 #   not the task (`tasks/step_attempts.py`, `tasks/step_failures.py`).
 # - A step can be a compensation, which a request to cancel leaves alone, and which a retry does not
 #   forget (`tasks/cancellation.py`, `tasks/step_retries.py`).
-# - Steps keep a digest of their inputs, and tasks keep warnings (`workflows/warning_texts.py`).
+# - Steps keep a digest of their inputs, and tasks keep warnings (`tasks/warning_texts.py`).
 REPLAY_FROM: Final = 5
 # A blocked workflow is woken on request, and by a signal that it does not wait for (`waking.py`).
 WAKING_FROM: Final = 5

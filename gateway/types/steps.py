@@ -25,7 +25,7 @@ class Step(TypedDict):
     finished_at: Time | None
     code_version: str | None
     inputs: NotRequired[Annotated[str, "The worker's digest of what the step was called with."]]
-    compensates: NotRequired[Annotated[str, "What the step reacts to, if it is a compensation."]]
+    compensates: NotRequired[Annotated[str, "What a compensation reacts to, or `cleanup`."]]
     failed_attempts: NotRequired[Annotated[Count, "How often a function was left to a retry."]]
 
 

@@ -32,8 +32,11 @@ from quorate.node.worker.steps import compensation
 from quorate.node.worker.steps.journal import Journal
 from quorate.node.worker.steps.kinds import Single, Wait
 from quorate.node.worker.steps.link import WorkerSteps
+from quorate.node.worker.steps.patches import OtherPath
 from quorate.node.worker.steps.replay import Replay
 from quorate.node.worker.steps.saving import Pending, Shared
+
+_PATHS_MAX = 16  # As many refused starts as the cluster allows.
 
 
 class Program(NamedTuple):
@@ -73,7 +76,14 @@ class LocalRun:
 
     async def run(self, seconds_max: float = math.inf) -> None:
         """Run the handler. The caller must have made the process `read_only`."""
-        lease = self._saved.lease()
+        for failed_starts in range(_PATHS_MAX):  # A worker would try each answer of a patch too.
+            self.starts, self.error, self.steps = [], None, _LocalSteps(self._saved.page)
+            self._ended.clear()
+            await self._run({**self._saved.lease(), "failed_starts": failed_starts}, seconds_max)
+            if not isinstance(self.error, OtherPath):
+                return
+
+    async def _run(self, lease: Object, seconds_max: float) -> None:
         shared = Shared(asyncio.get_running_loop(), new_replay=partial(_LocalReplay, self))
         variables = contextvars.copy_context()
         variables.run(refused_calls.set, self.refused_calls)

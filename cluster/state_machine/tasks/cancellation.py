@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 from quorate.cluster.state_machine.descriptions import all_fields
@@ -13,9 +15,11 @@ from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import STEPS_FROM
 from quorate.cluster.state_machine.scope import of_task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import CANCEL, StepKind, StepStatus
-from quorate.cluster.state_machine.tasks import leases, overruns, steps, transitions
+from quorate.cluster.state_machine.step_values import CANCEL, THIRD_REPLAY, StepKind, StepStatus
+from quorate.cluster.state_machine.tasks import leases, overruns, steps, transitions, warning_texts
 from quorate.cluster.state_machine.tasks.commands import Accepted, Cancel
+
+_FORCED: Final = "the task was cancelled by force, so its handler has had no chance to compensate"
 
 
 @handles(Cancel, code=10, since=1, traffic=UPKEEP, scope=of_task, describe=all_fields)
@@ -114,6 +118,8 @@ def force(state: State, task: Task) -> None:
             *children_of(own.by_name.values()),
         ]
         cancel_children(state, task, children, force=True)
+        if task.spec.plain.replay >= THIRD_REPLAY and not task.status.is_final:
+            warning_texts.keep(state, task, (_FORCED,))
     if not task.status.is_final:
         abort(state, task, TaskStatus.CANCELLED, None)
 

@@ -30,12 +30,14 @@ from quorate.cluster.state_machine.step_values import (
     STEPS_MAX,
     THIRD_REPLAY,
     TIMER_PREFIX,
+    WARNING_CHARACTERS_MAX,
     StepKind,
     StepStatus,
 )
-from quorate.cluster.state_machine.tasks import step_output, steps, transitions
+from quorate.cluster.state_machine.tasks import step_output, steps, transitions, warning_texts
 
 _DISCARDED_NAMES_MAX: Final = 2 * STEPS_MAX
+_WORK: Final = (StepKind.FUNCTION, StepKind.TASK)
 
 
 def discard(state: State, task: Task, own: Steps, start: Step | None) -> dict[str, str]:
@@ -45,6 +47,8 @@ def discard(state: State, task: Task, own: Steps, start: Step | None) -> dict[st
     """
     lost = lost_steps(own, start)
     if task.spec.plain.replay >= THIRD_REPLAY:
+        if start is not None:
+            _warn_of_undone_steps(state, task, own, start)
         _review_children(state, task, own, start)
         _keep_children(state, task, own, lost, start)
         resumable = own.resumable or {}
@@ -227,6 +231,20 @@ def _discard(state: State, task: Task, own: Steps, lost: list[Step], start: Step
         _keep_beginning(state, task, own, step, has_patch=has_patch)
 
 
+def _warn_of_undone_steps(state: State, task: Task, own: Steps, start: Step) -> None:
+    """Only the user knows whether a compensation has undone a step that the retry keeps."""
+    work = [step for step in own.by_name.values() if step.kind in _WORK and "#" in step.name]
+    kept = [step.name for step in work if step.added < start.added and not step.compensates]
+    undoing = [step for step in work if step.compensates not in (None, CLEANUP)]
+    lost = [step.name for step in undoing if step.added >= start.added]
+    if kept and lost:
+        text = (
+            f"the retry from {start.name!r} has discarded the compensation {lost[0]!r}, and kept "
+            f"the steps up to {kept[-1]!r}: if one of these was undone, it does not run again"
+        )
+        warning_texts.keep(state, task, (text[:WARNING_CHARACTERS_MAX],))
+
+
 def _seen_after(own: Steps, lost: list[Step], start: Step | None) -> int | None:
     """How far the handler has come, up to *start*. The *lost* steps will no longer show that."""
     seen = own.seen
@@ -249,7 +267,7 @@ def _keep_beginning(state: State, task: Task, own: Steps, lost: Step, *, has_pat
     """
     name = BEGUN_PREFIX + lost.name
     compensates = None if lost.compensates == CLEANUP else lost.compensates
-    is_work = lost.kind in (StepKind.FUNCTION, StepKind.TASK) and not lost.is_dependency
+    is_work = lost.kind in _WORK and not lost.is_dependency
     is_marked = compensates is not None and lost.kind is not StepKind.SLEEP
     if (is_marked or (has_patch and is_work)) and name not in own.by_name:
         step = Step(name, StepKind.FUNCTION, state.now.wall_ms)

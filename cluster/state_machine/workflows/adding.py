@@ -45,9 +45,10 @@ from quorate.cluster.state_machine.tasks import (
     step_space,
     steps,
     transitions,
+    warning_texts,
 )
 from quorate.cluster.state_machine.tasks.commands import Accepted
-from quorate.cluster.state_machine.workflows import children, resuming, runs, warning_texts
+from quorate.cluster.state_machine.workflows import children, resuming, runs
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewAttempt, NewStep
 
 _new: Final = tuple.__new__  # Creates a NamedTuple three times as fast as its constructor.

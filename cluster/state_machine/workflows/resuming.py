@@ -43,8 +43,9 @@ from quorate.cluster.state_machine.tasks import (
     step_retries,
     steps,
     transitions,
+    warning_texts,
 )
-from quorate.cluster.state_machine.workflows import children, warning_texts
+from quorate.cluster.state_machine.workflows import children
 from quorate.cluster.state_machine.workflows.commands import NewStep
 
 STOPPED: Final = "retry_stopped"  # The start of the error.

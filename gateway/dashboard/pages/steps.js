@@ -208,9 +208,10 @@ export const isOnlyStepLeft = (step, tree) =>
 /** The first compensation that a retry from the step of this name would discard. */
 export const undoingFrom = (tree, name) =>
 	inOrder(tree).find(
-		(step) => step.compensates && step.kind !== "sleep" && step.added >= tree.steps.get(name).added,
+		(step) => undoes(step) && step.kind !== "sleep" && step.added >= tree.steps.get(name).added,
 	);
 
+const undoes = ({ compensates }) => compensates && compensates !== "cleanup";
 const keyOf = ({ name }) => `step ${name}`;
 const inOrder = ({ steps }) => [...steps.values()].sort((one, other) => one.added - other.added);
 export const isDependency = ({ name }) => name.startsWith("dependency:");
@@ -305,7 +306,7 @@ function toggle(key, label, { tree: { opened }, draw }) {
 }
 
 const outcome = ({ kind, until, error, result, result_bytes: size, compensates }) => [
-	compensates && [h("span.tag", "compensation"), " "],
+	compensates && [h("span.tag", undoes({ compensates }) ? "compensation" : "cleanup"), " "],
 	until && [kind === "sleep" ? "sleep until " : "next attempt ", time(until), " "],
 	kind === "cancel" && "the request to cancel the task",
 	error && h("span.bad", brief(error, 120)),

@@ -73,7 +73,7 @@ class BareWorkflow(Workflow):
 
     def _calls(self, step: Part) -> Iterator[Single]:
         """Yield what must be called until *step* has ended. Then raise its error, if it has one."""
-        if self.context.cancelled.reason is not None and not step.is_settled:
+        if self.context.cancelled.reason is not None and not (step.is_settled or step.is_protected):
             self.context.cancelled.clear()
             raise asyncio.CancelledError
         while not self.replay.settle(step):

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Set
+from types import FrameType
 from typing import cast
 
 from quorate.cluster.state_machine.step_values import CLEANUP
@@ -23,6 +24,7 @@ class Cancels:
     """The cancelled branches of one run."""
 
     has_begun = False  # Whether any wait was cancelled.
+    _group: tuple[Task, list[Task]] | None = None  # The root, if it was in a `TaskGroup` then.
     timed_out: compensation.Scope | None = None  # That of a timeout that has just fired.
 
     def __init__(self, replay: Replay, activity: Activity) -> None:
@@ -39,7 +41,7 @@ class Cancels:
         """Whether a compensation's own timeout has just fired."""
         return self.timed_out is not None and self.timed_out.is_protected
 
-    def show(self, waiters: list[Waiter]) -> None:
+    def show(self, waiters: list[Waiter], root: Task) -> None:
         """Note that the task's cancellation, or the handler's failure, hits all *waiters*."""
         self.has_begun = True
         self._knows = dict.fromkeys(self._activity.tasks, False)
@@ -47,6 +49,8 @@ class Cancels:
         if self._replay.rules.keeps_cancel:  # A timeout would take the cancel for its own.
             for timer in [each for each in self._activity.timers if not each.is_sleep]:
                 timer.cancel()
+            if _is_in_group(root):
+                self._group = root, [e for e, by in self._activity.tasks.items() if by is root]
 
     def cancel_branches(self, branches: Set[object]) -> None:
         """Cancel the children of all waits, and the outermost asyncio tasks around *branches*.
@@ -68,7 +72,7 @@ class Cancels:
     def admit(self, waiter: Waiter) -> None:
         """Note a new wait. It is cancelled if the task's cancellation has missed its branch."""
         if self._knows:
-            waiter.is_cancelled = self._has_missed(waiter)
+            waiter.is_cancelled = self._has_missed(waiter) or self._has_group_dropped(waiter)
         if self._just_left and not waiter.is_cancelled:
             self._stop_left_children(waiter.step)
         if self._left and waiter.step.is_protected and waiter.step.undoes:
@@ -112,9 +116,8 @@ class Cancels:
 
     def warn_of_cut_except(self, cause: str, task: Task) -> None:
         """Say so if *cause* ends an asyncio task that is in an `except` block, but at no step."""
-        frames = {each: each.f_globals.get("__name__") or "" for each in blocks.of_task(task)}
-        own = (each for each, module in frames.items() if not module.startswith("asyncio."))
-        if "asyncio.taskgroups" not in frames.values() and (frame := blocks.handling(own)):
+        own = (each for each in blocks.of_task(task) if not _module(each).startswith("asyncio."))
+        if not _is_in_group(task) and (frame := blocks.handling(own)):
             self._replay.backlog.warn(
                 f"{cause} has ended an except block of {frame.f_code.co_name}(), which did not wait"
                 " directly for a step. If it compensates, move that wait into a step"
@@ -130,6 +133,18 @@ class Cancels:
             return False  # The cancellation hits the wait after the cleanup.
         knows[waiter.owner] = True
         return has_missed and compensation.current().error is None
+
+    def _has_group_dropped(self, waiter: Waiter) -> bool:
+        """Whether a `TaskGroup` has raised the errors of its branches in place of the cancellation.
+
+        Since Python 3.13 it repeats such a cancellation, but the root no longer counts this one.
+        """
+        if self._group is None or waiter.owner is not self._group[0]:
+            return False
+        if compensation.current(with_cleanup=True) is not compensation.OUTSIDE:
+            return False
+        members, self._group = self._group[1], None
+        return any(each.done() and not each.cancelled() and each.exception() for each in members)
 
     def _is_from_outside(self, waiter: OrderedWaiter) -> bool:
         """Whether the wait is part of a compensation, which code outside it wants to cancel."""
@@ -170,6 +185,14 @@ class Cancels:
                     f" {base_of(child.name)!r} of a cancelled branch was unfinished: await that"
                     " step first, or run the children with context.all"
                 )
+
+
+def _module(frame: FrameType) -> str:
+    return frame.f_globals.get("__name__") or ""
+
+
+def _is_in_group(task: Task) -> bool:
+    return any(_module(each) == "asyncio.taskgroups" for each in blocks.of_task(task))
 
 
 def _children_of(step: Part) -> list[Single]:

@@ -304,7 +304,7 @@ class OrderedWorkflow(LeasedWorkflow):
             return False
         replay.show_own_failure()
         self._cancelled.clear()
-        self._cancels.show(self._waiters())
+        self._cancels.show(self._waiters(), self._root)
         self._cancels.cancel_branches(branches)
         return True
 
@@ -337,7 +337,7 @@ class OrderedWorkflow(LeasedWorkflow):
                 self._cancels.warn_of_cut_except("the cancellation of its branch", task)
 
     def _show_cancel(self) -> None:
-        self._cancels.show(self._waiters())
+        self._cancels.show(self._waiters(), self._root)
         super()._show_cancel()
 
     def _cancel(self) -> bool:

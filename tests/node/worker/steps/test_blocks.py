@@ -88,7 +88,7 @@ async def with_managers():
             try:
                 await later("cleanup")
             except KeyError:
-                return None  # noqa: B012 - It changes how the block is compiled.
+                at("cleanup except")
 
 
 @pytest.mark.parametrize("program", [plain_blocks, with_errors, with_managers])

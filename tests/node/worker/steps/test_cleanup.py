@@ -7,7 +7,7 @@ import contextlib
 
 import pytest
 
-from quorate import StepFailed, task
+from quorate import Context, StepFailed, task
 from tests.node.worker.steps.flows import double
 from tests.node.worker.steps.test_compensation import refuse
 from tests.node.worker.steps.trail import settle, started, statuses
@@ -180,6 +180,42 @@ def test_a_timeout_does_not_swallow_a_cancel(quorate_cluster, cancel_at, replay)
     quorate_cluster.advance(60)
 
     assert (handle.status(), calls) == ("cancelled", [])
+
+
+def test_a_task_group_whose_compensation_fails_keeps_the_cancel(quorate_cluster):
+    async def branch(context):
+        try:
+            await context.signal("approved")
+        except asyncio.CancelledError:
+            await context.step("release", refuse)
+
+    @task("flow")
+    async def flow(context):
+        try:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(branch(context))
+        except* StepFailed:
+            await context.step("alert", int)
+        await context.step("charge", int)
+
+    handle = started(quorate_cluster, flow)
+    handle.cancel()
+    settle(quorate_cluster)
+
+    assert (handle.status(), list(statuses(handle))[-1]) == ("cancelled", "alert#1")
+
+
+async def test_a_context_of_a_test_lets_a_cleanup_finish():
+    context, calls = Context(), []
+
+    try:
+        context.cancelled.set()
+    finally:
+        await context.step("destroy", calls.append, "destroy")
+
+    assert calls == ["destroy"]
+    with pytest.raises(asyncio.CancelledError):
+        await context.step("later", int)
 
 
 async def locked(context, calls, name):

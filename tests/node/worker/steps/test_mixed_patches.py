@@ -8,6 +8,10 @@ import threading
 import pytest
 
 from quorate import BlockingClient, Client, GiveUp, Worker, WorkerSettings, task
+from quorate.gateway.client.read_only import read_only
+from quorate.node.checking.judging import judge_steps
+from quorate.node.checking.local_run import Program
+from quorate.node.checking.saved_tasks import read_task
 from tests.node.worker.steps.test_changed_code import answers, deployed
 from tests.node.worker.steps.trail import settle, started, statuses
 from tests.waiting import until
@@ -103,6 +107,20 @@ def test_new_code_follows_the_path_that_code_without_the_patch_took(
         [f"{decides} bank", f"receipt of {decides} bank"],
     )
     assert list(answers(handle).values()) == [True, None, decides == "new"]
+
+
+async def test_a_dry_run_finds_the_path_too(quorate_cluster):
+    handle = started(quorate_cluster, after_a_signal([], "both"))
+    deployed(quorate_cluster, after_a_signal([], "old"))
+    handle.signal("approved")
+    settle(quorate_cluster)
+    async with Client() as client:
+        saved = await read_task(client, handle.id)
+
+    with read_only("this is a check"):
+        findings, run = await judge_steps(Program({"flow": after_a_signal([], "both")}), saved)
+
+    assert (findings, run.made["patch:bank"].value) == ([], False)
 
 
 def test_a_patch_that_is_removed_too_early_stops_the_workflow(quorate_cluster):

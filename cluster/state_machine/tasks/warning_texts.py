@@ -1,4 +1,4 @@
-"""Keeps what workers have noticed about a handler's use of steps. No rule depends on it."""
+"""Keeps what may break a workflow's promises, for its user. No rule depends on it."""
 
 from __future__ import annotations
 

@@ -1,0 +1,40 @@
+"""A request that may leave a workflow half undone gives the task a warning."""
+
+from __future__ import annotations
+
+import pytest
+
+from quorate.cluster.state_machine.tasks.commands import Cancel, Fail, Retry
+from tests.cluster.state_machine.workflows.conftest import saved
+from tests.cluster.state_machine.workflows.functions import FunctionDriver, undoing
+
+
+@pytest.fixture
+def driver():
+    return FunctionDriver()
+
+
+def warnings(driver):
+    return driver.page("a").warnings
+
+
+@pytest.mark.parametrize(("rules", "count"), [(5, 0), (6, 1)])
+def test_a_forced_cancel_says_that_nothing_was_compensated(rules, count):
+    driver = FunctionDriver(rules)
+    driver.replay = 2 if rules == 5 else 3
+    driver.run(saved("reserve#1"))
+
+    driver.do(Cancel("a", force=True))
+
+    assert ["no chance to compensate" in each for each in warnings(driver)] == [True] * count
+
+
+@pytest.mark.parametrize(("start", "count"), [("charge#1", 1), ("reserve#1", 0), (None, 0)])
+def test_a_retry_that_keeps_steps_before_a_compensation_says_so(driver, start, count):
+    driver.run(saved("reserve#1"), saved("charge#1"), undoing(saved("release#1")))
+    driver.do(Fail("a", driver.token("a"), "declined", retry=False))
+
+    driver.do(Retry("a", from_step=start))
+
+    expected = "discarded the compensation 'release#1', and kept the steps up to 'reserve#1'"
+    assert [expected in each for each in warnings(driver)] == [True] * count
