@@ -1,4 +1,4 @@
-"""The examples of docs/guide/workflows.md run, and do what the page says."""
+"""The examples of the two pages on workflows run, and do what the pages say."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import pytest
 
 from tests.node.worker.steps.trail import settle
 
-PAGE = Path(__file__).parents[4] / "docs/guide/workflows.md"
+PAGES = [Path(__file__).parents[4] / f"docs/{each}/workflows.md" for each in ("guide", "reference")]
 DECLINED = 13
 
 
@@ -36,10 +36,16 @@ def page(monkeypatch):
     names = ("reserve", "release", "ship", "ask_manager", "remind", "alert", "print_label")
     service = SimpleNamespace(charge=charge, stream=stream, **{n: recording(n) for n in names})
     service.overdue = lambda: ["bob", "ann"]
-    shop = SimpleNamespace(bank=service, stock=service, mail=service, model=service)
+    travel = SimpleNamespace(
+        **{name: recording(name) for name in ("log_in", "log_out", "reserve")},
+        pay=lambda what: {"hotel": "paid"}[what],
+        release=lambda what: module.calls.append(f"release {what}"),
+    )
+    shop = SimpleNamespace(bank=service, stock=service, mail=service, model=service, travel=travel)
     monkeypatch.setitem(sys.modules, "shop", shop)
     monkeypatch.setitem(sys.modules, module.__name__, module)
-    code = "\n".join(re.findall(r"```python\n(.*?)```", PAGE.read_text(), re.DOTALL))
+    text = "".join(each.read_text() for each in PAGES)
+    code = "\n".join(re.findall(r"```python\n(.*?)```", text, re.DOTALL))
     exec(code, vars(module))  # noqa: S102 - The code is our own.
     return module
 
@@ -75,6 +81,17 @@ def test_a_book_is_counted_by_children_and_by_dependencies(quorate_cluster, page
     handles = [submit(["a b", "c"]) for submit in (page.count_in_time.submit, page.submit_book)]
 
     assert [each.result(timeout=30) for each in handles] == [3, 3]
+
+
+@pytest.mark.slow
+def test_the_hotel_is_released_if_the_flight_cannot_be_paid(quorate_cluster, page):
+    quorate_cluster.serve(page, replay=True)
+    handle = page.book_trip.submit()
+
+    settle(quorate_cluster)
+
+    assert (handle.status(), handle.task()["warnings"]) == ("failed", [])
+    assert page.calls[3:] == ["release flight", "release hotel", "log_out"]
 
 
 @pytest.mark.slow
