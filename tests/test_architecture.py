@@ -51,8 +51,8 @@ UPWARD = {
 # The same for `node/worker/`. A module belongs to its closest entry.
 WORKER_LAYERS = {
     "what handlers import": (
-        "steps.errors", "steps.compensation", "steps.step", "resources", "retry", "context",
-        "signatures", "former_names", "kept_values", "handler", "tasks", "schedules",
+        "steps.errors", "steps.blocks", "steps.compensation", "steps.step", "resources", "retry",
+        "context", "signatures", "former_names", "kept_values", "handler", "tasks", "schedules",
         "middleware", "webhooks", "builtin_tasks",
     ),
     "finding handlers": ("loading",),

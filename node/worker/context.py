@@ -530,7 +530,7 @@ class Context:
         """Whether the workflow takes the new path of the change *name*.
 
         The answer is False if earlier code has passed this place, and True otherwise. It is saved,
-        so all calls with this name give the same answer until the workflow restarts.
+        so the workflow stays on one path until it restarts.
 
         Args:
             name: a name that you choose for this change of the code.
