@@ -14,7 +14,7 @@ from typing import cast
 from quorate.cluster.state_machine.step_values import CLEANUP
 from quorate.node.worker.steps import blocks, compensation
 from quorate.node.worker.steps.activity import Activity, Task
-from quorate.node.worker.steps.kinds import Part, Single
+from quorate.node.worker.steps.kinds import Part, Single, Wait
 from quorate.node.worker.steps.matching import base_of
 from quorate.node.worker.steps.replay import Replay
 from quorate.node.worker.steps.waiters import OrderedWaiter, Waiter
@@ -170,7 +170,8 @@ class Cancels:
         left, self._just_left = self._just_left, []
         scope = compensation.current()
         if scope.compensates and not isinstance(scope.error, TimeoutError):
-            steps = (step, *(each.step for each in self._replay.waits if not each.is_cancelled))
+            others = (each for each in self._replay.waits if not _is_over(each))
+            steps = (step, *(each.step for each in others))
             awaited = {single for each in steps for single in each.singles()}
             for child in (each for each in left if each not in awaited):
                 self._replay.cancel(child)
@@ -185,6 +186,10 @@ class Cancels:
                     f" {base_of(child.name)!r} of a cancelled branch was unfinished: await that"
                     " step first, or run the children with context.all"
                 )
+
+
+def _is_over(wait: Wait) -> bool:
+    return wait.is_cancelled or (isinstance(wait, OrderedWaiter) and wait.woken.done())
 
 
 def _module(frame: FrameType) -> str:

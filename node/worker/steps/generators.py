@@ -1,13 +1,14 @@
-"""Closes the async generators that a handler abandons, one at a time and before further steps.
+"""Closes the async generators that a handler abandons, before their branches go on.
 
 Python closes a plain generator at once. For an async one, asyncio starts a task some time later,
-which the end of the run would overtake. Here, that task is a branch that the others wait for.
+which the end of the run would overtake. Here, that task is a branch, for which its creator waits.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextvars
+import math
 import weakref
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
@@ -25,6 +26,7 @@ class _Closer(NamedTuple):
 
     task: Task
     queue: deque[AsyncGenerator]
+    around: tuple[Task, ...]  # That branch, its creator, and so on.
     since: int  # It holds the waits that are newer than this.
 
 
@@ -45,7 +47,8 @@ class Generators:
         if closer is None or closer.task.done():
             queue: deque[AsyncGenerator] = deque()
             task = asyncio.get_running_loop().create_task(self._close_all(queue), context=variables)
-            closer = self.closers[branch] = _Closer(task, queue, next_rank())
+            closer = _Closer(task, queue, tuple(self._lineage(branch)), next_rank())
+            self.closers[branch] = closer
         closer.queue.append(generator)
 
     def close_left(self, context: object, variables: contextvars.Context) -> bool:
@@ -66,20 +69,23 @@ class Generators:
     def held(self, waits: Iterable[tuple[Wait, Task]]) -> set[Wait]:
         """Those of the *waits*, each with its asyncio task, that must wait for a generator's steps.
 
-        A generator that waits for anything else holds nobody, because it may need another branch.
+        These are the newer waits of its branch, and of the branches around and inside that one. A
+        generator that waits for no step holds nobody, because it may need one of them.
         """
         self.closers = {key: each for key, each in self.closers.items() if not each.task.done()}
-        lineages = {wait: set(self._lineage(task)) for wait, task in waits}
+        lineages = {wait: list(self._lineage(task)) for wait, task in waits}
         waiting = set().union(*lineages.values())
-        first: _Closer | None = None
-        for closer in sorted(self.closers.values(), key=lambda each: each.since):
-            is_nested = first is None or first.task in self._lineage(closer.task)
-            if closer.task in waiting and is_nested:
-                first = closer
-        if first is None:
-            return set()
-        others = (wait for wait, lineage in lineages.items() if first.task not in lineage)
-        return {wait for wait in others if wait.rank[1] > first.since}
+        busy = {key: each for key, each in self.closers.items() if each.task in waiting}
+        since: dict[Task, int] = {}
+        for closer in sorted(busy.values(), key=lambda each: -each.since):
+            since |= dict.fromkeys(closer.around, closer.since)
+        held = set()
+        for wait, lineage in lineages.items():
+            outer = (busy[each] for each in lineage if each in busy)
+            stamps = [each.since for each in outer if each.task not in lineage]
+            if wait.rank[1] > min([*stamps, since.get(lineage[0], math.inf)]):
+                held.add(wait)
+        return held
 
     def _lineage(self, task: Task | None) -> Iterator[Task]:
         while task is not None:

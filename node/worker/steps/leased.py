@@ -219,7 +219,7 @@ class LeasedWorkflow(Workflow):
     def _on_first_wait(self, step: Part) -> None:
         if not self._is_closed:
             del self._unwaited[step]
-        if step.compensates in (None, CLEANUP) and (compensates := self._compensation()):
+        if step.compensates in (None, CLEANUP) and (compensates := self._compensation(step)):
             step.mark(compensates)
         if self.replay.journal.has_compensations or not self.replay.is_loaded:
             for each in step.singles():

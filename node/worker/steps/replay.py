@@ -248,7 +248,7 @@ class Replay:
             return
         if wait.step.is_protected and any(each not in self.waits for each in self.running.values()):
             return  # A compensation must not overtake the function of a cancelled branch.
-        if wait.is_held or (self._stopping and self._children_before(wait)):
+        if wait.is_held or (self._stopping and self._awaits_children(wait)):
             return
         wait.is_started = self._is_live = True
         if not wait.continues:  # An earlier run may have saved a part of these steps.
@@ -264,10 +264,11 @@ class Replay:
         # A task without steps gets the step `cancel` when it is suspended.
         if self.is_leaving or (self.is_cancelling and CANCEL not in self.saved):
             return AT_ONCE
+        until = [list(self._stopping)] if any(map(self._awaits_children, self.waits)) else []
         if not (self.is_cancelling or self.is_closing):
-            return [names for wait in self.waits for names in self._until_of(wait)]
+            return until + [names for wait in self.waits for names in self._until_of(wait)]
         children = self.journal.cancelled_children() if self.is_cancelling else []
-        until = [children] if children else []
+        until += [children] if children else []
         for wait in filter(self._owes, self.waits):
             if wait.step.is_protected:
                 until += self._until_of(wait)
@@ -293,7 +294,7 @@ class Replay:
         """Whether the cluster may end a step or a backoff that the run waits for."""
         if self._backing_off or any(wait.is_remote for wait in self.waits):
             return True
-        return bool(self._stopping) and any(map(self._children_before, self.waits))
+        return bool(self._stopping) and any(map(self._awaits_children, self.waits))
 
     @property
     def _may_start(self) -> bool:
@@ -301,19 +302,20 @@ class Replay:
         return self.is_loaded and self.failure is None and not is_held
 
     def _until_of(self, wait: Wait) -> Until:
-        if wait.is_held:
-            return []
-        children = self._children_before(wait) if self._stopping else None
-        return [children] if children else wait.step.until()
+        return [] if wait.is_held or self._awaits_children(wait) else wait.step.until()
 
-    def _children_before(self, wait: Wait) -> list[str]:
-        """The cancelled children that must stop before *wait* starts a compensation."""
+    def _awaits_children(self, wait: Wait) -> bool:
+        """Whether cancelled children must stop before *wait* starts a compensation."""
+        stopping = self._stopping
+        while stopping and self._has_ended(stopping[-1]):
+            stopping.pop()
+        if wait.is_started or not stopping:
+            return False
         new = (each for each in wait.step.singles() if each.name not in self.saved)
-        if wait.is_started or not any(each.is_protected and each.undoes for each in new):
-            return []
-        saved = ((name, self.saved.get(name)) for name in self._stopping)
-        self._stopping = [name for name, each in saved if each is None or each.position is None]
-        return self._stopping
+        return any(each.is_protected and each.undoes for each in new)
+
+    def _has_ended(self, name: str) -> bool:
+        return name in self.saved and self.saved[name].position is not None
 
     def _owes(self, wait: Wait) -> bool:
         finishes = wait.must_finish and not self.is_cancelling

@@ -122,7 +122,7 @@ class Workflow(ABC):
         timeout_name = self._number(name, "timeout:")
         sleep = None if timeout is None else self._sleep(timeout_name, timeout)
         step = Signal(self, name, results.of_hint(annotation), sleep)
-        step.compensates = self._compensation()
+        step.compensates = self._compensation(step)
         self._unwaited[step] = None
         return step
 
@@ -238,7 +238,7 @@ class Workflow(ABC):
 
     def _add(self, step: Single) -> None:
         """Note a new function, child or sleep."""
-        if compensates := self._compensation():
+        if compensates := self._compensation(step):
             step.compensates, step.is_protected = compensates, step.kind != "sleep"
         with self._lock:
             try:
@@ -248,10 +248,12 @@ class Workflow(ABC):
                 self.replay.refuse(step, error)
             self.replay.matching.add(step)
 
-    def _compensation(self) -> str | None:
-        """What the caller compensates for, or `CLEANUP`, or None."""
+    def _compensation(self, step: Part) -> str | None:
+        """What the caller compensates for with *step*, or `CLEANUP`, or None."""
         replay = self.replay
-        scope = compensation.current(with_cleanup=replay.rules.protects_cleanup)
+        saved = replay.saved.get(step.name)  # Reading the stack would double a replay's time.
+        may_clean = replay.rules.protects_cleanup and (saved is None or bool(saved.compensates))
+        scope = compensation.current(with_cleanup=may_clean)
         if not scope.compensates or replay.is_first_version:
             return CLEANUP if scope.cleanup else None
         if isinstance(scope.error, asyncio.CancelledError) and replay.has_shown_cancel:

@@ -282,6 +282,30 @@ def test_an_abandoned_generator_is_closed_before_the_run_ends(quorate_cluster, s
     assert (handle.status(), calls) == (status, ["lock a", "unlock a"])
 
 
+def test_a_generator_holds_the_branch_around_it_but_no_sibling(quorate_cluster):
+    calls = []
+
+    async def leaves(context):
+        async for _ in locked(context, calls, "a"):
+            return
+
+    async def sibling(context):
+        await context.sleep("short", 1)
+        await context.step("beside", calls.append, "beside")
+
+    @task("flow")
+    async def flow(context):
+        other = asyncio.create_task(sibling(context))
+        await asyncio.gather(leaves(context))
+        await context.step("next", calls.append, "next")
+        await other
+
+    started(quorate_cluster, flow, double)
+    quorate_cluster.advance(6)
+
+    assert calls == ["lock a", "beside", "unlock a", "next"]
+
+
 def test_a_generator_that_other_runs_share_stays_open(quorate_cluster):
     async def count():
         with contextlib.nullcontext():

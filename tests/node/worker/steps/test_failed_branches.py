@@ -185,6 +185,24 @@ def test_code_that_fails_before_its_saved_steps_compensates_nothing(quorate_clus
     assert (handle.status(), calls) == ("failed", ["reserve hotel"])
 
 
+@pytest.mark.parametrize("join", [asyncio.gather, in_group])
+def test_the_children_of_all_branches_stop_before_any_compensation(quorate_cluster, join):
+    calls = []
+    pay = slow_payment(calls)
+
+    @task("flow")
+    async def flow(context):
+        def room(name):
+            return book(context, calls, name, lambda: context.step(f"pay {name}", pay))
+
+        await join(declined(context), *map(room, "abc"))
+
+    handle = started(quorate_cluster, flow, pay)
+    quorate_cluster.advance(100)
+
+    assert (calls[3:6], len(calls), handle.task()["warnings"]) == (["voided"] * 3, 9, [])
+
+
 def test_a_compensation_waits_for_the_child_that_has_lost_a_race(quorate_cluster):
     calls = []
     pay = slow_payment(calls)
