@@ -20,3 +20,17 @@ def run_next(client, type_, *steps, until=None, error=None):
     else:
         client.complete(*run, "done")
     return lease["id"]
+
+
+def refunding_order(client, **options):
+    """An order whose child `pay` has completed. It waits for `ship` and a compensating `refund`."""
+    order = client.submit("order", **options).id
+    worker_id = client.register(types=["order"], steps=True, replay=2)["worker_id"]
+    (lease,) = client.lease(worker_id)
+    run = {"id": lease["id"], "lease_token": lease["lease_token"], "replay": 2}
+    refund = child("refund#1", "refund") | {"compensates": "failure"}
+    steps = [child("pay#1", "pay"), child("ship#1", "ship"), refund]
+    client.call("add_steps", run | {"steps": steps})
+    client.call("suspend", run | {"until": [["ship#1", "refund#1"]]})
+    run_next(client, "pay")
+    return order

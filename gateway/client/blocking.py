@@ -289,6 +289,7 @@ class BlockingClient(BlockingSchedules):
     delete_task = blocking(Client.delete_task)
     delete_tasks = blocking(Client.delete_tasks)
     count_tasks = blocking(Client.count_tasks)
+    preview = blocking(Client.preview)
     workers = blocking(Client.workers)
     worker = blocking(Client.worker)
     health = blocking(Client.health)

@@ -358,8 +358,10 @@ class Pages(Calls):
         """
         return await self.call("wake", {"id": task_id})
 
-    async def delete_task(self, task_id: str) -> None:
-        """Delete a task permanently, unless it is running.
+    async def delete_task(self, task_id: str) -> types.Reach | None:
+        """Delete a task permanently, with its descendants, unless it is running.
+
+        Returns how many descendants it had, or None if it had none.
 
         Args:
             task_id: the task's id.
@@ -368,7 +370,8 @@ class Pages(Calls):
             RequestRefused: the task cannot be deleted now (`not_removable`).
             TaskUnknown: there is no task with this id, or it is no longer kept.
         """
-        await self.call("delete_task", {"id": task_id})
+        answer: types.Deleted = await self.call("delete_task", {"id": task_id})
+        return answer.get("reach")
 
     @overload
     async def signal(
@@ -511,9 +514,31 @@ class Pages(Calls):
         Raises:
             InvalidRequest: there is neither a filter nor `all=True`.
         """
-        body = {**as_members(filters), "dry_run": True, "id": new_id()}
-        answer = await self.call(f"{action}_tasks", body, answer_seconds=SEARCH_SECONDS)
-        return int(answer["matching"])
+        return (await self.preview(action, **filters))["matching"]
+
+    async def preview(
+        self,
+        action: Literal["retry", "cancel", "delete", "wake"],
+        *task_ids: str,
+        **filters: Unpack[DeletionFilters],
+    ) -> types.Matching:
+        """Return what the *action* would reach, including the children of workflows.
+
+        Args:
+            action: "retry", "cancel" or "delete"; with filters also "wake".
+            *task_ids: up to 100 ids.
+            **filters: instead of ids, those that you would give to the action.
+
+        Raises:
+            InvalidRequest: there are neither ids, nor a filter, nor `all=True`.
+        """
+        name, body = f"{action}_tasks", {"dry_run": True, "id": new_id()}
+        if task_ids:
+            name, body = "preview", {"action": action, "ids": ",".join(task_ids)}
+        answer: types.Matching = await self.call(
+            name, {**as_members(filters), **body}, answer_seconds=SEARCH_SECONDS
+        )
+        return answer
 
     async def _act_on_tasks(self, name: str, filters: Mapping[str, Any]) -> str:
         # The id makes the request safe to repeat on another node.

@@ -97,8 +97,10 @@ class Queues(Calls):
         """
         return await self.call("retry_dead_letter", {"id": task_id})
 
-    async def delete_dead_letter(self, task_id: str) -> None:
-        """Delete one dead letter permanently.
+    async def delete_dead_letter(self, task_id: str) -> types.Reach | None:
+        """Delete one dead letter permanently, with its descendants.
+
+        Returns how many descendants it had, or None if it had none.
 
         Args:
             task_id: the task's id.
@@ -107,7 +109,8 @@ class Queues(Calls):
             RequestRefused: the task is no dead letter (`not_removable`).
             TaskUnknown: there is no task with this id, or it is no longer kept.
         """
-        await self.call("delete_dead_letter", {"id": task_id})
+        answer: types.Deleted = await self.call("delete_dead_letter", {"id": task_id})
+        return answer.get("reach")
 
     async def retry_dead_letters(self, **filters: Unpack[DeadFilters]) -> str:
         """Start an operation that retries all matching dead letters. Returns the operation's id.

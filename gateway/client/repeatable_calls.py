@@ -13,7 +13,7 @@ READS = frozenset({
     "limit", "limits", "livez", "nodes", "operation", "queue", "queues", "readyz", "schedule",
     "schedules", "task", "task_events", "task_logs", "task_output", "task_path", "tasks",
     "steps", "watch_task", "worker", "workers", "buckets", "key", "keys", "read_keys", "subscribe",
-    "later_signals", "maintenance", "operations", "waits", "audit", "erasure",
+    "later_signals", "maintenance", "operations", "waits", "audit", "erasure", "preview",
     "task_chunk", "statistics", "type_statistics", "tenant_statistics", "queue_statistics",
 })  # fmt: skip
 _ALWAYS = READS | {

@@ -2,9 +2,11 @@
 
 import { change, get, part } from "./api.js";
 import { act, agreed, tell } from "./ask.js";
+import { h } from "./dom.js";
 import { counted } from "./format.js";
 
 const POLL_MS = 500;
+const WERE = ["task was", "tasks were"];
 const ACTIONS = {
 	retry: {
 		verb: "Retry",
@@ -17,6 +19,7 @@ const ACTIONS = {
 		request: (id) => ["DELETE", `tasks/${id}`],
 		past: "cancelled",
 		detail: "Workers are asked to stop the running tasks. Workflows may first undo their work.",
+		more: " Compensations go on.",
 	},
 	wake: {
 		verb: "Wake",
@@ -29,15 +32,18 @@ const ACTIONS = {
 		request: (id) => ["POST", `tasks/${id}/delete`],
 		past: "deleted",
 		detail: "Their data, results and errors are removed. This cannot be undone.",
+		more: " Unfinished children are cancelled first, even if they compensate.",
 	},
 };
 
 /** Show how many tasks match `filter`. If the user confirms, run `action` on them. */
 export async function changeAll(action, filter) {
 	try {
-		const { matching } = await change("POST", `tasks/${action}`, { ...filter, dry_run: true });
-		if (!matching) return tell("No task matches any more.");
-		if (!(await confirmed(action, matching))) return;
+		const body = { ...filter, dry_run: true };
+		const { matching, reach } = await change("POST", `tasks/${action}`, body);
+		if (!matching)
+			return tell(reach ? `This reaches ${reach.summary}.` : "No task matches any more.");
+		if (!(await confirmed(action, matching, reach))) return;
 		const { operation } = await change("POST", `tasks/${action}`, filter);
 		follow(operation, ACTIONS[action].past);
 	} catch (problem) {
@@ -47,24 +53,35 @@ export async function changeAll(action, filter) {
 
 /** If the user confirms, run `action` on the tasks with these ids. Resolves to whether it ran. */
 export async function changeEach(action, ids) {
-	if (!(await confirmed(action, ids.length))) return false;
+	const { matching, reach } = await preview(action, ids);
+	const count = reach ? matching : ids.length;
+	if (!(await confirmed(action, count, reach))) return false;
 	const { request, past } = ACTIONS[action];
 	const outcomes = await Promise.allSettled(ids.map((id) => change(...request(id))));
-	const problems = outcomes.flatMap(({ reason }) => reason ?? []);
+	// A selected child may have gone with its selected parent.
+	const isGone = (problem) => reach && action === "delete" && problem.code === "task_unknown";
+	const problems = outcomes.flatMap(({ reason }) => (reason && !isGone(reason) ? reason : []));
 	const rest = problems.length
 		? ` ${counted(problems.length, "was", "were")} not: ${problems[0].message}.`
 		: "";
-	tell(`${counted(ids.length - problems.length, "task was", "tasks were")} ${past}.${rest}`, {
-		isError: problems.length > 0,
-	});
+	const done = counted(problems.length ? ids.length - problems.length : count, ...WERE);
+	tell(`${done} ${past}.${rest}`, { isError: problems.length > 0 });
 	return true;
 }
 
-function confirmed(action, count) {
+/** What `action` on these ids would reach. If the node does not tell, the action still goes on. */
+export const preview = (action, ids) =>
+	get("tasks/preview", { action, ids: ids.join(",") }).catch(() => ({}));
+
+/** The text of a dialog, with a first paragraph about the children if the action has a `reach`. */
+export const withReach = (reach, detail) =>
+	reach ? [h("b.reach", `This reaches ${reach.summary}.`), detail] : detail;
+
+export function confirmed(action, count, reach) {
 	const verb = `${ACTIONS[action].verb} ${counted(count, "task")}`;
 	return agreed({
 		question: `${verb}?`,
-		detail: ACTIONS[action].detail,
+		detail: withReach(reach, ACTIONS[action].detail + ((reach && ACTIONS[action].more) ?? "")),
 		verb,
 		isDangerous: ["cancel", "delete"].includes(action),
 	});
@@ -82,10 +99,19 @@ export function follow(id, past) {
 			return;
 		}
 		clearInterval(timer);
-		let rest = operation?.cut_short ? " The cluster is too full for the others." : "";
-		if (operation?.skipped)
-			rest = ` ${counted(operation.skipped, "started task is", "started tasks are")} left.`;
-		if (operation) tell(`${counted(operation.done, "task was", "tasks were")} ${past}.${rest}`);
+		if (operation) tell(`${counted(operation.done, ...WERE)} ${past}.${remarks(operation)}`);
 		document.dispatchEvent(new Event("changed"));
 	}, POLL_MS);
+}
+
+function remarks({ cut_short, skipped, unfinished, hidden }) {
+	return [
+		cut_short && " The cluster is too full for the others.",
+		skipped &&
+			` ${counted(skipped, "started or compensating task is", "started or compensating tasks are")} left.`,
+		unfinished && ` ${counted(unfinished, "child follows", "children follow")} after ending.`,
+		hidden && ` ${counted(hidden, "child stays", "children stay")} in other queues.`,
+	]
+		.filter(Boolean)
+		.join("");
 }

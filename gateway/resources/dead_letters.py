@@ -12,12 +12,13 @@ from quorate.gateway import time_slices, types
 from quorate.gateway.access.roles import MONITOR, OPERATE
 from quorate.gateway.resources import searches
 from quorate.gateway.resources.operations import started
+from quorate.gateway.resources.previews import deleted
 from quorate.gateway.resources.tasks import TASK_ID, moved
 from quorate.gateway.responses.tasks import shown_task
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import EMPTY_BODY, LOCATION, OWN_QUEUES, Resource, members_of
 from quorate.gateway.schema import queries
-from quorate.gateway.schema.outcomes import read_headers, succeeded
+from quorate.gateway.schema.outcomes import read_headers
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.queries import FRESH, Reading
 from quorate.gateway.schema.responses import Reply
@@ -89,10 +90,9 @@ async def retry_dead_letter(call: Call, task_id: str) -> Reply[types.MovedTask]:
     is_audited=True,
     problems=["task_unknown", "not_removable"],
 )
-async def delete_dead_letter(call: Call, task_id: str) -> Reply[types.Success]:
-    """Delete a dead letter permanently."""
-    command = RemoveDead(task_id, descendants_in=await call.service.deletable_queues())
-    return succeeded(await call.service.propose(command))
+async def delete_dead_letter(call: Call, task_id: str) -> Reply[types.Deleted]:
+    """Delete a dead letter permanently, with its descendants."""
+    return await deleted(call, RemoveDead(task_id))
 
 
 @resource.route(

@@ -34,10 +34,13 @@ from quorate.cluster.state_machine.searches.failures import (
     joined,
 )
 from quorate.cluster.state_machine.searches.queries import CountTasks, DeadPage, ListTasks, TaskPage
+from quorate.cluster.state_machine.searches.reach import CountReach
 from quorate.gateway import time_slices, types
 from quorate.gateway.access.roles import MONITOR, OPERATE
 from quorate.gateway.resources import workers
 from quorate.gateway.resources.operations import started
+from quorate.gateway.resources.previews import preview
+from quorate.gateway.resources.search_steps import end_of_search, next_step
 from quorate.gateway.resources.tasks import FORCE
 from quorate.gateway.responses.steps import check_signal_name
 from quorate.gateway.responses.tasks import shown_task, tasks_fitting
@@ -45,7 +48,6 @@ from quorate.gateway.routing.calls import BodyParser, Call
 from quorate.gateway.routing.resource import LOCATION, OWN_QUEUES, Resource, Route, RouteHandler
 from quorate.gateway.schema import problems, queries
 from quorate.gateway.schema.outcomes import read_headers
-from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.queries import FRESH, QueryParser, Reading
 from quorate.gateway.schema.response_sizes import ANSWER_BYTES_MAX
 from quorate.gateway.schema.responses import Reply
@@ -58,13 +60,11 @@ from quorate.gateway.wire import timestamps
 from quorate.gateway.wire.ids import new_id, wall_ms
 from quorate.gateway.wire.retry_safety import RetrySafety
 
-A = TypeVar("A")
 P = TypeVar("P", TaskPage, DeadPage)
 
 resource = Resource("/tasks")
 
 PAGE_SECONDS = 2.0  # After this time, a page is returned even if it is not full.
-SEARCH_SECONDS = 60.0  # Time limit for requests that have to examine all tasks.
 # Pages with a higher `limit` than this are built one at a time. Building thirty of them at once
 # would block the event loop for a second.
 LIMIT_SMALL = 100
@@ -346,7 +346,7 @@ async def _found(service: Service, query: ListTasks, reading: Reading) -> Answer
     tasks, following = answered.value
     while following is not None and len(tasks) < query.limit and _is_before(until):
         more = replace(query, limit=query.limit - len(tasks), cursor=following)
-        answered = await next_step(service, more, answered.index, until + SEARCH_SECONDS)
+        answered = await next_step(service, more, answered.index, end_of_search())
         found = answered.value.tasks
         fitting = tasks_fitting((*tasks, *found), ANSWER_BYTES_MAX) if found else len(tasks)
         if fitting < len(tasks) + len(found):
@@ -462,7 +462,7 @@ async def cancel_tasks(call: Call, action: _Action) -> Reply[types.TaskActionSta
 
 @_action_route("/delete", OperationKind.DELETE, _DELETION)
 async def delete_tasks(call: Call, action: _Action) -> Reply[types.TaskActionStarted]:
-    """Permanently delete the tasks that match the filters, except running tasks."""
+    """Permanently delete the matching tasks that do not run, and their descendants."""
     return await _act(call, action)
 
 
@@ -502,34 +502,11 @@ async def _count(service: Service, query: CountTasks) -> Reply[types.Matching]:
         query = replace(query, cursor=answered.value.next)
         answered = await next_step(service, query, answered.index, until)
         matching += answered.value.matching
-    return Reply({"matching": matching}, headers=read_headers(answered))
-
-
-# The steps of a search.
-
-
-async def next_step(service: Service, query: Query[A], index: int, until: float) -> Answered[A]:
-    """Run the next step of a search, then pause for as long as the step took.
-
-    Raises:
-        Problem: the search has taken too long, or the node is stopping.
-    """
-    clock = asyncio.get_running_loop()
-    async with service.searching:
-        if service.is_stopping:
-            raise Problem("stopping", "the node is stopping: use another node")
-        began = clock.time()
-        if began > until:
-            detail = f"the search did not finish within {SEARCH_SECONDS:g} s: use more filters"
-            raise Problem("overloaded", detail)
-        answered = await service.read(query, Reading(Consistency.STALE, index))
-        await asyncio.sleep(clock.time() - began)
-    return answered
-
-
-def end_of_search() -> float:
-    """The loop time by which a search that begins now must have ended."""
-    return asyncio.get_running_loop().time() + SEARCH_SECONDS
+    answer: types.Matching = {"matching": matching}
+    if matching and query.action is not OperationKind.WAKE:
+        reach = CountReach(query.action, query.filter, lost=query.lost)
+        answer = await preview(service, reach, matching)
+    return Reply(answer, headers=read_headers(answered))
 
 
 def _is_before(until: float) -> bool:

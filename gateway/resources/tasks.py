@@ -31,13 +31,14 @@ from quorate.cluster.state_machine.tasks.queries import GetCounts, GetTimeline, 
 from quorate.gateway import types
 from quorate.gateway.access.roles import MONITOR, OPERATE, SUBMIT
 from quorate.gateway.access.scopes import unknown_task
+from quorate.gateway.resources.previews import deleted
 from quorate.gateway.responses.tasks import (
     shown_task,
 )
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import OWN_QUEUES, Resource, path_id
 from quorate.gateway.schema import metrics, positions, queries
-from quorate.gateway.schema.outcomes import known, read_headers, succeeded, write_headers
+from quorate.gateway.schema.outcomes import known, read_headers, write_headers
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.queries import READING, STALE, WAIT_SECONDS_MAX, Reading
 from quorate.gateway.schema.responses import (
@@ -171,10 +172,9 @@ async def cancel(call: Call, task_id: str, query: Members) -> Reply[types.MovedT
     is_audited=True,
     problems=["task_unknown", "not_removable", "upgrade_pending"],
 )
-async def delete_task(call: Call, task_id: str) -> Reply[types.Success]:
-    """Delete a task permanently, unless it is running."""
-    command = DeleteTask(task_id, descendants_in=await call.service.deletable_queues())
-    return succeeded(await call.service.propose(command))
+async def delete_task(call: Call, task_id: str) -> Reply[types.Deleted]:
+    """Delete a task permanently, with its descendants, unless it is running."""
+    return await deleted(call, DeleteTask(task_id))
 
 
 async def moved(call: Call, command: Command[Accepted | Refused]) -> Reply[types.MovedTask]:

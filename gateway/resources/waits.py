@@ -9,7 +9,8 @@ from quorate.cluster.state_machine.searches.waits import ListWaits, WaitGroup, a
 from quorate.gateway import types
 from quorate.gateway.access.permits import renewed_caller
 from quorate.gateway.access.roles import MONITOR
-from quorate.gateway.resources.searches import QUEUE, TYPE, end_of_search, next_step
+from quorate.gateway.resources.search_steps import end_of_search, next_step
+from quorate.gateway.resources.searches import QUEUE, TYPE
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import OWN_QUEUES, Resource
 from quorate.gateway.schema import queries

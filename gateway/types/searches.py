@@ -117,8 +117,28 @@ class Started(TypedDict):
     operation: Id
 
 
+class Reach(TypedDict):
+    summary: Annotated[str, "Such as `3 workflows and their 41 children; 2 are compensating`."]
+    tasks: Annotated[Count, "The tasks to which the action itself applies."]
+    workflows: Annotated[Count, "How many of those lead to descendants."]
+    children: Annotated[Count, "The descendants, at any depth."]
+    compensating: Annotated[Count, "How many of `children` compensate, or belong to one that does."]
+    unfinished: Annotated[Count, "How many of `children` have not ended."]
+    hidden: Annotated[Count, "Further children, for whose queues the token is not valid."]
+    skipped: Annotated[Count, "Further children that match, but that the action leaves alone."]
+    complete: Annotated[bool, "False if there was not enough time to count all descendants."]
+
+
 class Matching(TypedDict):
-    matching: Annotated[Count, "With `dry_run`: how many tasks would change."]
+    matching: Annotated[
+        Count, "With `dry_run`: how many tasks would change. A deletion counts descendants too."
+    ]
+    reach: NotRequired[Annotated[Reach, "Set if the action concerns children."]]
+
+
+class Deleted(TypedDict):
+    success: Literal[True]
+    reach: NotRequired[Annotated[Reach, "Set if the task had children."]]
 
 
 TaskActionStarted = Annotated[

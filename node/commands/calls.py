@@ -77,8 +77,9 @@ def confirm(question: str) -> None:
 
 SKIPPED = {
     "cancel": "a compensation is not cancelled by a filter; to stop it, cancel it by its id",
-    "delete": "a task that is running is not deleted; cancel it or wait, and delete again",
-    "purge": "a workflow that has started is not purged; cancel or delete it",
+    "delete": "a task that is running is not deleted, nor are its children or a compensation; "
+    "cancel it or wait, and delete again",
+    "purge": "a workflow that has started is not purged, nor a compensation; cancel or delete it",
 }
 PAUSE_SECONDS = 0.2  # The pause between two requests for an operation's progress.
 
@@ -123,7 +124,14 @@ async def operated(
         echo(f"\nthe operation goes on; {advice}", err=True)
         raise
     _show_progress(operation, done)
-    echo(as_json(operation) if wants_json else f"{number_of_tasks(operation['done'])} {done}")
+    told = f"{number_of_tasks(operation['done'])} {done}"
+    if children := operation.get("children"):
+        told += f", including {children:,} {'child' if children == 1 else 'children'}"
+    echo(as_json(operation) if wants_json else told)
+    if unfinished := operation.get("unfinished"):
+        echo(f"{number_of_tasks(unfinished)} will follow: children that must end first", err=True)
+    if hidden := operation.get("hidden"):
+        echo(f"{number_of_tasks(hidden)} left: children in queues that the token lacks", err=True)
     if operation.get("cancelled"):
         echo("the operation was cancelled before it had finished", err=True)
         return 1

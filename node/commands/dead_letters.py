@@ -2,15 +2,23 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 import click
 
 from quorate.gateway.client.client import Client
-from quorate.node.commands.calls import ListGroup, hand_down, operated, wait_option, with_client
+from quorate.node.commands.calls import (
+    ListGroup,
+    hand_down,
+    operated,
+    wait_option,
+    with_client,
+    yes_option,
+)
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import print_table
-from quorate.node.commands.task_actions import each
+from quorate.node.commands.task_actions import confirm_children, each, removed
 from quorate.node.terminal import echo
 
 COLUMNS = ("id", "type", "queue", "attempts", "finished_at", "error")
@@ -107,11 +115,17 @@ def retry(
 
 @dlq.command()
 @click.argument("task_ids", metavar="ID...", nargs=-1, required=True)
+@yes_option
 @client_options
-def delete(*, task_ids: tuple[str, ...], url: str, patience: float, wants_json: bool) -> int:
-    """Delete the dead letters with these IDs permanently."""
+def delete(
+    *, task_ids: tuple[str, ...], yes: bool, url: str, patience: float, wants_json: bool
+) -> int:
+    """Delete the dead letters with these IDs permanently, with their descendants."""
 
     async def work(client: Client) -> int:
-        return await each(task_ids, client.delete_dead_letter, wants_json=wants_json)
+        if not yes:
+            await confirm_children(client, "delete", task_ids)
+        one = partial(removed, delete=client.delete_dead_letter)
+        return await each(task_ids, one, wants_json=wants_json)
 
     return with_client(url, patience, work)

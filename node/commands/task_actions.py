@@ -29,26 +29,32 @@ from quorate.node.commands.options import client_options
 from quorate.node.commands.output import Row, as_json
 from quorate.node.terminal import echo
 
+ActionName = Literal["cancel", "retry", "wake", "delete"]
+
+_PREVIEWED_MAX = 100  # The ids in one request.
+
 _ids = click.argument("task_ids", metavar="[ID]...", nargs=-1)
 _all = click.option("--all", is_flag=True, help="Select all tasks that this command can change.")
 _dry_run = click.option(
-    "--dry-run", is_flag=True, help="Change nothing, and print how many tasks would be changed."
+    "--dry-run", is_flag=True, help="Change nothing, and print what would be changed."
 )
 
 
 class _Action(NamedTuple):
     """An action on tasks, and the client's methods that carry it out."""
 
-    name: Literal["cancel", "retry", "wake", "delete"]
+    name: ActionName
     done: str
-    one: Callable[[Client, str], Awaitable[Row | None]]
+    one: Callable[[Client, str], Awaitable[Row]]
     many: Callable[..., Awaitable[str]]
 
 
 _CANCEL = _Action("cancel", "cancelled", Client.cancel, Client.cancel_tasks)
 _RETRY = _Action("retry", "retried", Client.retry, Client.retry_tasks)
 _WAKE = _Action("wake", "woken", Client.wake, Client.wake_tasks)
-_DELETE = _Action("delete", "deleted", Client.delete_task, Client.delete_tasks)
+_DELETE = _Action(
+    "delete", "deleted", lambda client, id_: removed(id_, client.delete_task), Client.delete_tasks
+)
 
 
 @click.command(short_help="Cancel tasks.")
@@ -104,6 +110,7 @@ def cancel(*, force: bool, **given: Any) -> int:
 @filter_options()
 @_all
 @_dry_run
+@yes_option
 @wait_option
 @client_options
 def retry(
@@ -142,11 +149,16 @@ def retry(
             echo(f"quorate: {task_id} has discarded {discarded}", err=True)
         return task
 
-    return _run(_RETRY._replace(one=one), yes=True, **given)
+    is_plain = from_step is None and not anew
+    if given["dry_run"] and not is_plain:
+        raise click.UsageError("--dry-run cannot be combined with --from or --anew")
+    # Only a terminal is asked, and only about the children of a plain retry.
+    given["yes"] |= not (is_plain and _is_terminal())
+    return _run(_RETRY._replace(one=one), **given)
 
 
 async def _ask_about_signals(client: Client, task_id: str, step: str | None) -> SignalChoice | None:
-    if step is None or not (sys.stdin.isatty() and sys.stderr.isatty()):
+    if step is None or not _is_terminal():
         return None
     try:
         later = await client.later_signals(task_id, step)
@@ -187,7 +199,7 @@ def wake(**given: Any) -> int:
 def delete(*, damaged: bool, **given: Any) -> int:
     """Permanently delete tasks by their IDs or by filters, except running ones.
 
-    It says how many matching tasks it has skipped.
+    The descendants of a workflow go with it. It says how many matching tasks it has skipped.
     """
     if damaged:
         given["filters"]["damaged"] = True
@@ -213,23 +225,27 @@ def _run(
         filters = {**filters, "all": True}
     if bool(task_ids) == bool(filters):
         raise click.UsageError("give either IDs, or filters or --all")
-    if task_ids and dry_run:
-        raise click.UsageError("--dry-run requires filters or --all")
+    if task_ids and dry_run and (action is _WAKE or len(task_ids) > _PREVIEWED_MAX):
+        most = "" if action is _WAKE else f", or up to {_PREVIEWED_MAX} IDs"
+        raise click.UsageError(f"--dry-run requires filters or --all{most}")
 
     async def work(client: Client) -> int:
-        if task_ids:
+        if task_ids and not dry_run:
+            if not yes:
+                await confirm_children(client, action.name, task_ids)
             return await each(task_ids, partial(action.one, client), wants_json=wants_json)
         if dry_run or not yes:
-            count = await client.count_tasks(action.name, **filters)
-            skips = action is _DELETE and await _warn_of_running(client, filters)
+            found = await client.preview(action.name, *task_ids, **filters)
+            skips = action is _DELETE and not task_ids and await _warn_of_running(client, filters)
+            what, notes = _in_words(found)
             if dry_run:
-                told = f"{number_of_tasks(count)} would be {action.done}"
-                echo(as_json({"matching": count}) if wants_json else told)
+                echo(as_json(found) if wants_json else f"{what} would be {action.done}{notes}")
                 return 0
-            if count == 0:
-                echo(f"no task can be {action.done}", err=True)
-                return int(skips and is_strict)
-            confirm(f"{action.name.capitalize()} {number_of_tasks(count)}?")
+            if found["matching"] == 0:
+                echo(f"no task can be {action.done}{notes}", err=True)
+                return int((skips or bool(notes)) and is_strict)
+            if action.name != "retry" or "reach" in found:
+                confirm(_question(action.name, found))
         operation_id = await action.many(client, **filters)
         return await operated(
             client,
@@ -241,6 +257,42 @@ def _run(
         )
 
     return with_client(url, patience, work)
+
+
+def _is_terminal() -> bool:
+    return sys.stdin.isatty() and sys.stderr.isatty()
+
+
+def _in_words(found: types.Matching) -> tuple[str, str]:
+    """The tasks that an action reaches, and the remarks that follow them."""
+    summary = found["reach"]["summary"] if "reach" in found else number_of_tasks(found["matching"])
+    what, semicolon, notes = summary.partition(";")
+    return what, semicolon + notes
+
+
+def _question(action: ActionName, found: types.Matching) -> str:
+    what, notes = _in_words(found)
+    return f"{action.capitalize()} {what}{f' ({notes[2:]})' if notes else ''}?"
+
+
+async def confirm_children(client: Client, action: ActionName, task_ids: tuple[str, ...]) -> None:
+    """Ask before an action on these tasks if it reaches their children. No script is asked."""
+    for start in range(0, len(task_ids) if _is_terminal() else 0, _PREVIEWED_MAX):
+        try:
+            found = await client.preview(action, *task_ids[start : start + _PREVIEWED_MAX])
+        except RequestRefused:  # The action reports the reason, unless the node is only too old.
+            return
+        if "reach" in found:
+            confirm(_question(action, found))
+
+
+async def removed(task_id: str, delete: Callable[[str], Awaitable[types.Reach | None]]) -> Row:
+    """Delete a task, and say what has gone with it."""
+    reach = await delete(task_id)
+    if reach is None:
+        return {"id": task_id, "status": "removed"}
+    echo(f"quorate: deleted {reach['summary']}", err=True)
+    return {"id": task_id, "status": "removed", "reach": reach}
 
 
 async def _warn_of_running(client: Client, filters: Any) -> bool:
@@ -256,18 +308,17 @@ async def _warn_of_running(client: Client, filters: Any) -> bool:
 
 
 async def each(
-    task_ids: tuple[str, ...], do: Callable[[str], Awaitable[Row | None]], *, wants_json: bool
+    task_ids: tuple[str, ...], do: Callable[[str], Awaitable[Row]], *, wants_json: bool
 ) -> int:
     """Call *do* for each task and print its new status; return 1 if any call was refused."""
     status = 0
     for task_id in task_ids:
         try:
-            task = await do(task_id)
+            told = await do(task_id)
         except RequestRefused as error:
             echo(f"quorate: {error}", err=True)
             status = 1
             continue
-        told = {"id": task_id, "status": "removed"} if task is None else task
         echo(as_json(told) if wants_json else f"{task_id}  {told['status']}")
         if told.get("step_counts") and told["cancel_requested"] and not told["finished_at"]:
             advice = "`quorate cancel --force` ends it now"

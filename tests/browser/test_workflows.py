@@ -11,7 +11,7 @@ from playwright.sync_api import expect
 from quorate import BlockingClient, task
 from tests.browser.test_login import guarded, log_in
 from tests.browser.visits import HOSTILE, take_picture
-from tests.runs_by_hand import child, run_next
+from tests.runs_by_hand import child, refunding_order, run_next
 
 __all__ = ["guarded"]
 
@@ -126,3 +126,24 @@ def test_a_reader_gets_neither_buttons_nor_advice_about_them(visit, guarded):
         expect(main).to_contain_text(shown)
         for word in ("Retry", "Send", "Wake"):
             expect(main).not_to_contain_text(word)
+
+
+@pytest.mark.parametrize("width", [360, pytest.param(1280, marks=pytest.mark.integration)])
+def test_a_dialog_says_what_an_action_reaches(visit, quorate_cluster, client, width):
+    orders = [refunding_order(client) for _ in range(3)]
+    opened = visit(quorate_cluster.url, viewport={"width": width, "height": 800})
+
+    tab = opened.open(f"tasks/{orders[0]}")
+    tab.get_by_role("button", name="Cancel", exact=True).click()
+    expect(tab.get_by_role("dialog")).to_contain_text("and its 2 children; 1 is compensating")
+    take_picture(tab, f"reach-cancel-{width}")
+    tab.keyboard.press("Escape")
+    tab = opened.open("tasks?type=order")
+    tab.get_by_role("button", name="Delete", exact=True).click()
+    expect(tab.get_by_role("dialog")).to_contain_text("3 workflows and their 9 children; 3 are")
+    take_picture(tab, f"reach-delete-{width}")
+    tab.get_by_role("button", name="Delete 12 tasks").click()
+
+    expect(tab.locator("#notices")).to_contain_text("deleted")
+    take_picture(tab, f"reach-deleted-{width}")
+    assert (list(client.tasks()), opened.errors) == ([], [])

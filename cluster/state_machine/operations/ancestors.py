@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 
 from quorate.cluster.state_machine.operations.records import Operation, OperationKind
 from quorate.cluster.state_machine.queue_patterns import matches
+from quorate.cluster.state_machine.records.steps import Step
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.task_index import with_error
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
@@ -97,9 +98,13 @@ def is_in_compensation(line: list[Task]) -> bool:
 
 def compensates(parent: Task, child: Task) -> bool:
     """Whether *parent* waits for *child*, and a request to cancel the parent leaves that alone."""
-    own, step = steps_of(parent), kept_children.step_of(parent, child)
-    if own is None or step is None or step.status is not OPEN:
-        return False
-    cancel = own.by_name.get(CANCEL)
+    step = kept_children.step_of(parent, child)
+    return step is not None and step.status is OPEN and is_compensation(parent, step)
+
+
+def is_compensation(parent: Task, step: Step) -> bool:
+    """Whether an open *step* is marked so, or was added after the request to cancel."""
+    own = steps_of(parent)
+    cancel = None if own is None else own.by_name.get(CANCEL)
     is_reaction = cancel is not None and cancel.added < step.added
     return not parent.status.is_final and (step.compensates is not None or is_reaction)

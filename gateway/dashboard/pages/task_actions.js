@@ -3,6 +3,7 @@
 import { change, part, read, readWhole } from "../api.js";
 import { act, agreed, ask, tell } from "../ask.js";
 import { brief } from "../format.js";
+import { confirmed, preview, withReach } from "../many.js";
 import { actionButton, DANGER, OPEN, rowButton } from "../parts.js";
 import { given, go } from "../route.js";
 
@@ -88,8 +89,14 @@ export const awaited = (one) =>
 /** Cancelling a workflow runs its compensation, so a retry and a cancellation are no opposites. */
 const undo = (one, label, run) => !isWorkflow(one) && !one.parent && { label, run: () => run(one) };
 
-const retry = (one) =>
-	act(() => change("POST", `${path(one)}/retry`), RETRIED, undo(one, "Cancel it", stop));
+const reachOf = async (action, one) =>
+	isWorkflow(one) ? (await preview(action, [one.id])).reach : undefined;
+
+async function retry(one) {
+	const reach = await reachOf("retry", one);
+	if (reach && !(await confirmed("retry", 1, reach))) return;
+	await act(() => change("POST", `${path(one)}/retry`), RETRIED, undo(one, "Cancel it", stop));
+}
 
 const stop = (one) =>
 	act(
@@ -100,22 +107,25 @@ const stop = (one) =>
 
 function effectOfCancel(one) {
 	if (isWorkflow(one))
-		return "Its sleeps and children are cancelled. Then its handler may undo what it has done.";
+		return "Its sleeps and children are cancelled, except compensations. Then its handler may undo what it has done.";
 	if (one.status === "processing")
 		return "Its worker is asked to stop it. What it has done so far stays done.";
 	return `It will not run unless you retry ${one.parent ? "its parent" : "it"}.`;
 }
 
 async function cancel(one) {
-	const detail = effectOfCancel(one);
+	const detail = withReach(await reachOf("cancel", one), effectOfCancel(one));
 	if (await agreed({ question: "Cancel this task?", detail, verb: "Cancel the task" }))
 		await stop(one);
 }
 
-const force = (one) =>
+const force = async (one) =>
 	ask({
 		question: "Cancel this task by force?",
-		detail: "It ends at once, with all its descendants. No handler undoes what was done so far.",
+		detail: withReach(
+			await reachOf("cancel", one),
+			"It ends at once, with all its descendants. No handler undoes what was done so far.",
+		),
 		verb: "Cancel by force",
 		isDangerous: true,
 		run: () => change("DELETE", `${path(one)}?force=true`),

@@ -125,3 +125,16 @@ async def test_the_refusal_of_a_type_that_has_no_queue_yet_recommends_apply(sess
         status, problem = await call(session("submit", queue), "POST", "/tasks", data=1, **fields)
 
         assert (status, "run `quorate apply`" in problem["detail"]) == (403, True)
+
+
+async def test_a_deletion_leaves_the_children_of_other_queues_and_says_so(session, http, queue):
+    run = await Run(http, queue).start()
+    await run.add(run.child("own#1"), run.child("other#1", queue=f"{queue}-other"))
+    await run.post("fail", error="no", retry=False)
+
+    _, answer = await call(session("operate", queue), "POST", f"{run.path}/delete")
+
+    told = "1 workflow and its 1 child; 1 more child stays in another queue"
+    assert answer["reach"]["summary"] == told
+    _, left = await call(http, "GET", f"/tasks?parent={run.id}")
+    assert [task["queue"] for task in left["tasks"]] == [f"{queue}-other"]

@@ -16,7 +16,7 @@ from quorate.cluster.state_machine.searches import queries as task_queries
 from quorate.gateway.client.blocking import BlockingClient
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import RequestRefused
-from quorate.gateway.resources import searches
+from quorate.gateway.resources import search_steps, searches
 from quorate.gateway.wire.ids import new_id
 from tests.gateway.calls import call
 
@@ -301,7 +301,7 @@ async def test_a_search_that_never_ends_is_given_up(
 ) -> None:
     body = {"tasks": [{"type": "a", "data": None, "queue": queue}] * 600}
     await call(http, "POST", "/tasks/batch", **body)
-    monkeypatch.setattr(searches, "SEARCH_SECONDS", -1)
+    monkeypatch.setattr(search_steps, "SEARCH_SECONDS", -1)
 
     status, problem = await call(http, "POST", "/tasks/cancel", queue=queue, dry_run=True)
 

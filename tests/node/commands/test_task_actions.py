@@ -71,7 +71,7 @@ def test_a_task_can_be_submitted_for_a_time(
     [
         (["retry"], "give either IDs, or filters or --all"),
         (["cancel", "x", "--type", "a"], "give either IDs, or filters or --all"),
-        (["cancel", "x", "--dry-run"], "--dry-run requires filters or --all"),
+        (["wake", "x", "--dry-run"], "--dry-run requires filters or --all"),
         (["delete", "--yes"], "give either IDs, or filters or --all"),
         (["tasks", "--meta", "customer"], "--meta customer: it must be NAME=VALUE"),
         (["tasks", "--meta", "a=1", "--meta", "a=2"], "--meta a has two values"),

@@ -1,0 +1,236 @@
+"""Counts the descendants that a retry, a cancel or a deletion would reach. It changes nothing.
+
+Each query examines a limited number of tasks. The caller asks again with the answer's `next`.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Collection, Container, Iterator
+from dataclasses import dataclass
+from typing import ClassVar, Final, Literal, NamedTuple
+
+from quorate.cluster.state_machine.archive import lookups
+from quorate.cluster.state_machine.archive.search import BLOCK_WORK, Search
+from quorate.cluster.state_machine.model import COMPLETED
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
+from quorate.cluster.state_machine.operations import ancestors, filtered_actions
+from quorate.cluster.state_machine.operations.records import Operation, OperationKind
+from quorate.cluster.state_machine.payloads import Stored
+from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query, Sees
+from quorate.cluster.state_machine.records.archive import NEVER
+from quorate.cluster.state_machine.records.steps import children_of
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.records.task_index import Look
+from quorate.cluster.state_machine.records.tasks import Task, steps_of
+from quorate.cluster.state_machine.records.text_search import with_text
+from quorate.cluster.state_machine.registry import answers
+from quorate.cluster.state_machine.rule_versions import TREES_FROM
+from quorate.cluster.state_machine.scope import Hides, Scope, UsesQueue
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.tasks import step_retries
+
+_TASK_WORK: Final = 5  # The costs of counting a task, and of turning to its children.
+_PARENT_WORK: Final = 25
+
+Figure = Literal[
+    "named",  # Tasks with the given ids to which the action applies.
+    "not_own",  # Matches that `CountTasks` counts, but that are descendants or are skipped.
+    "workflows",  # Other matches that have descendants to count.
+    "children",
+    "compensating",  # This and the next are among `children`.
+    "unfinished",
+    "hidden",
+    "skipped",
+]
+
+
+class Parent(NamedTuple):
+    """A task whose children are still to be counted."""
+
+    id: str
+    after: int  # The number from which the search goes on.
+    is_uncounted: bool  # Whether its first child makes it one of `workflows`.
+    is_compensating: bool
+    compensations: Container[str]  # Like the next, ids of its children.
+    retried: Container[str]
+
+
+class Place(NamedTuple):
+    """Where the count goes on."""
+
+    cursor: int = 0  # The number of the last match, or how many of the ids are done.
+    parents: tuple[Parent, ...] = ()
+
+
+class Reach(NamedTuple):
+    """What one step has counted."""
+
+    figures: Counter[Figure]
+    counted: tuple[int, ...]  # The numbers to add to `CountReach.counted`.
+    next: Place | None
+
+
+@dataclass(frozen=True, slots=True)
+class CountReach(Query[Reach]):
+    """The descendants of the tasks that match a filter, or of those with these ids."""
+
+    skips_lost_bodies: ClassVar[bool] = True
+    action: OperationKind
+    filter: TaskFilter | None = None
+    ids: tuple[str, ...] = ()
+    place: Place = Place()  # noqa: RUF009 - It is a tuple.
+    counted: Container[int] = ()  # Tasks that earlier steps have counted, and that may come again.
+    lost: Callable[[], Collection[Stored]] = tuple  # The bodies that no member has.
+    sees: Sees | None = None
+
+
+def _scope(query: CountReach) -> Scope:
+    return () if query.filter is None else (UsesQueue(query.filter.queue),)
+
+
+@answers(CountReach, scope=_scope, hides=Hides.RECORDS)
+def count_reach(state: State, query: CountReach) -> Reach:
+    """Go from the oldest match to the newest, so that a task comes before its descendants."""
+    count = _Count(state, query)
+    cursor = query.place.cursor
+    count.descend()
+    for look in () if count.is_tired else count.candidates(cursor):
+        cursor = look.cursor
+        count.examined += look.examined + look.surcharge
+        if look.task is not None:
+            count.add_candidate(look.task)
+            count.descend()
+        if count.is_tired:
+            break
+    place = Place(cursor, tuple(count.parents)) if count.is_tired else None
+    return Reach(count.figures, tuple(count.counted), place)
+
+
+class _Count:
+    """One step."""
+
+    def __init__(self, state: State, query: CountReach) -> None:
+        self.figures = Counter[Figure]()
+        self.counted: dict[int, None] = {}
+        self.parents = list(query.place.parents)
+        self.examined = 0
+        self._state, self._query = state, query
+        self._action = filtered_actions.ACTIONS[query.action]
+        self._wanted = query.filter and query.filter.in_wall_time(state.calendar_offset_ms)
+        self._operation = Operation("", DEFAULT_NAMESPACE, query.action, None, None, 0, NEVER, 0)
+        self._operation.filter = query.filter
+        if query.action is OperationKind.DELETE:
+            self._operation.descendants_in = ("*",)
+
+    @property
+    def is_tired(self) -> bool:
+        return self.examined >= EXAMINED_MAX
+
+    def candidates(self, cursor: int) -> Iterator[Look]:
+        state, wanted = self._state, self._wanted
+        if wanted is None:
+            for at, task_id in enumerate(self._query.ids[cursor:], start=cursor + 1):
+                task = lookups.read_task(state, DEFAULT_NAMESPACE, task_id)
+                yield Look(at, BLOCK_WORK, task if task and self._sees(task) else None)
+        elif state.machine_version >= TREES_FROM and _has_children(state):
+            among, lost = self._action.applies_to_archived, self._query.lost()
+            search = Search(state, DEFAULT_NAMESPACE, wanted, among=among, lost=lost)
+            yield from with_text(search.oldest_first(cursor), wanted.text, state.read)
+
+    def add_candidate(self, task: Task) -> None:
+        applies = self._action.applies(self._state, task)
+        if self._wanted is None:
+            # A task that is being cancelled can still be cancelled by force.
+            applies |= self._query.action is OperationKind.CANCEL and not task.status.is_final
+            if applies and self._is_new(task):
+                self.figures["named"] += 1
+                self._turn_to(task, is_uncounted=True, is_compensating=False)
+        elif task.spec.is_child and not self._is_own(task, self._wanted):
+            self.figures["not_own"] += applies
+        elif applies:
+            self._turn_to(task, is_uncounted=True, is_compensating=False)
+
+    def descend(self) -> None:
+        while self.parents and not self.is_tired:
+            self._count_children(self.parents.pop())
+
+    def _is_own(self, child: Task, wanted: TaskFilter) -> bool:
+        """Whether the action would take a matching child by itself. Count it if it is skipped."""
+        state, operation = self._state, self._operation
+        if child.number in self.counted or child.number in self._query.counted:
+            return False
+        if not filtered_actions.concerns(state, operation, child):
+            return False
+        line = ancestors.lineage(state, operation, child)
+        selected = iter([Look(0, 0, each) for each in ancestors.selected(wanted, line[:-1])])
+        looks = list(with_text(selected, wanted.text, state.read))
+        self.examined += len(line) * ancestors.LOOKS_AN_ANCESTOR
+        self.examined += sum([look.examined + look.surcharge for look in looks])
+        above = [look.task for look in looks if look.task]
+        target = filtered_actions.target_of(state, operation, line, above)
+        self.figures["skipped"] += target.is_skipped
+        return target.task is child
+
+    def _turn_to(self, task: Task, *, is_uncounted: bool, is_compensating: bool) -> None:
+        own = steps_of(task)
+        if own is None or not task.spec.has_steps or self._state.machine_version < TREES_FROM:
+            return
+        self.examined += len(own.by_name) // _TASK_WORK
+        undoing = [step for step in own.open_steps() if ancestors.is_compensation(task, step)]
+        retried: list[str] = []
+        if self._query.action is OperationKind.RETRY:
+            retried = children_of(step_retries.lost_steps(own, None)) + own.resumable_children()
+        ids = dict.fromkeys(children_of(undoing)), dict.fromkeys(retried)
+        self.parents.append(Parent(task.id, task.number, is_uncounted, is_compensating, *ids))
+
+    def _count_children(self, parent: Parent) -> None:
+        is_cancel = self._query.action is OperationKind.CANCEL
+        wanted = TaskFilter(parent=parent.id)
+        search = Search(self._state, DEFAULT_NAMESPACE, wanted, among=lambda _of: not is_cancel)
+        self.examined += _PARENT_WORK
+        for look in search.children(parent.after):
+            self.examined += look.examined
+            if look.task is not None and self._is_reached(parent, look.task):
+                self.figures["workflows"] += parent.is_uncounted
+                parent = parent._replace(is_uncounted=False)
+                self._add_child(parent, look.task)
+            if self.is_tired and look.cursor > parent.after:
+                self.parents.append(parent._replace(after=look.cursor))
+                return
+
+    def _is_reached(self, parent: Parent, child: Task) -> bool:
+        action = self._query.action
+        if action is OperationKind.RETRY:
+            is_meant = child.id in parent.retried and child.status is not COMPLETED
+        else:
+            is_meant = action is OperationKind.DELETE or not child.status.is_final
+        return is_meant and self._is_new(child)
+
+    def _add_child(self, parent: Parent, child: Task) -> None:
+        self.examined += _TASK_WORK
+        if not self._sees(child):
+            self.figures["hidden"] += 1
+            return
+        is_unfinished = not child.status.is_final
+        is_compensating = parent.is_compensating or child.id in parent.compensations
+        self.figures["children"] += 1
+        self.figures["compensating"] += is_unfinished and is_compensating
+        self.figures["unfinished"] += is_unfinished
+        self._turn_to(child, is_uncounted=False, is_compensating=is_compensating)
+
+    def _is_new(self, task: Task) -> bool:
+        """Whether *task* was not counted yet. From now on it is."""
+        if task.number in self.counted or task.number in self._query.counted:
+            return False
+        if self._wanted is None or self._wanted._replace(is_damaged=False).select([task]):
+            self.counted[task.number] = None
+        return True
+
+    def _sees(self, task: Task) -> bool:
+        return self._query.sees is None or self._query.sees(task.spec.queue)
+
+
+def _has_children(state: State) -> bool:
+    in_memory = state.namespace(DEFAULT_NAMESPACE).listing.children
+    return bool(in_memory) or any(each.is_child for each in state.archive.classes)

@@ -1,0 +1,131 @@
+"""What a retry, a cancel or a deletion would reach: the tasks, and the descendants of workflows.
+
+The dashboard and the command line show the `summary`, so that both use the same words.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from contextlib import suppress
+from dataclasses import replace
+
+from quorate.cluster.errors import QuorateError
+from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.searches.reach import CountReach, Figure
+from quorate.cluster.state_machine.tasks.commands import DeleteTask, RemoveDead
+from quorate.gateway import types
+from quorate.gateway.access.roles import OPERATE, READ
+from quorate.gateway.resources.search_steps import end_of_search, next_step
+from quorate.gateway.routing.calls import Call
+from quorate.gateway.routing.resource import OWN_QUEUES, Resource
+from quorate.gateway.schema import queries
+from quorate.gateway.schema.outcomes import write_headers
+from quorate.gateway.schema.problems import Problem
+from quorate.gateway.schema.responses import Reply
+from quorate.gateway.server.service import Service
+from quorate.gateway.validation import field_types
+from quorate.gateway.validation.field_types import Check
+from quorate.gateway.validation.fields import Field, Members
+
+resource = Resource("/tasks")
+
+COUNT_SECONDS = 3.0  # After this time, the descendants that were counted so far are reported.
+IDS_MAX = 100
+
+_KINDS = (OperationKind.RETRY, OperationKind.CANCEL, OperationKind.DELETE)
+_check_ids = field_types.list_of(field_types.uuid, items_min=1, items_max=IDS_MAX)
+_UUID = "[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}"
+
+ACTION = Field(
+    "action",
+    field_types.one_of({each.value: each for each in _KINDS}),
+    "The action.",
+    is_required=True,
+)
+IDS = Field(
+    "ids",
+    Check(
+        lambda value: _check_ids(field_types.string(value).split(",")),
+        {"type": "string", "pattern": f"^{_UUID}(,{_UUID}){{0,{IDS_MAX - 1}}}$"},
+    ),
+    f"Up to {IDS_MAX} ids of tasks, separated by commas. Unknown ones are left out.",
+    is_required=True,
+)
+
+
+@resource.get(
+    "/preview",
+    roles=READ + OPERATE,
+    scope=OWN_QUEUES,
+    query=queries.query_of(lambda members: members, ACTION, IDS),
+)
+async def get_preview(call: Call, query: Members) -> Reply[types.Matching]:
+    """Count what an action on the tasks with these ids would reach."""
+    return Reply(await preview(call.service, CountReach(query[ACTION], ids=query[IDS])))
+
+
+async def deleted(call: Call, command: DeleteTask | RemoveDead) -> Reply[types.Deleted]:
+    """Delete a task with its descendants, and say how many those are."""
+    queues = await call.service.deletable_queues()
+    answer: types.Deleted = {"success": True}
+    if queues is not None:
+        with suppress(Problem, QuorateError):  # A damaged or busy archive must not prevent it.
+            query = CountReach(OperationKind.DELETE, ids=(command.task_id,))
+            if reach := (await preview(call.service, query)).get("reach"):
+                answer["reach"] = reach
+    committed = await call.service.propose(replace(command, descendants_in=queues))
+    return Reply(answer, headers=write_headers(committed))
+
+
+async def preview(service: Service, query: CountReach, matching: int = 0) -> types.Matching:
+    """The answer to a dry run. *matching* is what `CountTasks` has counted for the filter."""
+    until, counted = service.now() + COUNT_SECONDS, set[int]()
+    answered = await service.read(query, queries.FRESH)
+    figures = answered.value.figures
+    while answered.value.next is not None and service.now() < until:
+        counted.update(answered.value.counted)
+        query = replace(query, place=answered.value.next, counted=counted)
+        answered = await next_step(service, query, answered.index, end_of_search())
+        figures.update(answered.value.figures)
+    # The two counts may have seen different states.
+    tasks = max(matching + figures["named"] - figures["not_own"], figures["workflows"])
+    is_deletion, is_whole = query.action is OperationKind.DELETE, answered.value.next is None
+    answer: types.Matching = {"matching": tasks + figures["children"] * is_deletion}
+    if figures["workflows"] or figures["skipped"] or not is_whole:
+        answer["reach"] = {
+            "summary": _summary(tasks, figures, is_deletion=is_deletion, is_whole=is_whole),
+            "tasks": tasks,
+            "workflows": figures["workflows"],
+            "children": figures["children"],
+            "compensating": figures["compensating"],
+            "unfinished": figures["unfinished"],
+            "hidden": figures["hidden"],
+            "skipped": figures["skipped"],
+            "complete": is_whole,
+        }
+    return answer
+
+
+def _summary(tasks: int, figures: Counter[Figure], *, is_deletion: bool, is_whole: bool) -> str:
+    workflows, children = figures["workflows"], figures["children"]
+    first = _number(tasks, "task", "tasks")
+    if children:
+        own = f"{'its' if workflows == 1 else 'their'} {_number(children, 'child', 'children')}"
+        others = _number(tasks - workflows, "other task", "other tasks")
+        first = _number(workflows, "workflow", "workflows")
+        first += f", {own} and {others}" if tasks > workflows else f" and {own}"
+    stays = ("stays in another queue", "stay in other queues")
+    reached = ("is in another queue", "are in other queues")
+    one, many = stays if is_deletion else reached
+    parts = (
+        (figures["compensating"], "is compensating", "are compensating"),
+        (figures["unfinished"] * is_deletion, "goes once it has ended", "go once they have ended"),
+        (figures["hidden"], f"more child {one}", f"more children {many}"),
+        (figures["skipped"], "matching child is skipped", "matching children are skipped"),
+    )
+    told = [first, *[_number(*part) for part in parts if part[0]]]
+    return "; ".join(told if is_whole else [*told, "not all children were counted"])
+
+
+def _number(count: int, one: str, many: str) -> str:
+    return f"{count:,} {one if count == 1 else many}"

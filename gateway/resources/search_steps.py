@@ -1,0 +1,40 @@
+"""Runs a search in steps. After each, all searches pause for as long as the step took."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TypeVar
+
+from quorate.cluster.results import Answered, Consistency
+from quorate.cluster.state_machine.queries import Query
+from quorate.gateway.schema.problems import Problem
+from quorate.gateway.schema.queries import Reading
+from quorate.gateway.server.service import Service
+
+A = TypeVar("A")
+
+SEARCH_SECONDS = 60.0  # Time limit for requests that have to examine all tasks.
+
+
+async def next_step(service: Service, query: Query[A], index: int, until: float) -> Answered[A]:
+    """Run the next step of a search, then pause for as long as the step took.
+
+    Raises:
+        Problem: the search has taken too long, or the node is stopping.
+    """
+    clock = asyncio.get_running_loop()
+    async with service.searching:
+        if service.is_stopping:
+            raise Problem("stopping", "the node is stopping: use another node")
+        began = clock.time()
+        if began > until:
+            detail = f"the search did not finish within {SEARCH_SECONDS:g} s: use more filters"
+            raise Problem("overloaded", detail)
+        answered = await service.read(query, Reading(Consistency.STALE, index))
+        await asyncio.sleep(clock.time() - began)
+    return answered
+
+
+def end_of_search() -> float:
+    """The loop time by which a search that begins now must have ended."""
+    return asyncio.get_running_loop().time() + SEARCH_SECONDS

@@ -1,0 +1,114 @@
+"""Actions on workflows with children: what they reach, and what the terminal says about that."""
+
+import os
+import pty
+import subprocess
+import sys
+
+import pytest
+
+from quorate import BlockingClient
+from quorate.gateway.client.errors import InvalidRequest
+from quorate.gateway.resources import previews
+from quorate.gateway.wire.ids import new_id
+from tests.runs_by_hand import child, refunding_order, run_next
+
+
+@pytest.fixture
+def client(quorate_cluster):
+    with BlockingClient(quorate_cluster.url) as client:
+        yield client
+
+
+@pytest.fixture
+def run(quorate_cluster, command_line):
+    return lambda *arguments: command_line.run(*arguments, "--url", quorate_cluster.url)
+
+
+@pytest.fixture
+def order(client):
+    return refunding_order(client, tenant="acme", meta={"customer": "42"})
+
+
+def statuses(client):
+    return {task["type"]: task["status"] for task in client.tasks()}
+
+
+@pytest.mark.usefixtures("order")
+def test_a_cancel_by_a_filter_lets_the_refund_finish(client):
+    operation = client.operation(client.cancel_tasks(tenant="acme"))
+
+    assert (operation["done"], operation["skipped"]) == (1, 1)
+    assert statuses(client).items() >= {"ship": "cancelled", "refund": "pending"}.items()
+
+
+@pytest.mark.usefixtures("order")
+def test_a_deletion_by_meta_takes_the_children_and_counts_them(client):
+    assert client.count_tasks("delete", meta={"customer": "42"}) == 4
+
+    operation = client.operation(client.delete_tasks(meta={"customer": "42"}))
+
+    assert operation["done"] + operation.get("unfinished", 0) == 4
+    assert statuses(client) == {}
+
+
+def test_a_completed_child_outlasts_a_day_while_its_parent_waits(client, quorate_cluster, order):
+    quorate_cluster.advance(2 * 86_400)
+
+    assert statuses(client)["pay"] == "completed"
+    assert client.task(order)["status"] == "blocked"
+
+
+def test_the_summary_names_workflows_children_and_other_tasks(client, order):
+    refunding_order(client)
+    client.submit("mail")
+
+    by_filter, by_id = client.preview("cancel", all=True), client.preview("cancel", order)
+
+    assert by_filter["reach"]["summary"] == (
+        "2 workflows, their 4 children and 1 other task; 2 are compensating"
+    )
+    assert by_id["reach"]["summary"] == "1 workflow and its 2 children; 1 is compensating"
+    assert client.preview("cancel", type="mail") == {"matching": 1}
+
+
+@pytest.mark.slow
+def test_a_count_that_takes_too_long_says_so(client, monkeypatch):
+    monkeypatch.setattr(previews, "COUNT_SECONDS", 0)
+    client.submit("album")
+    album = run_next(client, "album", *[child(f"c#{n}", "resize") for n in range(1_000)])
+
+    reach = client.preview("delete", album)["reach"]
+
+    assert (reach["complete"], reach["summary"][-29:]) == (False, "not all children were counted")
+
+
+@pytest.mark.parametrize("ids", [["nonsense"], [new_id()] * 101])
+def test_a_preview_refuses_wrong_ids(client, ids):
+    with pytest.raises(InvalidRequest, match="ids"):
+        client.preview("delete", *ids)
+
+
+@pytest.mark.slow
+def test_a_dry_run_and_a_deletion_count_the_children(run, client, order):
+    dry, done = run("cancel", order, "--dry-run"), run("delete", order)
+
+    assert dry.stdout == "1 workflow and its 2 children would be cancelled; 1 is compensating\n"
+    assert (done.returncode, done.stdout) == (0, f"{order}  removed\n")
+    assert "deleted 1 workflow and its 3 children; 1 is compensating; 2 go once" in done.stderr
+    assert statuses(client) == {}
+
+
+@pytest.mark.slow
+def test_a_terminal_asks_before_an_id_reaches_children(quorate_cluster, client, order):
+    screen, terminal = pty.openpty()
+    os.write(screen, b"n\n")
+
+    command = [sys.executable, "-m", "quorate", "cancel", order, "--url", quorate_cluster.url]
+    subprocess.run(command, stdin=terminal, stderr=terminal, timeout=60, check=False)
+    shown = os.read(screen, 4_096)
+    os.close(screen)
+    os.close(terminal)
+
+    assert b"Cancel 1 workflow and its 2 children (1 is compensating)?" in shown
+    assert not client.task(order)["cancel_requested"]
