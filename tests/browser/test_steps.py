@@ -87,6 +87,7 @@ def test_the_keyboard_signals_cancels_and_retries(visit, quorate_cluster, client
     assert client.steps(order)[-1]["result"] == 9007199254740993
 
     tab.get_by_role("button", name="Cancel by force").press("Enter")
+    expect(tab.get_by_role("dialog")).to_contain_text("This reaches 1 workflow")
     press("Tab", "Enter")
     expect(tab.get_by_role("heading", level=1)).to_contain_text("cancelled")
 

@@ -90,7 +90,7 @@ export const awaited = (one) =>
 const undo = (one, label, run) => !isWorkflow(one) && !one.parent && { label, run: () => run(one) };
 
 const reachOf = async (action, one) =>
-	isWorkflow(one) ? (await preview(action, [one.id])).reach : undefined;
+	one.children ? (await preview(action, [one.id])).reach : undefined;
 
 async function retry(one) {
 	const reach = await reachOf("retry", one);
