@@ -109,7 +109,8 @@ function remarks({ cut_short, skipped, unfinished, hidden }) {
 		cut_short && " The cluster is too full for the others.",
 		skipped &&
 			` ${counted(skipped, "started or compensating task is", "started or compensating tasks are")} left.`,
-		unfinished && ` ${counted(unfinished, "child follows", "children follow")} after ending.`,
+		unfinished &&
+			` ${counted(unfinished, "child is deleted once it has", "children are deleted once they have")} ended.`,
 		hidden && ` ${counted(hidden, "child stays", "children stay")} in other queues.`,
 	]
 		.filter(Boolean)

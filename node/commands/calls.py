@@ -129,7 +129,10 @@ async def operated(
         told += f", including {children:,} {'child' if children == 1 else 'children'}"
     echo(as_json(operation) if wants_json else told)
     if unfinished := operation.get("unfinished"):
-        echo(f"{number_of_tasks(unfinished)} will follow: children that must end first", err=True)
+        echo(
+            f"{number_of_tasks(unfinished)} will follow: children are deleted once they end",
+            err=True,
+        )
     if hidden := operation.get("hidden"):
         echo(f"{number_of_tasks(hidden)} left: children in queues that the token lacks", err=True)
     if operation.get("cancelled"):
