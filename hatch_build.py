@@ -53,6 +53,7 @@ STATE_MACHINE = (
     "scheduling.batches", "records.ready.gathering",
     "memory.notification_room", "tasks.origins", "event_dates",
     "tasks.backoff", "tasks.cancellation", "tasks.deadlines", "tasks.dependencies", "tasks.holds",
+    "tasks.family",
     "tasks.duplicates", "tasks.retries", "tasks.step_attempts", "tasks.step_pages", "tasks.steps",
     "tasks.durations", "tasks.leases", "tasks.outcomes", "tasks.overruns", "tasks.submissions",
     "tasks.step_space", "tasks.suspects", "tasks.transitions", "tasks.uploads",

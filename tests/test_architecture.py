@@ -34,8 +34,8 @@ LAYERS = {
     ),
     "a task's life": ("flow_control", "tasks", "scheduling"),
     "features": (
-        "events_part", "event_queries", "operations", "searches", "schedules", NEW_FEATURES,
-        "erasing",
+        "events_part", "event_queries", "operations", "searches", "schedules", "archiving",
+        NEW_FEATURES, "erasing",
     ),
     "the machine": (
         "all_parts", "timers", "versions", "general_commands", "handlers", "hashing", "machine",

@@ -16,11 +16,10 @@ from quorate.cluster.state_machine.archiving.awaited import PlanAwaited
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.erasing import erasures
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.operations import archived_tasks, text_matches
+from quorate.cluster.state_machine.operations import archived_tasks, deleting, text_matches
 from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import deleting
 from quorate.cluster.state_machine.workflows import kept_children, orphans
 
 PAUSE_SECONDS = 1.0  # After a step that could not read what it needed.
@@ -49,10 +48,7 @@ def all_work(
             text_matches.FindMatches,
         ),
         ReadingWork(
-            "searching the archive for the children of deleted tasks",
-            Duty.ARCHIVE_ACTIONS,
-            deleting.needs_search,
-            orphans.PlanOrphans,
+            "deleting children", Duty.ARCHIVE_ACTIONS, deleting.needs_search, orphans.PlanOrphans
         ),
         ReadingWork(
             "searching the archive for a bulk action",

@@ -22,6 +22,7 @@ import quorate.cluster.state_machine.maintenance.part
 import quorate.cluster.state_machine.maintenance.refused_types
 import quorate.cluster.state_machine.operations.archived_tasks
 import quorate.cluster.state_machine.operations.bulk_operations
+import quorate.cluster.state_machine.operations.deleting
 import quorate.cluster.state_machine.operations.queries
 import quorate.cluster.state_machine.operations.text_matches
 import quorate.cluster.state_machine.output.appending
@@ -43,7 +44,6 @@ import quorate.cluster.state_machine.store.queries
 import quorate.cluster.state_machine.store.writes
 import quorate.cluster.state_machine.tasks.cancellation
 import quorate.cluster.state_machine.tasks.debounce_part
-import quorate.cluster.state_machine.tasks.deleting
 import quorate.cluster.state_machine.tasks.outcomes
 import quorate.cluster.state_machine.tasks.queries
 import quorate.cluster.state_machine.tasks.retries

@@ -234,18 +234,10 @@ def _run(
             if not yes:
                 await confirm_children(client, action.name, task_ids)
             return await each(task_ids, partial(action.one, client), wants_json=wants_json)
-        if dry_run or not yes:
-            found = await client.preview(action.name, *task_ids, **filters)
-            skips = action is _DELETE and not task_ids and await _warn_of_running(client, filters)
-            what, notes = _in_words(found)
-            if dry_run:
-                echo(as_json(found) if wants_json else f"{what} would be {action.done}{notes}")
-                return 0
-            if found["matching"] == 0:
-                echo(f"no task can be {action.done}{notes}", err=True)
-                return int((skips or bool(notes)) and is_strict)
-            if action.name != "retry" or "reach" in found:
-                confirm(_question(action.name, found))
+        if dry_run:
+            return await _dry(client, action, task_ids, filters, wants_json=wants_json)
+        if not yes and (skips := await _ask(client, action, filters)) is not None:
+            return int(skips and is_strict)
         operation_id = await action.many(client, **filters)
         return await operated(
             client,
@@ -257,6 +249,29 @@ def _run(
         )
 
     return with_client(url, patience, work)
+
+
+async def _dry(
+    client: Client, action: _Action, task_ids: tuple[str, ...], filters: Any, *, wants_json: bool
+) -> int:
+    found = await client.preview(action.name, *task_ids, **filters)
+    if action is _DELETE and not task_ids:
+        await _warn_of_running(client, filters)
+    what, notes = _in_words(found)
+    echo(as_json(found) if wants_json else f"{what} would be {action.done}{notes}")
+    return 0
+
+
+async def _ask(client: Client, action: _Action, filters: Any) -> bool | None:
+    """Return None if the user agrees. If there is nothing to do, return whether tasks are left."""
+    found = await client.preview(action.name, **filters)
+    skips = action is _DELETE and await _warn_of_running(client, filters)
+    if found["matching"] == 0:
+        echo(f"no task can be {action.done}{_in_words(found)[1]}", err=True)
+        return skips or "reach" in found
+    if action.name != "retry" or "reach" in found:
+        confirm(_question(action.name, found))
+    return None
 
 
 def _is_terminal() -> bool:

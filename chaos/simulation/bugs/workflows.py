@@ -29,6 +29,7 @@ from quorate.cluster.state_machine.tasks import (
     cancellation,
     dependencies,
     duplicates,
+    family,
     forwarding,
     holds,
     leases,
@@ -132,7 +133,7 @@ def _unfenced(original: Any, state: Any, command: Any) -> Any:
 
 @_around(endings, "_tell_parent", "late-children-count", "an ended step never changes")
 def _late_children_count(original: Any, state: Any, child: Any) -> None:
-    parent = children.parent_of(state, child)
+    parent = family.parent_of(state, child)
     step = parent and steps.of(state, parent).by_name.get(child.extras.step)
     if parent and step and step.status is not OPEN:
         own = steps.of(state, parent)

@@ -22,9 +22,9 @@ from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.rule_versions import TREES_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import CANCEL, OPEN
-from quorate.cluster.state_machine.workflows import children, kept_children
+from quorate.cluster.state_machine.tasks import family
 
-LOOKS_AN_ANCESTOR: Final = 10  # The cost of one: see `Look.examined`.
+LOOKS_AN_ANCESTOR: Final = 30  # The cost of one: see `Look.examined`.
 
 
 class Target(NamedTuple):
@@ -47,7 +47,7 @@ def lineage(state: State, operation: Operation, task: Task) -> list[Task]:
         matter = operation.descendants_in is not None and not is_damaged
     else:
         matter = operation.kind in (OperationKind.CANCEL, OperationKind.PURGE)
-    return children.lineage(state, task)[::-1] if matter else [task]
+    return family.lineage(state, task)[::-1] if matter else [task]
 
 
 def selected(wanted: TaskFilter, tasks: list[Task]) -> list[Task]:
@@ -98,7 +98,7 @@ def is_in_compensation(line: list[Task]) -> bool:
 
 def compensates(parent: Task, child: Task) -> bool:
     """Whether *parent* waits for *child*, and a request to cancel the parent leaves that alone."""
-    step = kept_children.step_of(parent, child)
+    step = family.step_of(parent, child)
     return step is not None and step.status is OPEN and is_compensation(parent, step)
 
 

@@ -14,7 +14,12 @@ from typing import NamedTuple
 from quorate.cluster.state_machine.commands import Noted, Refusal, Refused, too_early
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.model import WAITING
-from quorate.cluster.state_machine.operations import ancestors, archived_tasks, filtered_actions
+from quorate.cluster.state_machine.operations import (
+    ancestors,
+    archived_tasks,
+    deleting,
+    filtered_actions,
+)
 from quorate.cluster.state_machine.operations.commands import (
     ActOnTasks,
     CancelOperation,
@@ -50,7 +55,7 @@ from quorate.cluster.state_machine.scope import (
     of_queue,
 )
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import deleting, retries, transitions
+from quorate.cluster.state_machine.tasks import retries, transitions
 
 # One step of an operation may skip this many tasks. Skipping a task is cheaper than changing it.
 LOOKS_A_UNIT_MAX = 20

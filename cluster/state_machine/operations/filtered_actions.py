@@ -14,7 +14,7 @@ from types import MappingProxyType
 from typing import NamedTuple
 
 from quorate.cluster.state_machine.model import PROCESSING
-from quorate.cluster.state_machine.operations import ancestors
+from quorate.cluster.state_machine.operations import ancestors, deleting
 from quorate.cluster.state_machine.operations.records import Operation, OperationKind, Operations
 from quorate.cluster.state_machine.records import text_search
 from quorate.cluster.state_machine.records.archive import TaskClass
@@ -25,14 +25,13 @@ from quorate.cluster.state_machine.rule_versions import ERASING_FROM, SHORT_SEAR
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import (
     cancellation,
-    deleting,
+    family,
     restoring,
     retries,
     steps,
     transitions,
     waking,
 )
-from quorate.cluster.state_machine.workflows import children
 
 CHANGES_A_STEP_MAX = 20
 EXAMINED_A_UNIT = 50  # Changing one task takes about as long as examining this many tasks.
@@ -140,7 +139,7 @@ def _must_end_first(state: State, operation: Operation, task: Task) -> bool:
     if operation.descendants_in is None or not task.spec.is_child or task.status.is_final:
         return False
     is_damaged = operation.filter is not None and operation.filter.is_damaged
-    return not is_damaged and children.parent_of(state, task) is None
+    return not is_damaged and family.parent_of(state, task) is None
 
 
 def _matching(

@@ -39,6 +39,7 @@ from quorate.cluster.state_machine.step_values import (
 from quorate.cluster.state_machine.tasks import (
     cancellation,
     dependencies,
+    family,
     leases,
     outcomes,
     step_attempts,
@@ -106,7 +107,7 @@ def add_steps(state: State, command: AddSteps) -> Accepted | Refused:
         added = [new for new in given if new.spec.type not in state.maintenance.refused_types]
         if refused := _refusal(state, task, command, news, added):
             return refused
-        ancestors = children.lineage(state, task) if given else []
+        ancestors = family.lineage(state, task) if given else []
         if error := _excess(state, run.steps, news, len(ancestors)):
             cancellation.abort(state, task, FAILED, error)
             return Accepted(task.id, task.status)

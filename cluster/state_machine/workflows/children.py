@@ -32,21 +32,6 @@ from quorate.cluster.state_machine.tasks import (
 )
 
 
-def parent_of(state: State, task: Task) -> Task | None:
-    """The parent, if it still exists. A younger task only reuses its id."""
-    parent_id = (task.extras or NO_EXTRAS).parent
-    parent = None if parent_id is None else state.task(task.spec.namespace, parent_id)
-    return parent if parent is not None and parent.number < task.number else None
-
-
-def lineage(state: State, task: Task) -> list[Task]:
-    """*task*, its parent, and so on."""
-    found = [task]
-    while (parent := parent_of(state, found[-1])) is not None:
-        found.append(parent)
-    return found
-
-
 def check(state: State, namespace: str, given: list[NewTask], visible: Patterns) -> Refused | None:
     """Refuse children whose ids are in use, or whose uploads or dependencies do not exist."""
     duplicates.require_looked_up(state, given, visible)

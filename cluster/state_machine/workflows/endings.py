@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from quorate.cluster.state_machine.model import due_ms
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
+from quorate.cluster.state_machine.operations import deleting
 from quorate.cluster.state_machine.records.steps import Step
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.rule_versions import TREES_FROM
@@ -15,13 +16,13 @@ from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import OPEN, StepStatus
 from quorate.cluster.state_machine.tasks import (
     cancellation,
-    deleting,
     dependencies,
+    family,
     holds,
     step_attempts,
     steps,
 )
-from quorate.cluster.state_machine.workflows import children, kept_children, notifications, resuming
+from quorate.cluster.state_machine.workflows import kept_children, notifications, resuming
 
 
 def task_ended(state: State, task: Task) -> None:
@@ -52,8 +53,8 @@ def steps_removed(state: State, task: Task) -> None:
 
 
 def _tell_parent(state: State, child: Task) -> None:
-    parent = children.parent_of(state, child)
-    step = None if parent is None else kept_children.step_of(parent, child)
+    parent = family.parent_of(state, child)
+    step = None if parent is None else family.step_of(parent, child)
     was_open = step is not None and step.status is OPEN
     if parent is not None and step is not None and was_open:
         dependencies.copy_ending(state, parent, step, dependencies.ending_of(state, child))

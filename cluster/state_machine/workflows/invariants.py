@@ -12,8 +12,7 @@ from quorate.cluster.state_machine.records.steps import SUPERSEDED, Steps
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import OPEN
-from quorate.cluster.state_machine.tasks import cancellation
-from quorate.cluster.state_machine.workflows import children
+from quorate.cluster.state_machine.tasks import cancellation, family
 
 
 def check(state: State) -> Iterator[str]:
@@ -95,7 +94,7 @@ def _orphans(state: State) -> Iterator[str]:
     for task in state.all_tasks():
         if not task.spec.is_child or not cancellation.is_cancellable(task) or task.id in doomed:
             continue
-        parent = children.parent_of(state, task)
+        parent = family.parent_of(state, task)
         own = None if parent is None or parent.status.is_final else steps_of(parent)
         step = own and own.by_name.get((task.extras or NO_EXTRAS).step or "")
         if not step or step.task_id != task.id or step.status is not OPEN:

@@ -45,8 +45,7 @@ from quorate.cluster.state_machine.rule_versions import CHILDREN_KEPT_FROM, TREE
 from quorate.cluster.state_machine.scope import Hides, all_queues
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import StepStatus
-from quorate.cluster.state_machine.tasks import restoring, transitions
-from quorate.cluster.state_machine.workflows import children
+from quorate.cluster.state_machine.tasks import family, restoring, transitions
 
 # For one command.
 CHILDREN_MAX: Final = 64
@@ -54,13 +53,6 @@ BYTES_MAX: Final = 400_000
 
 _RETENTION_LEFT_OUT: Final = LEFT_OUT_BITS["retention_ms"]
 _USUAL_RETENTION_MS: Final = Policy().retention_ms
-
-
-def step_of(parent: Task, child: Task) -> Step | None:
-    """The step of *child*, unless it was discarded."""
-    own = steps_of(parent)
-    step = None if own is None else own.by_name.get((child.extras or NO_EXTRAS).step or "")
-    return step if step is not None and step.task_id == child.id else None
 
 
 def keep(state: State, parent: Task | None, child: Task) -> None:
@@ -87,7 +79,7 @@ def _time_by_parent(state: State, parent: Task, child: Task) -> int:
     own = steps_of(parent)
     table = {} if own is None else own.resumable or {}
     earlier = table.get((child.extras or NO_EXTRAS).step or "")
-    if step_of(parent, child) is None and (earlier is None or earlier.task_id != child.id):
+    if family.step_of(parent, child) is None and (earlier is None or earlier.task_id != child.id):
         return 0
     until_ms = NEVER if transitions.keeps_children(parent) else removal_ms(parent) or 0
     return _time(state, child, until_ms, is_retryable=parent.status is not COMPLETED)
@@ -178,7 +170,7 @@ def _release_next(state: State) -> bool:
 def _release(state: State, child: Task, release: Release) -> None:
     has_trees = state.machine_version >= TREES_FROM
     # A parent in memory may have changed again since the release.
-    if has_trees and (parent := children.parent_of(state, child)):
+    if has_trees and (parent := family.parent_of(state, child)):
         until_ms = _time_by_parent(state, parent, child)
     else:
         until_ms = _time(state, child, release.until_ms, is_retryable=release.is_retryable)

@@ -1,7 +1,7 @@
 """The children of deleted tasks as a part of the state, and how archived ones are found.
 
 No entry may read the archive. So the leader searches it, and proposes the next children with their
-rows. The state machine checks each of them again. `tasks/deleting.py` has the rules.
+rows. The state machine checks each of them again. `operations/deleting.py` has the rules.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from quorate.cluster.state_machine.archive.commands import WithRows
 from quorate.cluster.state_machine.archive.search import Search
 from quorate.cluster.state_machine.commands import Command, Noted
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, NO_EXTRAS
+from quorate.cluster.state_machine.operations import deleting
 from quorate.cluster.state_machine.operations.archived_tasks import Selection
 from quorate.cluster.state_machine.parts import (
     Clock,
@@ -35,7 +36,6 @@ from quorate.cluster.state_machine.registry import UPKEEP, answers, handles
 from quorate.cluster.state_machine.rule_versions import TREES_FROM
 from quorate.cluster.state_machine.scope import Hides, all_queues
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import deleting
 
 _PARENT_WORK: Final = 50  # Of beginning a search: see `Look.examined`.
 

@@ -38,6 +38,7 @@ from quorate.cluster.state_machine.step_values import (
 )
 from quorate.cluster.state_machine.tasks import (
     cancellation,
+    family,
     leases,
     overruns,
     step_retries,
@@ -45,7 +46,6 @@ from quorate.cluster.state_machine.tasks import (
     transitions,
     warning_texts,
 )
-from quorate.cluster.state_machine.workflows import children
 from quorate.cluster.state_machine.workflows.commands import NewStep
 
 STOPPED: Final = "retry_stopped"  # The start of the error.
@@ -79,7 +79,7 @@ def plan(
     Raises:
         NotLookedUp: the archive may have some of them.
     """
-    root, table = steps.of(state, children.lineage(state, task)[-1]), own.resumable or {}
+    root, table = steps.of(state, family.lineage(state, task)[-1]), own.resumable or {}
     namespace, anew = task.spec.namespace, dict.fromkeys(root.anew)
     wanted = [
         (new, given[new.task], table[new.name])
@@ -107,7 +107,7 @@ def plan(
 
 def stop(state: State, task: Task, stops: list[Stop]) -> None:
     """Fail a running task. Its end would cancel its other children, so it waits for them first."""
-    own, lineage = steps.of(state, task), children.lineage(state, task)
+    own, lineage = steps.of(state, task), family.lineage(state, task)
     error = _error(lineage[-1], stops)
     steps.spend(state, len(own.by_name))
     if others := [step.name for step in own.open_steps() if step.kind is StepKind.TASK]:

@@ -1,0 +1,30 @@
+"""Finds the ancestors of a child, and its step. It changes nothing."""
+
+from __future__ import annotations
+
+from quorate.cluster.state_machine.new_task import NO_EXTRAS
+from quorate.cluster.state_machine.records.steps import Step
+from quorate.cluster.state_machine.records.tasks import Task, steps_of
+from quorate.cluster.state_machine.state import State
+
+
+def parent_of(state: State, task: Task) -> Task | None:
+    """The parent, if it still exists. A younger task only reuses its id."""
+    parent_id = (task.extras or NO_EXTRAS).parent
+    parent = None if parent_id is None else state.task(task.spec.namespace, parent_id)
+    return parent if parent is not None and parent.number < task.number else None
+
+
+def lineage(state: State, task: Task) -> list[Task]:
+    """*task*, its parent, and so on."""
+    found = [task]
+    while (parent := parent_of(state, found[-1])) is not None:
+        found.append(parent)
+    return found
+
+
+def step_of(parent: Task, child: Task) -> Step | None:
+    """The step of *child*, unless it was discarded."""
+    own = steps_of(parent)
+    step = None if own is None else own.by_name.get((child.extras or NO_EXTRAS).step or "")
+    return step if step is not None and step.task_id == child.id else None
