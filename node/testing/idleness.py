@@ -19,7 +19,7 @@ from quorate.node.testing.clock import Clock
 from quorate.node.testing.history import History
 
 RUNS_MAX = 1_000
-LONG_RUN_SECONDS = 5.0  # `advance` does not wait for a run that has already taken this long.
+LONG_RUN_SECONDS = 5.0  # `advance` can be told not to wait for a run that has taken this long.
 _LOOK_SECONDS = 0.1  # How often to look while nothing is written to the log.
 
 

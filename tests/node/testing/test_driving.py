@@ -229,13 +229,40 @@ def test_a_running_task_keeps_its_lease(quorate_cluster, monkeypatch):
     handle = waiting.submit()
     assert started.wait(60)
 
-    quorate_cluster.advance(48 * HOUR)
+    with pytest.raises(TimeoutError, match=r"'waiting' is running.*skip_long_runs=True"):
+        quorate_cluster.advance(48 * HOUR, timeout=0)
+    quorate_cluster.advance(48 * HOUR, skip_long_runs=True)
     with pytest.raises(TimeoutError, match="of type 'waiting' is running"):
         quorate_cluster.run_until_idle(timeout=0)
     may_end.set()
     quorate_cluster.run_until_idle()
 
     assert (handle.status(), handle.task()["deliveries"]) == ("completed", 1)
+
+
+@pytest.mark.slow
+def test_advance_waits_for_a_child_that_takes_long(quorate_cluster, monkeypatch):
+    monkeypatch.setattr(idleness, "LONG_RUN_SECONDS", 0)
+
+    @task("slow")
+    def slow():
+        return sum(range(5_000_000))
+
+    @task("flow")
+    async def flow(context):
+        for _ in range(2):
+            await context.step("work", slow)
+            await context.sleep("rest", 24 * HOUR)
+        context.progress(50)
+        if not context.last_checkpoint:
+            context.restart("again")
+
+    quorate_cluster.serve(flow, slow)
+    handle = flow.submit()
+
+    quorate_cluster.advance(49 * HOUR)
+
+    assert (handle.task()["checkpoint"], handle.task()["last_progress"]) == ("again", 50)
 
 
 @pytest.mark.parametrize("seconds", [-1, float("nan"), float("inf"), "60"])
