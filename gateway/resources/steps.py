@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from typing import cast
 
+from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.state_machine.model import FINAL
 from quorate.cluster.state_machine.rule_versions import STEPS_FROM, WAKING_FROM
 from quorate.cluster.state_machine.step_values import (
@@ -40,16 +41,18 @@ from quorate.gateway.responses.steps import (
     cursor_of,
     shown_page,
 )
+from quorate.gateway.responses.tasks import split_progress
 from quorate.gateway.routing.calls import Body, BodyParser, Call
 from quorate.gateway.routing.resource import OWN_QUEUES, Feature, Resource, members_of, path_name
 from quorate.gateway.schema import problems
 from quorate.gateway.schema.outcomes import after_step, known, read_headers, write_headers
-from quorate.gateway.schema.responses import Reply
+from quorate.gateway.schema.queries import FRESH
+from quorate.gateway.schema.responses import Reply, stored
 from quorate.gateway.submitting.submissions import bounded
 from quorate.gateway.validation import field_types
 from quorate.gateway.validation.field_types import Check
 from quorate.gateway.validation.fields import Field, Members, Shape
-from quorate.gateway.wire.encoding import encode
+from quorate.gateway.wire.encoding import Format, decode_stored, encode
 from quorate.gateway.wire.retry_safety import RetrySafety
 
 FEATURE = Feature("steps and signals", STEPS_FROM)
@@ -177,17 +180,22 @@ SIGNALS_READ = Field(
 )
 RESTART = Shape("Restart", LEASE_TOKEN, CHECKPOINT, SIGNALS_READ)
 
-# A lease token, the new progress and its format, and the signals that were read.
-_Restarting = tuple[int, bytes | None, str, tuple[tuple[str, int], ...]]
+
+def _restart_of(body: Body) -> tuple[Members, Format]:
+    return problems.parse(RESTART, body.value), body.written_in
 
 
-def _restart_of(body: Body) -> _Restarting:
-    members, progress = problems.parse(RESTART, body.value), None
-    if members[CHECKPOINT] is not None:
-        written = encode({CHECKPOINT.name: members[CHECKPOINT]}, body.written_in)
-        progress = bounded(written, CHECKPOINT.name)
-    read = tuple(members[SIGNALS_READ].items())
-    return members[LEASE_TOKEN], progress, str(body.written_in), read
+def _with_progress(checkpoint: object, page: StepPage | None, written_in: Format) -> bytes | None:
+    """The checkpoint together with the progress so far, or alone if both are too large."""
+    alone = None if checkpoint is None else encode({CHECKPOINT.name: checkpoint}, written_in)
+    report = None if page is None else stored(page.progress, page.progress_content_type)
+    shown = None if report is None else split_progress(report)[0]
+    if shown is not None:
+        value = decode_stored(shown.payload, shown.content_type)
+        both = encode({"progress": value, CHECKPOINT.name: checkpoint}, written_in)
+        if len(both) <= PAYLOAD_BYTES_MAX:
+            return both
+    return alone and bounded(alone, CHECKPOINT.name)
 
 
 @resource.route(
@@ -219,9 +227,14 @@ async def suspend(call: Call, task_id: str, body: Members) -> Reply[types.Settle
     body=BodyParser(RESTART, _restart_of),
     problems=[*LEASE_PROBLEMS, "cluster_full"],
 )
-async def restart(call: Call, task_id: str, restarting: _Restarting) -> Reply[types.Settled]:
+async def restart(call: Call, task_id: str, given: tuple[Members, Format]) -> Reply[types.Settled]:
     """End a run, and queue the task with no steps but its dependencies and unread signals."""
-    return settled(await call.service.propose(Restart(task_id, *restarting)))
+    members, written_in = given
+    page = (await call.service.read(GetSteps(task_id, limit=0), FRESH)).value
+    progress = _with_progress(members[CHECKPOINT], page, written_in)
+    read = tuple(members[SIGNALS_READ].items())
+    command = Restart(task_id, members[LEASE_TOKEN], progress, str(written_in), read)
+    return settled(await call.service.propose(command))
 
 
 # Signals.

@@ -41,7 +41,7 @@ def shown_task(view: TaskView) -> types.Task:
     """A task as clients get it. Fields that do not apply are null, unless they are optional."""
     parent, state = _trace_of(view.traceparent)
     progress = stored(view.progress, view.progress_content_type)
-    last_progress, checkpoint = (None, None) if progress is None else _split(progress)
+    last_progress, checkpoint = (None, None) if progress is None else split_progress(progress)
     counts = view.step_counts
     shown: types.Task = {
         "id": view.id,
@@ -122,7 +122,7 @@ def tasks_fitting(tasks: Sequence[TaskView], bytes_max: int) -> int:
     return fitting_count(map(_task_bytes_max, tasks), bytes_max)
 
 
-def _split(report: Stored) -> tuple[Stored | None, Stored | None]:
+def split_progress(report: Stored) -> tuple[Stored | None, Stored | None]:
     """The handler's progress and its checkpoint."""
     try:
         both = _CHECKPOINT_READERS[report.content_type](report.payload)

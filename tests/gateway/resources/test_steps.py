@@ -165,6 +165,20 @@ async def test_a_restart_keeps_the_checkpoint_and_the_unread_signals(run):
     assert (page["steps"][0]["result"], (await run.get())["checkpoint"]) == (2, [7])
 
 
+@pytest.mark.parametrize("checkpoint", [None, [7]])
+@pytest.mark.parametrize(
+    ("reported", "shown"),
+    [(40, 40), ({"progress": 40, "checkpoint": 1}, 40), ({"checkpoint": 1}, None)],
+)
+async def test_progress_survives_a_restart(run, reported, shown, checkpoint):
+    await run.post("progress", progress=reported)
+
+    await run.post("restart", checkpoint=checkpoint)
+
+    task = await run.get()
+    assert (task["last_progress"], task["checkpoint"]) == (shown, checkpoint)
+
+
 async def test_a_reader_waits_for_the_next_step(run):
     cursor = (await run.get("/steps"))["next"]
     reader = asyncio.create_task(run.get(f"/steps?cursor={cursor}&wait=60"))
