@@ -41,7 +41,8 @@ function show() {
  * Ask for confirmation. Resolves to the values of the `fields` if the user agrees, and otherwise to
  * null. Each field is `[name, label, example, required, value, mistakeIn, rows]`; `mistakeIn`
  * returns a message or "".
- * A `choice` is `{ name, legend, options }`, with a label for each value. None is preselected.
+ * A `choice` is `{ name, legend, options, chosen }`, with a label for each value. Only `chosen` is
+ * preselected.
  * The button's label is `verb`, by default the first word of the question.
  */
 export function agreed({ question, detail, fields = [], choice, verb, isDangerous = false }) {
@@ -90,12 +91,16 @@ export function agreed({ question, detail, fields = [], choice, verb, isDangerou
 	});
 }
 
-const radios = ({ name, legend, options }) =>
+const radios = ({ name, legend, options, chosen }) =>
 	h(
 		"fieldset",
 		h("legend", legend),
 		Object.entries(options).map(([value, label]) =>
-			h("label", h("input", { type: "radio", name, value, required: true }), label),
+			h(
+				"label",
+				h("input", { type: "radio", name, value, required: true, checked: value === chosen }),
+				label,
+			),
 		),
 	);
 

@@ -7,7 +7,7 @@ import pytest
 from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import expect
 
-from quorate import Context, GiveUp, task
+from quorate import Context, GiveUp, StepFailed, task
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
 from quorate.gateway.wire.ids import new_id
@@ -150,6 +150,35 @@ def test_a_workflow_is_retried_from_the_step_that_failed(opened, quorate_cluster
     expect(tab.get_by_role("heading", level=1)).to_contain_text("completed")
     expect(tab.locator(".events")).to_contain_text("retried on request")
     assert calls == ["reserve", "charge", "charge"]
+
+
+def test_a_child_that_has_compensated_is_started_anew(opened, quorate_cluster, client):
+    divisors = [0, 1]
+
+    @task("saga", max_attempts=1)
+    async def saga(context: Context) -> None:
+        try:
+            await context.step("charge", lambda: 1 / divisors.pop(0))
+        except StepFailed:
+            await context.step("release", int)
+            raise
+
+    @task("order")
+    async def order(context: Context) -> None:
+        await context.step("pay", saga)
+
+    quorate_cluster.serve(order, saga)
+    handle = client.submit(order)
+    handle.ended(timeout=30)
+    handle.retry()
+    handle.ended(timeout=30)
+    tab = opened.open(f"tasks/{handle.id}")
+
+    tab.get_by_role("button", name="Start it anew").click()
+    take_picture(tab, "retry-anew")
+    tab.get_by_role("dialog").get_by_role("button", name="Retry").click()
+
+    expect(tab.get_by_role("heading", level=1)).to_contain_text("completed")
 
 
 def test_a_retry_from_a_step_asks_about_an_approval(opened, quorate_cluster, client):

@@ -32,7 +32,7 @@ import {
 	stepsPart,
 	undoingFrom,
 } from "./steps.js";
-import { actions, canRetry, retryFrom } from "./task_actions.js";
+import { actions, canRetry, retryAnew, retryFrom, retryStep, stoppedBy } from "./task_actions.js";
 import { dataOf, progressBar, reasonOf, took, waitOf } from "./task_table.js";
 import { valueBlock } from "./values.js";
 
@@ -88,7 +88,8 @@ export const task = {
 	view({ one, events, output, logs, queue, tree, relatives, path, workers }, _route, draw) {
 		const mayRetry = canRetry(one) && may("operate");
 		const retry = mayRetry && ((name) => retryFrom(one, name, undoingFrom(tree, name)));
-		const step = one.status === "failed" && failedStep(tree);
+		const anew = stoppedBy(one);
+		const step = one.status === "failed" && anew.length === 0 && failedStep(tree);
 		const undoing = step && undoingFrom(tree, step.name);
 		const hasRetry = mayRetry && !(step && isOnlyStepLeft(step, tree));
 		const failing = [...tree.steps.values()].find((each) => each.until && each.failed_attempts);
@@ -102,11 +103,21 @@ export const task = {
 						["It failed at the step ", h("b", step.name), `: ${brief(step.error, 200)}`],
 						retry &&
 							!undoing &&
-							actionButton(`Retry from ${brief(step.name, 24)}`, () => retry(step.name), {
-								class: !hasRetry && "main",
-							}),
+							actionButton(
+								`Retry from ${brief(step.name, 24)}`,
+								() => (hasRetry ? retry(step.name) : retryStep(one, step.name)),
+								{
+									class: !hasRetry && "main",
+								},
+							),
 					)
 				: h("p.why", isUndoing(one) && "It is being cancelled. ", why(one, queue, workers)),
+			anew.length > 0 &&
+				callout(
+					"bad",
+					["The retry has stopped at ", link(["tasks", anew[0]], "a child"), " that cannot go on."],
+					mayRetry && actionButton("Start it anew", () => retryAnew(one, anew)),
+				),
 			undoing &&
 				retry &&
 				h(

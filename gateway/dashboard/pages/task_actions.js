@@ -60,6 +60,38 @@ export async function retryFrom(one, from, undoing) {
 	});
 }
 
+/** Unlike `retryFrom`, this is a plain retry: a step whose outcome is unknown keeps its key. */
+export const retryStep = (one, name) =>
+	ask({
+		question: `Retry from ${name}?`,
+		detail:
+			"It gets a new step key if it has failed for certain. If it may have had its effect, keep the key.",
+		choice: {
+			name: "keys",
+			legend: "Its step key",
+			options: { usual: "New, unless its outcome is unknown", keep: "Keep it" },
+			chosen: "usual",
+		},
+		run: ({ keys }) =>
+			change("POST", `${path(one)}/retry`, keys === "keep" ? { keep_keys: true } : {}),
+		done: RETRIED,
+	});
+
+/** The children that the error of a stopped retry names. */
+export const stoppedBy = ({ status, error }) =>
+	status === "failed" && error?.startsWith("retry_stopped") ? error.split(" --anew ").slice(1) : [];
+
+export const retryAnew = (one, anew) =>
+	ask({
+		question: `Start ${anew.length > 1 ? `${anew.length} children` : "that child"} anew?`,
+		detail:
+			"A new task runs all the steps again, even those that have completed. The other children are resumed.",
+		verb: "Retry",
+		isDangerous: true,
+		run: () => change("POST", `${path(one)}/retry`, { anew }),
+		done: RETRIED,
+	});
+
 const NAMED_MAX = 5;
 
 function choiceOfSignals(names) {
