@@ -46,7 +46,7 @@ from quorate.gateway.wire.send_buffer import SendBuffer
 LEASED_BYTES_AIMED = 1 << 20  # Target size of a frame with leases; a larger lease is sent alone.
 
 _ENDED_BY_WORKER = frozenset({"completed", "blocked", "restarted"})
-_ENDS_BY_ITSELF = frozenset({"retrying", "snoozed", "failed", "cancelled"})
+_ENDS_BY_ITSELF = frozenset({"retrying", "snoozed", "failed", "cancelled", "blocked"})
 _GONE = {"worker_left": Refusal.WORKER_UNKNOWN, "worker_lost": Refusal.WORKER_LOST}
 
 
@@ -98,7 +98,7 @@ class Pusher:
             self._granted_token = event.lease_token or 0
             self._woken.set()
             return
-        if kind in _ENDED_BY_WORKER:  # It need not be told.
+        if kind in _ENDED_BY_WORKER and event.error is None:  # It need not be told.
             self._known.pop(event.lease_token or 0, None)
             return
         if kind == "cancel_requested" and event.task_id is not None:

@@ -95,7 +95,8 @@ def replace_children(state: State, task: Task, names: list[str]) -> None:
     """Remove the values that were forwarded under these steps, whose children start anew."""
     output, wanted = transitions.run_of(state, task).output, dict.fromkeys(names)
     if output is not None and output.sources is not None:
-        outdated = [each for each in output.sources.by_number.values() if each.step in wanted]
+        recent = [e for at, e in output.sources.by_number.items() if at >= output.sources.settled]
+        outdated = [each for each in recent if each.step in wanted]
         _replace_copies(state, task, output.sources, outdated)
         state.workflows.replaced.setdefault((task.spec.namespace, task.id), []).extend(outdated)
 

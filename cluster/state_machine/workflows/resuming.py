@@ -15,7 +15,7 @@ from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import NotLookedUp, Refusal, Refused
 from quorate.cluster.state_machine.memory import quota
-from quorate.cluster.state_machine.model import BLOCKED, COMPLETED, FAILED, FINAL, LOST, PROCESSING
+from quorate.cluster.state_machine.model import BLOCKED, COMPLETED, FAILED, LOST, PROCESSING
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask
 from quorate.cluster.state_machine.records import disk_use, sizes
 from quorate.cluster.state_machine.records.steps import (
@@ -25,14 +25,16 @@ from quorate.cluster.state_machine.records.steps import (
     StepOutcome,
     Steps,
 )
-from quorate.cluster.state_machine.records.tasks import Task, steps_of
+from quorate.cluster.state_machine.records.tasks import Run, Task, steps_of
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
     CANCEL,
     CLEANUP,
     OPEN,
+    PATCH_PREFIX,
     STEPS_MAX,
     THIRD_REPLAY,
+    TIMER_PREFIX,
     StepKind,
     StepStatus,
 )
@@ -49,6 +51,7 @@ from quorate.cluster.state_machine.tasks import (
 from quorate.cluster.state_machine.workflows.commands import NewStep
 
 STOPPED: Final = "retry_stopped"  # The start of the error.
+RESUMED_MAX: Final = 500  # For one command. That takes about as long as adding 1,000 new children.
 _OPTION: Final = " --anew "
 _NAMED_MAX: Final = 10  # The children in one error.
 
@@ -87,6 +90,8 @@ def plan(
         if new.task is not None and new.name in table and table[new.name].task_id not in anew
         if root.keeps_keys or table[new.name].stake == STEPS_AT_STAKE
     ]
+    if len(wanted) > RESUMED_MAX:
+        return _too_many("children", len(wanted), RESUMED_MAX)
     ids = [earlier.task_id for _, _, earlier in wanted]
     if undecided := [each for each in ids if lookups.is_undecided(state, namespace, each)]:
         raise NotLookedUp(tuple(undecided), needs_whole_rows=True)
@@ -112,9 +117,10 @@ def stop(state: State, task: Task, stops: list[Stop]) -> None:
     steps.spend(state, len(own.by_name))
     if others := [step.name for step in own.open_steps() if step.kind is StepKind.TASK]:
         warning_texts.keep(state, task, (error,))
-        _interrupt(state, task)
+        run = _let_overrun(state, task)
+        worker, run.worker_id = leases.take_back(state, task), None
         transitions.move(state, task, BLOCKED)
-        state.happened(BLOCKED, task)
+        state.happened(BLOCKED, task, worker.id, run.attempts + 1, STOPPED)
         steps.block(state, task, [others])
         return
     for each in stops[:_NAMED_MAX]:
@@ -137,7 +143,8 @@ def child_ended(state: State, parent: Task, step: Step, child: Task) -> None:
     if step.name not in (own.resumable or ()) and _has_compensated(child):
         _note_stop(state, parent, step, child.id, "has compensated, so it cannot go on")
     if step.name in (own.resumable or ()) and parent.status is PROCESSING:
-        _interrupt(state, parent)
+        _let_overrun(state, parent)
+        leases.give_back(state, parent, why="a child cannot go on as it is")
         step_retries.discard_unseen(state, parent, own)
 
 
@@ -161,15 +168,16 @@ def _difference(child: Task, earlier: Resumable, new: NewStep, submitted: NewTas
 def _refusal(state: State, resumed: list[Task]) -> Refused | None:
     count = sum([len(own.by_name) for own in map(steps_of, resumed) if own is not None])
     if count > STEPS_MAX and len(resumed) > 1:
-        return Refused(
-            Refusal.TOO_LARGE,
-            f"the children to resume have {count:,} steps, the limit is {STEPS_MAX:,}: "
-            "send fewer at a time",
-        )
+        return _too_many("steps of children", count, STEPS_MAX)
     archived = [each for each in resumed if state.task(each.spec.namespace, each.id) is None]
     need = sum([sizes.task_bytes(each) for each in archived])
     stored = sum([disk_use.task_bytes(each) for each in archived])
     return quota.refuse_steps(state, need, stored, "the resumed children need")
+
+
+def _too_many(what: str, count: int, limit: int) -> Refused:
+    detail = f"the request would resume {count:,} {what}, the limit is {limit:,}"
+    return Refused(Refusal.TOO_LARGE, f"{detail}: send fewer children at a time")
 
 
 def _has_compensated(child: Task) -> bool:
@@ -178,10 +186,13 @@ def _has_compensated(child: Task) -> bool:
     Only its replay can tell: the step after a failure may have been a fallback.
     """
     own = steps_of(child)
-    if own is None or own.resumed_at != own.ended:
+    if own is None or own.resumed_at is None:
+        return False
+    newer = [step.name for step in own.by_name.values() if step.position > own.resumed_at]
+    if not all(name.startswith((TIMER_PREFIX, PATCH_PREFIX)) for name in newer):
         return False
     if child.status is not FAILED:
-        return child.status in FINAL and CANCEL in own.by_name
+        return CANCEL in own.by_name
     marks = [step.compensates for step in own.by_name.values()]
     return own.failed > 0 or any(each is not None and each != CLEANUP for each in marks)
 
@@ -220,9 +231,9 @@ def _note_stop(state: State, parent: Task, step: Step, task_id: str, reason: str
     step_retries.set_resumable(state, parent, steps.of(state, parent), step.name, earlier)
 
 
-def _interrupt(state: State, task: Task) -> None:
-    """Take a running task from its worker."""
+def _let_overrun(state: State, task: Task) -> Run:
+    """Let a run that is about to lose its lease keep its key and its limits until it stops."""
     run = transitions.run_of(state, task)
     if task.spec.namespace_record.workers[run.worker_id or ""].status is not LOST:
         overruns.begin(state, task, run)
-    leases.give_back(state, task, why="a child cannot go on yet")
+    return run

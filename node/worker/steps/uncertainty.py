@@ -25,6 +25,7 @@ _CLASS_NAME = re.compile(
     "|BadGateway|ServiceUnavailable|OutcomeUnknown"
 )
 _STATUS_ATTRIBUTES = ("status_code", "status", "http_status", "code")
+_EXHAUSTED = re.compile("too many 50[234] error responses")  # After the retries of urllib3.
 _GRPC_CODES = ("DEADLINE_EXCEEDED", "UNAVAILABLE", "CANCELLED")
 
 
@@ -61,6 +62,8 @@ def _has_grpc_code(error: Any) -> bool:
 
 
 def _has_status(error: BaseException) -> bool:
+    if type(error).__name__ == "ResponseError" and _EXHAUSTED.fullmatch(str(error)):
+        return True
     response = getattr(error, "response", None)
     if isinstance(response, dict):  # As botocore has it.
         return response.get("ResponseMetadata", {}).get("HTTPStatusCode") in GATEWAY_STATUSES

@@ -126,7 +126,7 @@ TYPES = ("resize", "mail", "sum")
 TAGS = ("gpu", "ssd")
 NODES = ("node1", "node2")
 VERSIONS = (1, 2, 3, 4, 5, 6)
-ABILITIES = {"runs_steps": True, "replay": 2}
+ABILITIES = {"runs_steps": True, "replay": 3}
 SCHEDULES = ("hourly", "nightly")
 ITEMS = ((Kind.LIMIT, "api"), (Kind.QUEUE, "images"), (Kind.SCHEDULE, "hourly"))
 ACTIONS = (OperationKind.RETRY, OperationKind.CANCEL, OperationKind.DELETE)
@@ -526,7 +526,7 @@ def register(rng: random.Random, worker_id: str, rules: int) -> Register:
     slots, node = rng.randint(1, 4), rng.choice(NODES)
     version = f"v{slots}" if rules >= CODE_VERSIONS_FROM else None
     later = {"code_version": version, "runs_steps": rules >= 4 and rng.random() < 0.7}
-    later["replay"] = 2 if rules >= 5 and slots > 1 else 1
+    later["replay"] = min(slots, max(1, rules - 3))
     return Register(worker_id, worker_id, QUEUES, types, tags, slots, node, **later)
 
 

@@ -1,10 +1,27 @@
-"""Adds the fields of version 2 of replays to the random workload's commands, in any combination."""
+"""Adds the fields of later versions of replays to the random workload's commands, at random."""
 
 from dataclasses import replace
 
 from quorate.cluster.state_machine.new_task import Backoff
 from quorate.cluster.state_machine.tasks.commands import Fail
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewAttempt, NewStep, Suspend
+
+
+def vary_third(rng, command):
+    """*command* as a worker with version 3 of replays may send it."""
+    if not isinstance(command, AddSteps | Suspend) or rng.random() < 0.15:
+        return command
+    if isinstance(command, Suspend):
+        return replace(command, replay=3)
+    steps = [
+        step._replace(
+            name="patch:p" if step.result and rng.random() < 0.1 else step.name,
+            compensates="cleanup" if rng.random() < 0.1 else step.compensates,
+            is_uncertain=step.error is not None and rng.random() < 0.3,
+        )
+        for step in command.steps
+    ]
+    return replace(command, steps=tuple(steps), replay=3)
 
 
 def vary(rng, command, page):

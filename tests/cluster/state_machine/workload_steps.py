@@ -41,7 +41,12 @@ def draw(rng, machine, new_task):
         command = _of_worker(rng, machine, rng.choice(running), new_task)
         if machine.version < 5:
             return command
-        return workload_attempts.vary(rng, command, machine.answer(GetSteps(command.task_id)))
+        command = workload_attempts.vary(rng, command, machine.answer(GetSteps(command.task_id)))
+        if machine.version < 6:
+            return command
+        return workload_attempts.vary_third(rng, _resuming(rng, machine, command, new_task))
+    if machine.version >= 6 and rng.random() < 0.4 and (retry := _tree_retry(rng, tasks)):
+        return retry
     task_id = rng.choice([task.id for task in tasks if task.run and task.run.steps] or ["task0"])
     if tasks and rng.random() < 0.2:
         task_id = rng.choice(tasks).id
@@ -57,6 +62,30 @@ def draw(rng, machine, new_task):
         return Cancel(task_id, force=rng.random() < 0.3)
     signal_id = rng.choice((None, str(rng.randrange(5))))
     return Signal(task_id, rng.choice(SIGNALS), rng.choice(RESULTS), signal_id=signal_id)
+
+
+def _tree_retry(rng, tasks):
+    """A plain retry of a task with children, if one has ended."""
+    ended = [task for task in tasks if task.status in {"failed", "cancelled"} and task.run.steps]
+    roots = [task for task in ended if task.run.steps.children and not task.spec.is_child]
+    anew = tuple(task.id for task in ended if rng.random() < 0.1)
+    return roots and Retry(rng.choice(roots).id, anew=anew, keeps_keys=rng.random() < 0.3)
+
+
+def _resuming(rng, machine, command, new_task):
+    """Often, in place of *command*, the steps of the children that wait to be resumed."""
+    own = machine.state.task("default", command.task_id).run.steps
+    if not (own and own.resumable) or rng.random() < 0.3:
+        return command
+    steps, children = [], []
+    for name, earlier in own.resumable.items():
+        child, new = machine.state.task("default", earlier.task_id), new_task()
+        spec = new.spec._replace(type=child.spec.type) if child else new.spec
+        steps.append(NewStep(name, task=len(children), inputs=earlier.inputs))
+        payload = child.payload if child and isinstance(child.payload, bytes) else new.payload
+        new_id = f"child{rng.randrange(999)}"
+        children.append(new._replace(id=new_id, spec=spec, payload=payload, idempotency=None))
+    return AddSteps(command.task_id, command.lease_token, tuple(steps), tuple(children))
 
 
 def _tasks(machine):

@@ -18,6 +18,13 @@ class Step:
     until_ms: int | None = None
     task: Task | None = None
     is_handled: bool = False  # Whether the handler has added a step since this one ended.
+    is_hidden: bool = False  # Whether the next run loses it, unless it completes.
+    has_stake: bool = False  # Whether its child had steps to lose when it ended.
+
+    @property
+    def is_at_stake(self):
+        is_lasting = self.is_handled or self.status in {"open", "completed"}
+        return is_lasting or self.has_stake or self.kind == "function"
 
 
 @dataclass(eq=False)
@@ -31,16 +38,29 @@ class Task:
     steps: dict[str, Step] = field(default_factory=dict)
     former_children: tuple = ()  # Those that were unfinished when steps were last discarded.
     until: tuple = ()
+    # With version 3 of replays:
+    earlier: dict = field(default_factory=dict)  # The children to resume, by the names of steps.
+    resumed_with: set | None = None  # The steps that it had when it was resumed.
+    is_stuck: bool = False  # Whether it has ended because it, or a descendant, cannot go on.
     signal_ids: set = field(default_factory=set)
     has_steps: bool = False
     is_asked_to_stop: bool = False
     is_deleted: bool = False
+    has_restarted: bool = False
 
     def open_steps(self):
         return {name: step for name, step in self.steps.items() if step.status == "open"}
 
     def signals(self):
         return [step for step in self.steps.values() if step.kind == "signal"]
+
+    def has_steps_to_lose(self):
+        """Functions fail without an exception here, so they keep their keys."""
+        return self.has_steps and (
+            self.resumed_with is not None
+            or self.has_restarted
+            or any(step.is_at_stake for step in self.steps.values() if step.kind != "cancel")
+        )
 
     def has_ended(self, name):
         return name in self.steps and self.steps[name].status != "open"
@@ -49,8 +69,9 @@ class Task:
 class Reference:
     """All tasks, including deleted ones. All signals have the name `go`."""
 
-    def __init__(self):
+    def __init__(self, *, is_third):
         self.tasks = {}
+        self.is_third = is_third  # Whether all workflows have version 3 of replays.
 
     def submit(self, task_id, dependencies, *, runs_anyway):
         task = self.tasks[task_id] = Task(
@@ -58,17 +79,16 @@ class Reference:
         )
         self._begin(task)
 
-    def signal(self, task, payload):
-        """The payload is also the signal's id."""
+    def signal(self, task, payload, *, is_first):
+        """The payload is also its id. It *is_first* if the handler has seen all earlier ones."""
         if task.status not in ENDED and payload not in task.signal_ids:
             task.signal_ids.add(payload)
-            is_unexpected = not (task.signals() or any("signal:go#1" in e for e in task.until))
+            name = f"signal:go#{len(task.signals()) + 1}"
+            is_unexpected = is_first and not any(name in each for each in task.until)
             may_run = all(step.kind != "dependency" for step in task.open_steps().values())
             if task.status == "blocked" and is_unexpected and may_run:
                 task.status = "pending"
-            task.steps[f"signal:go#{len(task.signals()) + 1}"] = Step(
-                "signal", "completed", payload
-            )
+            task.steps[name] = Step("signal", "completed", payload)
 
     def add(self, task, steps):
         """Add the steps of a handler that has seen all earlier ones."""
@@ -77,12 +97,38 @@ class Reference:
         for step in task.steps.values():
             step.is_handled = step.status != "open"
         task.steps |= steps
+        for name, step in steps.items():
+            if child := task.earlier.pop(name, None):
+                step.task = child
+                self._retry(child, None)
+                child.resumed_with = set(child.steps.values())
         self.tasks |= {step.task.id: step.task for step in steps.values() if step.task}
+
+    def stop_at(self, task, names):
+        """Stop a task if a child of these new steps cannot go on. Return whether one cannot."""
+        earlier = {name: task.earlier[name] for name in names if name in task.earlier}
+        stuck = {name: each for name, each in earlier.items() if each.is_stuck or each.is_deleted}
+        waiting = tuple(name for name, step in task.open_steps().items() if step.kind == "child")
+        if stuck and waiting:
+            task.status, task.until = "blocked", (waiting,)
+        elif stuck:
+            for name in stuck:
+                task.steps[name] = Step(
+                    "child", "failed", task=task.earlier.pop(name), has_stake=True
+                )
+            self.end(task, "failed")
+            task.is_stuck = True
+        return bool(stuck)
+
+    def lease(self, task):
+        task.status = "processing"
+        self._hide(task)
 
     def abandon(self, task, names):
         for name in names:
             step = task.steps[name]
-            step.status = "cancelled"
+            if not (self.is_third and step.task):
+                step.status = "cancelled"
             if step.task:
                 self.cancel(step.task)
 
@@ -98,6 +144,7 @@ class Reference:
         ]
         task.steps = {names.get(step, name): step for name, step in kept}
         task.has_steps, task.status = True, "pending"
+        task.earlier, task.resumed_with, task.has_restarted = {}, None, True
 
     def interrupt(self, task):
         """End a run without an outcome."""
@@ -106,6 +153,10 @@ class Reference:
     def end(self, task, status, result=None):
         task.status, task.result = status, result
         self._stop_steps(task)
+        has_reacted = "cancel" in task.steps
+        if status == "failed":
+            has_reacted = any(step.status == "failed" for step in task.steps.values())
+        task.is_stuck = has_reacted and task.resumed_with == set(task.steps.values())
 
     def cancel(self, task):
         if task.status in ENDED or task.is_asked_to_stop:
@@ -120,7 +171,7 @@ class Reference:
             task.until = (tuple(task.open_steps()),)
 
     def force(self, task):
-        current = [step.task for step in task.steps.values()]
+        current = [*task.earlier.values(), *(step.task for step in task.steps.values())]
         for child in self.tasks.values():
             is_known = child in current or child in task.former_children
             if child.parent is task and is_known and not child.is_deleted:
@@ -134,22 +185,46 @@ class Reference:
             self.end(task, "cancelled")
 
     def retry(self, task, start):
-        if task.parent or task.status not in {"failed", "cancelled"}:
-            return
+        if not task.parent and task.status in {"failed", "cancelled"}:
+            self._retry(task, start)
+
+    def _retry(self, task, start):
+        for child in task.earlier.values():
+            child.is_stuck = False
+        task.is_stuck = False
         names = list(task.steps)
         later = names[names.index(start) :] if start else []
         for name in names:
             step = task.steps[name]
             is_setback = step.status != "completed" or step.kind == "cancel"
             if step.kind != "signal" and (name in later or (is_setback and not step.is_handled)):
+                if self.is_third and step.kind == "child" and name not in later:
+                    step.is_hidden = True
+                    continue
                 del task.steps[name]
                 self._note_children(task)
+        for child in self._hide(task):
+            child.is_stuck = False
         task.is_asked_to_stop = "cancel" in task.steps
         self._begin(task)
 
     def settle(self, now_ms):
         while any(self._advance(task, now_ms) for task in self.tasks.values()):
             pass
+
+    def _hide(self, task):
+        """Discard the hidden steps that have ended, and return their children."""
+        hidden = {
+            name: step
+            for name, step in task.steps.items()
+            if step.is_hidden and step.status in {"failed", "cancelled"}
+        }
+        for name, step in hidden.items():
+            del task.steps[name]
+            self._note_children(task)
+            if step.has_stake:
+                task.earlier[name] = step.task
+        return [step.task for step in hidden.values()]
 
     def _note_children(self, task):
         children = [each for each in self.tasks.values() if each.parent is task]
@@ -173,6 +248,12 @@ class Reference:
         for step in task.open_steps().values():
             if step.task and step.task.status in ENDED:
                 step.status, step.result = step.task.status, step.task.result
+                if self.is_third and step.kind == "child" and step.status != "completed":
+                    step.has_stake = step.task.has_steps_to_lose()
+                    step.is_hidden |= step.task.is_stuck
+                    if step.is_hidden and task.status == "processing":
+                        task.status = "pending"
+                        self._hide(task)
                 is_doomed |= step.kind == "dependency" and step.status != "completed"
             elif step.kind == "sleep" and step.until_ms <= now_ms:
                 step.status = "completed"

@@ -38,9 +38,10 @@ def program(rng, depth):
 class History:
     """Handlers decide by what they read from the state machine, never by the reference."""
 
-    def __init__(self, seed):
+    def __init__(self, seed, replay):
         self.rng, self.numbers = random.Random(seed), count()
-        self.driver, self.model = LargeDriver(), Reference()
+        self.driver, self.model = LargeDriver(), Reference(is_third=replay == 3)
+        self.driver.replay = replay
         self.programs = {}  # The depth and the stages of each task.
         self.read = {}  # For each task, the cursor and the steps of a reader that follows it.
         self.late = []  # The commands of runs that have lost their leases.
@@ -56,12 +57,14 @@ class History:
         self.programs[task_id] = depth, program(self.rng, depth)
         return task_id
 
-    def send(self, command):
+    def send(self, command, *, may_repeat=True):
         """Send a command, and perhaps again. The gateway then gives children other ids."""
+        if isinstance(command, AddSteps | Suspend):
+            command = replace(command, replay=self.driver.replay)
         assert not isinstance(self.driver.do(command), Refused)
         if isinstance(command, AddSteps):
             command = replace(command, tasks=tuple(new(f"{each.id}b") for each in command.tasks))
-        if self.rng.random() < 0.3:
+        if self.rng.random() < 0.3 and may_repeat:
             assert self.driver.do(command).is_duplicate
 
     def submit(self):
@@ -75,8 +78,9 @@ class History:
         if task.status == "pending":
             lease = self.driver.start(task.id)
             carried = lease.steps.steps if lease.steps else ()
+            self.model.lease(task)
+            self.compare()
             assert {step.name: step for step in carried} == self.read[task.id][1]
-            task.status = "processing"
         elif task.status == "processing":
             self.replay(task, self.driver.token(task.id))
         elif any(name.startswith("signal:") for name in self.driver.task(task.id).blocked_on):
@@ -99,13 +103,19 @@ class History:
                     task, token, (tuple(steps),) if mode is all else tuple(zip(steps))
                 )
             if losers := [name for name in own if name not in ended]:
-                self.send(
-                    AddSteps(task.id, token, tuple(NewStep(name, cancel=True) for name in losers))
-                )
-                return self.model.abandon(task, losers)
+                return self.abandon(task, token, losers)
             if mode is all and any(known[name].status != "completed" for name in steps):
                 return self.undo(task, token, "failed")
         return self.finish(task, token)
+
+    def abandon(self, task, token, losers):
+        children = [self.driver.task(task.steps[e].task.id) for e in losers if task.steps[e].task]
+        if len(children) == len(losers) and all(each.cancel_requested for each in children):
+            self.suspend(task, token, (tuple(losers),))
+        else:
+            cancels = tuple(NewStep(name, cancel=True) for name in losers)
+            self.send(AddSteps(task.id, token, cancels), may_repeat=not self.model.is_third)
+            self.model.abandon(task, losers)
 
     def finish(self, task, token):
         if self.rng.random() < 0.15:
@@ -124,7 +134,8 @@ class History:
         ):
             self.suspend(task, token, (waiting,))
         elif "s0#0" in known and "undo" not in known and self.rng.random() < 0.6:
-            self.add(task, token, {"undo": self.rng.choice(("function", "child"))})
+            kind = "child" if "undo" in task.earlier else self.rng.choice(("function", "child"))
+            self.add(task, token, {"undo": kind})
         else:
             self.send(Fail(task.id, token, "no", retry=False, is_cancelled=status == "cancelled"))
             self.model.end(task, status)
@@ -139,8 +150,9 @@ class History:
             step = steps[name] = Step(kind)
             if kind == "child":
                 step.task = Task(self.new_id(self.programs[task.id][0] + 1), parent=task)
+                type_ = task.earlier.get(name, step.task).id
                 news.append(NewStep(name, task=len(children)))
-                children.append(new(step.task.id))
+                children.append(new(step.task.id, type=type_))
             elif kind == "sleep":
                 news.append(sleep(name, self.rng.choice((0, 300, 900))))
                 step.until_ms = self.driver.wall_ms + news[-1].sleep_ms
@@ -153,7 +165,10 @@ class History:
         command = AddSteps(
             task.id, token, tuple(news), tuple(children), cursor=self.read[task.id][0]
         )
-        if self.rng.random() < 0.1:
+        if self.model.stop_at(task, kinds):
+            only_children = tuple(each for each in news if each.task is not None)
+            self.send(replace(command, steps=only_children), may_repeat=False)
+        elif self.rng.random() < 0.1:
             self.late.append(command)
             self.driver.do(Leave(self.driver.task(task.id).worker_id))
             self.model.interrupt(task)
@@ -162,8 +177,10 @@ class History:
             self.model.add(task, steps)
 
     def signal(self, task, payload):
+        page = self.driver.page(task.id)
+        is_first = all(e.position <= (page.seen or 0) for e in page.steps if e.kind == "signal")
         self.driver.signal(task.id, "go", payload, payload.decode())
-        self.model.signal(task, payload)
+        self.model.signal(task, payload, is_first=is_first)
 
     def interfere(self, task):
         match self.rng.choice(("signal", "signal", "cancel", "cancel", "force", "delete", "late")):
@@ -185,6 +202,8 @@ class History:
     def retry(self, task):
         own = [name for name in task.steps if ":" not in name]
         start = self.rng.choice([None, *own[: 1 if "cancel" in own else None]])
+        if self.model.is_third and (task.earlier or self.rng.random() < 0.6):
+            start = None
         self.driver.do(Retry(task.id, from_step=start))
         self.model.retry(task, start)
 
@@ -226,7 +245,7 @@ class History:
             assert (page.status, found) == (task.status, expected), task.id
 
 
-@pytest.mark.parametrize("units", [1, 1_000])
+@pytest.mark.parametrize(("units", "replay"), [(1, 1), (1_000, 1), (1, 3), (1_000, 3)])
 @pytest.mark.parametrize(
     "seeds",
     [
@@ -235,10 +254,10 @@ class History:
         pytest.param(range(6, 200), id="many", marks=pytest.mark.search),
     ],
 )
-def test_workflows_follow_the_reference_and_end_when_left_alone(monkeypatch, units, seeds):
+def test_workflows_follow_the_reference_and_end_when_left_alone(monkeypatch, units, replay, seeds):
     monkeypatch.setattr(timers, "UNITS_MAX", units)
     for seed in seeds:
-        history = History(10_000 * SEED + units + seed)
+        history = History(10_000 * SEED + units + seed, replay)
 
         for _ in range(200):
             history.step()

@@ -3,9 +3,11 @@
 import pytest
 
 from quorate.cluster.state_machine.commands import RaiseVersion, Refused
+from quorate.cluster.state_machine.new_task import Backoff
 from quorate.cluster.state_machine.output.commands import Emit
+from quorate.cluster.state_machine.scheduling.commands import Offer, Register
 from quorate.cluster.state_machine.step_values import WARNINGS_MAX
-from quorate.cluster.state_machine.tasks.commands import Cancel, Fail, Retry
+from quorate.cluster.state_machine.tasks.commands import Cancel, Fail, Release, Retry
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep, Suspend
 from tests.cluster.state_machine.workflows.conftest import failed, new, saved, sleep
 from tests.cluster.state_machine.workflows.functions import FunctionDriver, begun, raised, undoing
@@ -239,3 +241,82 @@ def test_a_full_cluster_keeps_no_warning(driver):
     reply = driver.add("a", warnings=("w" * 1_000,))
 
     assert (reply.status, driver.machine.bytes_used) == ("processing", before)
+
+
+# Version 3.
+
+
+@pytest.mark.parametrize(("replay", "status"), [(2, "cancelled"), (3, "open")])
+def test_the_step_of_a_cancelled_child_stays_open_until_the_child_ends(driver, replay, status):
+    driver.replay = replay
+    driver.run(new("b"))
+    driver.start("b")
+
+    driver.add("a", NewStep("b", cancel=True))
+    before = driver.ends("a")["b"]
+    driver.complete("b")
+
+    assert (before, driver.ends("a")["b"]) == (status, "completed" if replay == 3 else status)
+
+
+def test_a_cleanup_outlasts_a_cancellation_and_a_retry_goes_on_past_it(driver):
+    driver.run(raised("unlock")._replace(compensates="cleanup"))
+
+    driver.do(Cancel("a"))
+    assert driver.ends("a")["unlock"] == "open"
+    retry(driver)
+
+    assert driver.ends("a") == {}
+
+
+@pytest.mark.parametrize(("replay", "traces"), [(2, []), (3, ["begun:f", "begun:b"])])
+def test_a_retry_leaves_traces_of_the_work_after_a_patch(driver, replay, traces):
+    driver.replay = replay
+    driver.run(saved("patch:p"), failed("f"), new("b"), sleep("nap"))
+
+    retry(driver)
+    assert list(driver.steps("a")) == ["patch:p", *traces]
+    driver.start("a")
+    retry(driver, "f" if traces else None)
+
+    assert list(driver.steps("a")) == ["patch:p"]
+
+
+@pytest.mark.parametrize(("code", "is_told"), [("v1", False), ("v2", True), (None, True)])
+def test_a_lease_says_until_the_next_step_that_other_code_was_cut_off(driver, code, is_told):
+    def lease(version):
+        name = f"w{driver.index}"
+        abilities = {"runs_steps": True, "replay": 3, "code_version": version}
+        worker = Register(name, name, ("default",), (), (), 1, "n1", **abilities)
+        driver.entry(worker, Offer(name, 1, 1, is_standing=False))
+        return driver.leases(name)[0].other_code_was_cut_off
+
+    driver.put("a", backoff=Backoff(initial_ms=0))
+    assert not lease("v1")
+    driver.add("a", saved("s"))
+    driver.kill_process()
+    driver.after(1)
+
+    assert lease(code) == is_told
+    driver.suspend("a", "s")
+    assert not lease("v3")
+
+
+@pytest.mark.parametrize(("replay", "discarded"), [(2, (("f", 1),)), (3, ())])
+@pytest.mark.parametrize("earlier", ["uncertain", "cut off", "lost"])
+def test_an_earlier_attempt_with_an_unknown_outcome_keeps_the_key(
+    driver, earlier, replay, discarded
+):
+    driver.replay = replay
+    driver.run(raised("f")._replace(is_uncertain=True) if earlier == "uncertain" else begun("f"))
+    if earlier == "cut off":
+        driver.kill_process()
+    else:
+        driver.do(Release("a", driver.token("a")))
+    driver.after(10_000)
+    driver.run(begun("f", 1 if earlier == "lost" else 2))
+    driver.add("a", failed("f")._replace(exception=b"1"))
+
+    retry(driver)
+
+    assert driver.page("a").discarded == discarded

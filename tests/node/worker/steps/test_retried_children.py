@@ -8,6 +8,7 @@ import threading
 import pytest
 
 from quorate import BlockingClient, GiveUp, RequestRefused, StepFailed, task
+from quorate.cluster.state_machine.workflows import resuming
 from tests.node.worker.steps.test_changed_code import deployed
 from tests.node.worker.steps.trail import settle, started
 
@@ -181,6 +182,26 @@ def test_a_stop_waits_for_the_other_children_and_interrupts_a_running_parent(quo
     assert (waiting["status"], "--anew" in waiting["warnings"][0]) == ("blocked", True)
     assert effects == ["reserve", "release", "ask", "answer"]
     assert "--anew" in handle.task()["error"]
+
+
+@pytest.mark.parametrize("data", ["x", "x" * 1_100_000], ids=["small", "large"])
+def test_a_worker_sends_fewer_children_if_too_many_would_resume(quorate_cluster, monkeypatch, data):
+    monkeypatch.setattr(resuming, "RESUMED_MAX", 1)
+
+    @task("part", max_attempts=1)
+    async def part(context, item, _data):
+        await order(context, item)
+
+    @task("flow", max_attempts=1)
+    async def flow(context):
+        await context.all(context.step("part", part, item, data) for item in "abc")
+
+    broken.update({f"ship {item}": GiveUp("no van") for item in "abc"})
+    handle = started(quorate_cluster, flow, part)
+
+    retried(quorate_cluster, handle)
+
+    assert (handle.status(), len(effects)) == ("completed", 6)
 
 
 def test_only_an_ended_descendant_can_start_anew(quorate_cluster):
