@@ -122,13 +122,19 @@ def _changed_steps(evidence: Evidence) -> Iterator[_Complaint]:
     rounds = _Rounds(evidence.events)
     ended: dict[_Round, dict[str, SeenStep]] = defaultdict(dict)
     for listed in sorted(evidence.workflows.lists, key=lambda each: each.log_index):
-        known = ended[rounds.after(listed.task_id, listed.log_index)]
+        round_ = rounds.after(listed.task_id, listed.log_index)
+        known = ended[round_]
         now = {step.name: step for step in listed.steps if step.status != OPEN}
         for name, step in known.items():
             # A handler that raises may lose its timers.
             if now.get(name) != step and not name.startswith(TIMER_PREFIX):
                 yield f"step {name} of task {listed.task_id} changed after its end", step, listed
-        known.update(now)
+        # After a retry, a child that has not completed may still be resumed.
+        known.update(
+            (name, step)
+            for name, step in now.items()
+            if step.status == "completed" or not (round_[1] and step.task_id)
+        )
     for got in evidence.workflows.results:
         if got.lease_token in rounds.of_lease:
             mine = SeenStep(got.step, "completed", got.result)

@@ -29,6 +29,7 @@ from quorate.chaos.simulation.profiles.profile import (
 from quorate.cluster.settings import BODY_CACHE_BYTES, COMPARE_SECONDS, ERASE_SECONDS, PACK_BYTES
 from quorate.cluster.state_machine.packing import RANGE_BITS
 from quorate.cluster.state_machine.records.archive import ArchiveSettings
+from quorate.cluster.state_machine.step_values import NEWEST_REPLAY, SECOND_REPLAY
 
 SECONDS = (8.0, 20.0)  # The range for the length of the phase in which faults are injected.
 PROFILED = 0.2  # The share of seeds that use a workload profile.
@@ -44,7 +45,7 @@ WITH_WORKFLOWS = 0.4  # That share of the ordinary plans.
 WITH_BODIES = 0.3  # The share of their ordinary plans that have large bodies and small packs.
 WITH_STORE = 0.2  # The share of their ordinary plans that have users of the store.
 WITH_ARCHIVE = (0.2, 0.6)  # The shares with small blocks, without and with large bodies.
-FORMER_VERSIONS = (3, 4, 4)  # The released rules from which their clusters are upgraded.
+FORMER_VERSIONS = (3, 4, 5, 5)  # The released rules from which their clusters are upgraded.
 UPGRADE_SECONDS = (1.5, 4.0)  # The range of the times at which nodes are upgraded.
 
 
@@ -95,6 +96,8 @@ class Plan:
     workflow_users: int = 0  # Clients that submit, signal, cancel and retry workflows.
     step_workers: int = 0  # Further workers, which can run steps.
     has_sagas: bool = False  # Whether workflows have mostly functions, and always a compensation.
+    has_trees: bool = False  # Whether those sagas have children, and users retry them often.
+    newest_replay: int = SECOND_REPLAY  # Of the workers. Older plan files do not have this field.
     # Whether each node has the rules of `former_version` until the fault `upgrade` hits it.
     is_upgraded: bool = False
     former_version: int = 3
@@ -168,6 +171,7 @@ def draw(seed: int, *, nodes: int | None = None, profile: str | None = None) -> 
         tail_entries=roll.choice((5, 100, 10_000)),
         faults=(),
         stewards=dice(seed, "stewards").choice((0, 0, 1)),
+        newest_replay=NEWEST_REPLAY,
     )
     if seed >= ALL_FEATURES_FROM:
         plan = replace(plan, former_version=dice(seed, "former version").choice(FORMER_VERSIONS))

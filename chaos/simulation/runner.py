@@ -392,7 +392,8 @@ class Simulation:
         )  # fmt: skip
         client.pause_seconds = plan.pause_seconds
         client.chosen_retries = plan.chosen_retries
-        client.has_sagas = plan.has_sagas
+        client.has_sagas, client.has_trees = plan.has_sagas, plan.has_trees
+        client.newest_replay = plan.newest_replay
         client.body_bytes = plan.body_bytes
         client.is_crowded = plan.is_crowded
         client.has_long_errors = plan.maximizers > 0

@@ -76,7 +76,7 @@ UNSEEN = {
     **{
         name: _UNSTEPPED
         for name, bug in bugs().items()
-        if bug.profile in ("workflows", "sagas") and name not in dict(CAUGHT)
+        if bug.profile in ("workflows", "sagas", "trees") and name not in dict(CAUGHT)
     },
     **{
         name: "the history does not record disk use or large bodies"

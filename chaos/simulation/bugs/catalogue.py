@@ -32,6 +32,7 @@ from quorate.chaos.simulation.bugs import (
     statistics,
     store,
     topics,
+    trees,
     uploads,
     workflows,
 )
@@ -64,6 +65,7 @@ SOURCES = (  # Importing these modules fills the catalogue.
     statistics,
     store,
     topics,
+    trees,
     uploads,
     workflows,
 )

@@ -134,8 +134,8 @@ def _functions_outlast_tasks(original: Any, *given: Any, **_named: Any) -> None:
     original(*given, is_end=False)
 
 
-@_around(step_retries, "_needs_new_key", "cut-off-keys-change", "a cut-off function keeps its key")
-def _cut_off_keys_change(_original: Any, _task: Any, step: Any) -> bool:
+@_around(step_retries, "needs_new_key", "cut-off-keys-change", "a cut-off function keeps its key")
+def _cut_off_keys_change(_original: Any, _task: Any, step: Any, **_named: Any) -> bool:
     return step.kind is StepKind.FUNCTION
 
 

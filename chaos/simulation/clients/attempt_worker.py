@@ -1,4 +1,4 @@
-"""Simulated workers with version 2 of replays: functions have attempts, and compensations a mark.
+"""Simulated workers with versions 2 and 3 of replays: attempts, compensations and patches.
 
 They send what the real worker sends, but share no code with it.
 """
@@ -11,22 +11,30 @@ from functools import partial
 from math import inf
 from typing import Any, NoReturn
 
+from quorate.chaos.simulation.clients.padding import label_of
 from quorate.chaos.simulation.clients.programs import Kind, Wait
-from quorate.chaos.simulation.clients.step_worker import Killed, Run, StepWorker
+from quorate.chaos.simulation.clients.step_worker import Killed, Run, RunEnded, StepWorker
+from quorate.chaos.simulation.hosts.clock import dice
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.model import Lease
 from quorate.cluster.state_machine.new_task import Backoff
 from quorate.cluster.state_machine.step_values import (
     AFTER_FAILURE,
+    CLEANUP,
     FIRST_REPLAY,
-    NEWEST_REPLAY,
     OPEN,
+    PATCH_PREFIX,
+    SECOND_REPLAY,
+    THIRD_REPLAY,
     TIMER_PREFIX,
 )
 from quorate.cluster.state_machine.tasks.commands import Fail
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewAttempt, NewStep, Suspend
+from quorate.cluster.state_machine.workflows.resuming import STOPPED
 
-OUTDATED = 0.25  # The share of workers that have only the first version.
+OUTDATED = 0.25  # The share of workers that have only the first version. As many lack the third.
+CHANGED = 0.08  # The share of runs whose children get other data.
+UNCERTAIN = 0.3  # The share of failed attempts whose outcome is unknown.
 ANNOUNCED = 0.7  # The share of ordinary functions whose beginning is saved.
 TIMED = 0.08  # The share of waits before which a timeout fires in the handler's own code.
 WARNED = 0.1  # The share of requests with a warning.
@@ -39,13 +47,21 @@ class AttemptWorker(StepWorker):
 
     def __init__(self, *given: Any) -> None:
         super().__init__(*given)
-        self.replay = FIRST_REPLAY if self.dice.random() < OUTDATED else NEWEST_REPLAY
+        self._modernity = self.dice.random()
+
+    async def run(self) -> None:
+        share = OUTDATED / 3 if self.has_trees else OUTDATED
+        newer = SECOND_REPLAY if self._modernity < 2 * share else self.newest_replay
+        self.replay = FIRST_REPLAY if self._modernity < share else newer
+        await super().run()
 
     def new_run(self, lease: Lease) -> Run:
-        return (Run if FIRST_REPLAY in (self.replay, lease.replay) else _AttemptRun)(self, lease)
+        version = min(self.replay, lease.replay)
+        return (Run, _AttemptRun, _TreeRun)[version - FIRST_REPLAY](self, lease)
 
 
 class _AttemptRun(Run):
+    _version = SECOND_REPLAY
     _is_compensating = False
     _raised: tuple[str, NewAttempt] | None = None  # The newest failed attempt of this wait.
 
@@ -122,18 +138,52 @@ class _AttemptRun(Run):
     async def _send(self, make: Callable[[str], Command[Any]]) -> None:
         warnings = (f"warning {self._dice.randrange(3)}",) * (self._dice.random() < WARNED)
         untimed_ms = self._dice.choice((0, 0, 300))
-        mark = AFTER_FAILURE if self._is_compensating else None
 
         def with_newer_fields(tag: str) -> Command[Any]:
             command = make(tag)
             if isinstance(command, Suspend):
                 seen = max((step.position or 0 for step in self._copy.steps.values()), default=0)
-                return replace(command, replay=NEWEST_REPLAY, seen=seen)
+                return replace(command, replay=self._version, seen=seen)
             if not isinstance(command, AddSteps):
                 return command
-            steps = tuple(new._replace(inputs=new.name, compensates=mark) for new in command.steps)
+            steps = tuple(self._marked(new, command) for new in command.steps)
             return replace(
-                command, steps=steps, replay=NEWEST_REPLAY, warnings=warnings, untimed_ms=untimed_ms
+                command, steps=steps, replay=self._version, warnings=warnings, untimed_ms=untimed_ms
             )
 
         await super()._send(with_newer_fields)
+
+    def _marked(self, new: NewStep, _command: AddSteps) -> NewStep:
+        mark = AFTER_FAILURE if self._is_compensating else None
+        return new._replace(inputs=new.name, compensates=mark)
+
+
+class _TreeRun(_AttemptRun):
+    _version = THIRD_REPLAY
+
+    async def _wait(self, label: str, wait: Wait) -> bool:
+        patch = f"{PATCH_PREFIX}new"
+        if self._program.has_patch and label == "do0" and patch not in self._copy.steps:
+            await self._add([NewStep(patch, b"true")], continues=True)
+        return await super()._wait(label, wait)
+
+    async def _attempt(self, name: str, attempt: NewAttempt) -> NewStep:
+        new = await super()._attempt(name, attempt)
+        return new._replace(is_uncertain=new.error is not None and self._dice.random() < UNCERTAIN)
+
+    async def _add(self, news: list[NewStep], *, continues: bool = False) -> None:
+        await super()._add(news, continues=continues)
+        children = [self._copy.steps.get(new.name) for new in news if new.task is not None]
+        if any(each is None or (each.error or "").startswith(STOPPED) for each in children):
+            raise RunEnded  # The cluster has taken the lease, because a child cannot go on.
+
+    def _seed_of(self, name: str) -> int:
+        is_changed = dice(self._lease.token, "changed").random() < CHANGED
+        return dice(int(is_changed), f"{self._lease.task_id} {name}").getrandbits(32)
+
+    def _marked(self, new: NewStep, command: AddSteps) -> NewStep:
+        new = super()._marked(new, command)
+        if new.task is not None:  # Like encrypted data, the padding may differ each time.
+            new = new._replace(inputs=label_of(command.tasks[new.task].payload).decode())
+        is_cleanup = new.compensates and self._program.only_cleans_up
+        return new._replace(compensates=CLEANUP) if is_cleanup else new

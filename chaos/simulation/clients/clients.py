@@ -62,7 +62,8 @@ class Client(Caller):
     """A client process that records its requests and the newest log index that it has seen."""
 
     chosen_retries = 0.0  # See `Plan`.
-    has_sagas = False  # See `Plan`.
+    has_sagas = has_trees = False  # These and the next: see `Plan`.
+    newest_replay = 2
     body_bytes = 0  # See `Plan`.
     is_crowded = False  # See `Plan`.
     has_long_errors = False  # Whether errors are as large as bodies.

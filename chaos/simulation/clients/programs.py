@@ -16,6 +16,8 @@ WORKFLOW, DELIVERY = "workflow", "delivery"  # Task types.
 SIGNALS = ("go", "go", "stop")
 DEPTH_MAX = 2  # A task with this many ancestors has no children.
 
+_SAGA, _TREE = 1, 2  # The families of programs, besides the ordinary one.
+
 Kind = Literal["function", "sleep", "date", "child", "signal"]
 _MIXED: tuple[Kind, ...] = ("function", "sleep", "date", "child", "child")
 
@@ -34,6 +36,12 @@ _OF_SAGAS = (
     Wait(("function", "function", "sleep")),
     Wait(("function", "sleep"), is_race=True),
 )
+_OF_TREES = (
+    Wait(("child",)),
+    Wait(("child", "child")),
+    Wait(("child", "function")),
+    Wait(("child", "sleep"), is_race=True),
+)
 
 
 class Program(NamedTuple):
@@ -46,13 +54,26 @@ class Program(NamedTuple):
     is_deadly: bool  # Whether it kills its worker whenever it has added steps.
     emits: bool  # Whether it has output, from its functions and between its waits.
     forwards: bool = False  # Whether its children's output is a part of its own.
+    # These two apply from version 3 of replays on.
+    has_patch: bool = False
+    only_cleans_up: bool = False  # Whether the steps of its compensation undo nothing.
 
 
 def program_of(payload: bytes) -> Program:
     """The program of the task that `new_workflow` has given this *payload*."""
-    depth, seed, is_saga = map(int, label_of(payload).split())
-    roll = dice(seed, "program")
-    if is_saga:
+    depth, seed, family = map(int, label_of(payload).split())
+    roll = dice(seed, "third replay")
+    program = _program(dice(seed, "program"), depth, family)
+    return program._replace(has_patch=roll.random() < 0.3, only_cleans_up=roll.random() < 0.3)
+
+
+def _program(roll: Dice, depth: int, family: int) -> Program:
+    if family == _TREE:
+        is_leaf = depth == DEPTH_MAX or roll.random() < 0.6 * depth
+        stages = (_OF_SAGAS[0], _OF_SAGAS[1]) if is_leaf else (roll.choice(_OF_TREES),)
+        undoing = _OF_SAGAS[:1] * (roll.random() < (0.4 if is_leaf else 0.1))
+        return Program(depth, stages, undoing, 0, False, roll.random() < 0.4, roll.random() < 0.7)
+    if family == _SAGA:
         waits = tuple(roll.choices(_OF_SAGAS, k=3))
         return Program(depth, waits[:2], waits[2:], 0, roll.random() < 0.1, roll.random() < 0.3)
     return Program(
@@ -80,12 +101,19 @@ def _wait(roll: Dice, depth: int) -> Wait:
     return roll.choices([*waits], [*waits.values()])[0]
 
 
-def new_workflow(client: Client, task_id: str, *, depth: int, **options: Any) -> NewTask:
+def new_workflow(
+    client: Client, task_id: str, *, depth: int, seed: int | None = None, **options: Any
+) -> NewTask:
     """A task with a random program and random options, besides the given *options*."""
     roll = client.dice
-    payload = client.body(f"{depth} {roll.getrandbits(32)} {client.has_sagas:d}")
+    seed = roll.getrandbits(32) if seed is None else seed
+    payload = client.body(f"{depth} {seed} {client.has_sagas + client.has_trees}")
     if client.has_sagas:  # Few options, so that most of them run.
-        policy = Policy(roll.randint(1, 3), Backoff(initial_ms=200), roll.choice((None, 400)))
+        policy = Policy(
+            1 if client.has_trees else roll.randint(1, 3),
+            Backoff(initial_ms=200),
+            roll.choice((None, 400)),
+        )
         return NewTask.of(task_id, WORKFLOW, payload, "text/plain", queue=QUEUES[0], policy=policy)
     return NewTask.of(
         task_id,

@@ -53,7 +53,7 @@ RESULT_BYTES = (0, 300)  # Dependants share one copy of a long result.
 SLEEPS_MS = (0, 100, 600, 2_000)
 
 
-class _RunEnded(Exception):
+class RunEnded(Exception):
     """The run has reported its outcome, or cannot go on."""
 
 
@@ -111,7 +111,7 @@ class StepWorker(Worker):
         if lease.type != WORKFLOW:
             await self._complete(lease)
             return
-        with suppress(_RunEnded):
+        with suppress(RunEnded):
             await self.new_run(lease).replay()
 
 
@@ -257,7 +257,13 @@ class Run:
     async def _add(self, news: list[NewStep], *, continues: bool = False) -> None:
         depth, cursor = self._program.depth + 1, self._copy.cursor
         children = [
-            new_workflow(self._worker, "", depth=depth, limits=some_limits(self._dice))
+            new_workflow(
+                self._worker,
+                "",
+                depth=depth,
+                seed=self._seed_of(new.name),
+                limits=some_limits(self._dice),
+            )
             for new in news
             if new.task is not None
         ]
@@ -271,6 +277,10 @@ class Run:
 
         await self._send(command)
         await self._read_on()
+
+    def _seed_of(self, _name: str) -> int | None:
+        """The seed of a child's program. None: a random one."""
+        return None
 
     async def _load(self) -> None:
         page, kept = self._lease.steps, self._worker.copies.pop(self._lease.task_id, _Copy())
@@ -290,9 +300,9 @@ class Run:
         query = GetSteps(self._lease.task_id, None if from_start else known, limit)
         page = (await self._worker.read(query, kind=RequestKind.STALE)).value
         if page is None or (known is not None and page.next.epoch != known.epoch):
-            raise _RunEnded
+            raise RunEnded
         if known is None and (page.restarts or page.discarded):
-            raise _RunEnded  # The lease is lost, and the steps belong to a later run.
+            raise RunEnded  # The lease is lost, and the steps belong to a later run.
         self._copy.take(page)
         if page.more:
             await self._read_on()
@@ -304,7 +314,7 @@ class Run:
 
     async def _end(self, make: Callable[[str], Command[Any]]) -> NoReturn:
         await self._send(make)
-        raise _RunEnded
+        raise RunEnded
 
     async def _send(self, make: Callable[[str], Command[Any]]) -> None:
         for repeats in range(2 if self._dice.random() < REPEATED else 1):
@@ -312,4 +322,4 @@ class Run:
                 await self._worker.rest(REPEAT_SECONDS)
             reply = (await self._worker.write_until_known(make)).value
             if not isinstance(reply, Accepted | Appended):
-                raise _RunEnded
+                raise RunEnded

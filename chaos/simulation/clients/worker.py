@@ -20,7 +20,7 @@ from quorate.chaos.simulation.hosts.node import SimulatedNode
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.model import Lease
 from quorate.cluster.state_machine.new_task import TypeOptions
-from quorate.cluster.state_machine.rule_versions import REPLAY_FROM, STEPS_FROM
+from quorate.cluster.state_machine.rule_versions import REPLAY_FROM, STEPS_FROM, THIRD_REPLAY_FROM
 from quorate.cluster.state_machine.scheduling.commands import (
     Heartbeat,
     Leave,
@@ -31,7 +31,7 @@ from quorate.cluster.state_machine.scheduling.commands import (
     SetTypeOptions,
 )
 from quorate.cluster.state_machine.scheduling.queries import WorkerLeases
-from quorate.cluster.state_machine.step_values import FIRST_REPLAY
+from quorate.cluster.state_machine.step_values import FIRST_REPLAY, newest_replay
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Release, Report
 
 # How many tasks a worker prefetches beyond its slots. The worker asks for prefetching only in every
@@ -109,7 +109,8 @@ class Worker(Client):
         """*command* with the abilities that the cluster can store by now."""
         if self.knows(STEPS_FROM):
             command = replace(command, runs_steps=self.runs_steps)
-        return replace(command, replay=self.replay) if self.knows(REPLAY_FROM) else command
+        rules = next((each for each in (THIRD_REPLAY_FROM, REPLAY_FROM) if self.knows(each)), 1)
+        return replace(command, replay=min(self.replay, newest_replay(rules)))
 
     async def _register(self, command: Register, home: SimulatedNode) -> bool:
         joined = await self.write_until_known(lambda tag: replace(command, name=tag), node=home)

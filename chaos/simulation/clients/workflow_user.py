@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from typing import Any
 
 from quorate.chaos.simulation.clients.clients import QUEUES, Client
@@ -26,13 +27,16 @@ from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.rule_versions import (
     DISCARDED_SIGNALS_FROM,
     STEPS_FROM,
+    THIRD_REPLAY_FROM,
     WAKING_FROM,
 )
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
-from quorate.cluster.state_machine.searches.queries import ListTasks
-from quorate.cluster.state_machine.tasks.commands import Cancel, Retry, Submit, Wake
+from quorate.cluster.state_machine.searches.queries import GetTask, ListTasks
+from quorate.cluster.state_machine.step_values import THIRD_REPLAY
+from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, Retry, Submit, Wake
 from quorate.cluster.state_machine.workflows.commands import Restart, Signal
 from quorate.cluster.state_machine.workflows.queries import GetSteps
+from quorate.cluster.state_machine.workflows.resuming import named_in
 
 REPEATED = 0.3  # The share of signals that repeat an earlier one.
 _UNFINISHED = (TaskStatus.BLOCKED, TaskStatus.BLOCKED, TaskStatus.PROCESSING, None)
@@ -56,6 +60,8 @@ class WorkflowUser(Client):
         await self._send(SetTypeOptions((DELIVERY,), (options,)))
         pauses = {self._submit: 0.7, self._signal: 0.25, self._cancel: 0.9, self._retry: 0.7}
         pauses[self._wake] = 0.8
+        if self.has_trees:
+            pauses |= {self._submit: 1.5, self._signal: 2.0, self._retry: 0.15, self._delete: 6.0}
         await asyncio.gather(*(self._repeat(job, seconds) for job, seconds in pauses.items()))
 
     async def _repeat(self, job: Callable[[], Awaitable[None]], pause_seconds: float) -> None:
@@ -116,18 +122,40 @@ class WorkflowUser(Client):
             await self._send(Cancel(task_id, force=self.dice.random() < 0.3))
 
     async def _retry(self) -> None:
-        for task_id in await self._some_task(_RETRYABLE):
+        for task_id in await (self._some_root() if self.has_trees else self._some_task(_RETRYABLE)):
             page = (await self.read(GetSteps(task_id))).value
-            has_start = page is not None and page.steps and self.dice.random() < 0.4
+            share = 0.15 if self.has_trees else 0.4
+            has_start = page is not None and page.steps and self.dice.random() < share
             start = self.dice.choice(page.steps).name if has_start else None
             discards = bool(start) and self.knows(DISCARDED_SIGNALS_FROM) and self._count % 3 > 0
-            await self._send(Retry(task_id, from_step=start, discards_signals=discards))
+            retry = Retry(task_id, from_step=start, discards_signals=discards)
+            if self.newest_replay >= THIRD_REPLAY and self.knows(THIRD_REPLAY_FROM):
+                retry = await self._with_choices(retry)
+            await self._send(retry)
+
+    async def _with_choices(self, retry: Retry) -> Retry:
+        """Follow the advice of a stopped retry, or keep the keys."""
+        task = (await self.read(GetTask(retry.task_id), kind=RequestKind.STALE)).value
+        anew = named_in(task.error) if task is not None and self.dice.random() < 0.7 else []
+        keeps_keys = retry.from_step is None and self.dice.random() < 0.25
+        return replace(retry, anew=tuple(anew), keeps_keys=keeps_keys)
+
+    async def _delete(self) -> None:
+        for task_id in await self._some_task(_RETRYABLE):
+            await self._send(DeleteTask(task_id))
 
     async def _some_task(self, statuses: tuple[TaskStatus | None, ...]) -> list[str]:
         """The id of one workflow with one of the *statuses*, or none."""
         wanted = TaskFilter(status=self.dice.choice(statuses), type=WORKFLOW)
         page = (await self.read(ListTasks(wanted, limit=10), kind=RequestKind.STALE)).value
         return [self.dice.choice(page.tasks).id] if page is not None and page.tasks else []
+
+    async def _some_root(self) -> list[str]:
+        """Like `_some_task`, for a retryable task that is no child."""
+        wanted = TaskFilter(status=self.dice.choice(_RETRYABLE), type=WORKFLOW)
+        page = (await self.read(ListTasks(wanted, limit=30), kind=RequestKind.STALE)).value
+        roots = [] if page is None else [each.id for each in page.tasks if each.parent is None]
+        return [self.dice.choice(roots)] if roots else []
 
     async def _send(self, command: Command[Any]) -> None:
         await self.write_until_known(lambda _tag: command)

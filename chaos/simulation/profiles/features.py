@@ -351,6 +351,19 @@ PROFILES["sagas"] = PROFILES["workflows"]._replace(
         "lease_seconds": (1.5,),
     },
 )
+PROFILES["trees"] = PROFILES["sagas"]._replace(
+    why="workflows with children are retried, which resumes those children or stops",
+    shape={
+        **PROFILES["sagas"].shape,
+        "has_trees": (True,),
+        "seconds": (10.0, 10.0, 10.0, 20.0),
+        "nodes": (1, 1, 1, 3),
+        "pause_seconds": (0.1,),
+        "step_workers": (4,),
+        "former_version": (5,),
+        "block_rows": (0, 0, 4),
+    },
+)
 PROFILES["bodies"] = WorkloadProfile(
     "large bodies are stored and deleted while packs are damaged, disks fill up and members join",
     (

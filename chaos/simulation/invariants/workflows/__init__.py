@@ -12,6 +12,7 @@ from quorate.chaos.simulation.invariants.workflows.output import OutputPromises
 from quorate.chaos.simulation.invariants.workflows.replays import ReplayPromises
 from quorate.chaos.simulation.invariants.workflows.runs import RunPromises
 from quorate.chaos.simulation.invariants.workflows.steps import StepPromises
+from quorate.chaos.simulation.invariants.workflows.trees import TreePromises
 from quorate.chaos.simulation.invariants.workflows.waits import WaitPromises
 from quorate.chaos.simulation.invariants.workflows.waking import WakingPromises
 
@@ -29,6 +30,7 @@ def judge_workflows(changes: Iterable[Change]) -> Iterator[Finding]:
         FamilyPromises(),
         AttemptPromises(),
         ReplayPromises(),
+        TreePromises(),
     )
     for change in changes:
         for checker in checkers:

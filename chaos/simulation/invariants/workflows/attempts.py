@@ -83,7 +83,7 @@ class AttemptPromises:
     def _added(self, command: AddSteps, change: Change) -> Iterator[Finding]:
         old, new = change.before[command.task_id], change.after[command.task_id]
         begun = self._begun[command.lease_token]
-        for given in command.steps:
+        for given in change.stored:
             step, now = old.steps.get(given.name), new.steps[given.name]
             attempt, what = given.attempt, f"{old.id}: after {given}, {step} became {now}"
             if attempt is None:

@@ -15,6 +15,7 @@ from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, NO_EXTRAS, Extras, TaskSpec
 from quorate.cluster.state_machine.output.queries import GetOutput, OutputPage
+from quorate.cluster.state_machine.records.steps import Steps
 from quorate.cluster.state_machine.records.tasks import Run
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.step_values import (
@@ -25,8 +26,10 @@ from quorate.cluster.state_machine.step_values import (
     StepView,
 )
 from quorate.cluster.state_machine.tasks import step_space
-from quorate.cluster.state_machine.workflows.commands import AddSteps
+from quorate.cluster.state_machine.tasks.commands import Accepted
+from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep
 from quorate.cluster.state_machine.workflows.queries import GetSteps
+from quorate.cluster.state_machine.workflows.resuming import STOPPED
 
 _NO_RUN = Run()
 _READERS_MAX = 10
@@ -57,6 +60,13 @@ class TaskCopy(NamedTuple):
     discarded: Mapping[str, int]
     seen: int | None
     blocked_on: tuple[str, ...]  # The first steps that it waits for.
+    resumable: frozenset[str]  # The steps whose children wait to be resumed.
+    uncertain: frozenset[str]  # The functions that may have had their effect.
+    keeps_keys: bool  # Whether its last retry has kept all keys.
+    is_stopped: bool  # Whether it has failed because a child cannot go on.
+    code_version: str | None
+    was_cut_off: bool  # Whether a run has ended without a report since its last step.
+    doubts_code: bool  # Its `other_code_was_cut_off`.
 
     def functions(self) -> dict[str, StepView]:
         """The functions that are open steps."""
@@ -106,10 +116,26 @@ class Change(NamedTuple):
         return None if is_void else self.command
 
     @property
+    def stored(self) -> Sequence[NewStep]:
+        """The steps of a worker's command that the cluster must have stored."""
+        given = self.command.steps if isinstance(self.command, AddSteps) else ()
+        return [e for e in given if not self.is_stop or e.cancel or e.result or e.error]
+
+    @property
     def adds_steps(self) -> bool:
         """Whether a worker has added or changed steps, other than by cancelling open ones."""
         command = self.accepted
-        return isinstance(command, AddSteps) and not all(new.cancel for new in command.steps)
+        return isinstance(command, AddSteps) and not all(new.cancel for new in self.stored)
+
+    @property
+    def is_stop(self) -> bool:
+        """Whether the cluster has ended a run in place of adding its steps, for a child's sake."""
+        command = self.command
+        if not isinstance(command, AddSteps) or not isinstance(self.reply, Accepted):
+            return False
+        old, new = self.before[command.task_id], self.after[command.task_id]
+        is_over = new.is_stopped or new.status is TaskStatus.BLOCKED
+        return is_over and any(each.name in old.resumable for each in command.steps)
 
     @property
     def receivers(self) -> list[str | None]:
@@ -202,6 +228,7 @@ class _Replay:
         if task is None:
             return None
         run = task.run or _NO_RUN
+        own = run.steps or Steps(0)
         page = None if run.steps is None else self._machine.answer(GetSteps(task_id))
         view = self._machine.answer(GetTask(task_id))
         assert view is not None, "the task exists"
@@ -227,6 +254,13 @@ class _Replay:
             {} if page is None else dict(page.discarded),
             None if page is None else page.seen,
             view.blocked_on,
+            frozenset(own.resumable or ()),
+            frozenset(e.name for e in own.by_name.values() if e.is_uncertain),
+            own.keeps_keys,
+            task.status is TaskStatus.FAILED and (run.error or "").startswith(STOPPED),
+            run.code_version,
+            bool(run.losses or own.was_cut_off),
+            run.other_code_was_cut_off,
         )
 
     def _readers(self, old: TaskCopy) -> list[tuple[OutputPage, OutputPage]]:

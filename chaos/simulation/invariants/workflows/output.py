@@ -29,7 +29,7 @@ class _Value:
     def stays(self, task: TaskCopy) -> bool:
         """Whether a new run of *task* keeps the value."""
         is_valid = not self.is_outdated if self.step is None else task.has_ended(self.step)
-        is_valid |= self.is_copy and self.step in task.steps
+        is_valid |= self.is_copy and (self.step in task.steps or self.step in task.resumable)
         return task.spec.has_steps and (self.is_settled or is_valid)
 
 
@@ -77,6 +77,18 @@ class OutputPromises:
         for value in values:
             value.is_settled |= "restarted" in kinds
             value.is_outdated |= not value.follows <= _positions(task)
+        old = change.before.get(task.id, task)
+        anew = {
+            name
+            for name, child in task.awaited_tasks().items()
+            if name in old.resumable and name not in old.steps and child not in change.before
+        }
+        replaced = {
+            value.content for value in values if value.step in anew and not value.is_settled
+        }
+        for each in (task.id, *(parent for parent, _ in _receivers(change, task))):
+            for value in self._values[each]:
+                value.is_replaced |= value.content in replaced
         if "leased" in kinds:
             lost = {value.content for value in values if not value.stays(task)}
             values[:] = [value for value in values if value.content not in lost]

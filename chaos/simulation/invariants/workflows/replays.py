@@ -13,9 +13,11 @@ from quorate.cluster.state_machine.scheduling.commands import Register
 from quorate.cluster.state_machine.step_values import (
     BEGUN_PREFIX,
     CANCEL,
+    CLEANUP,
     FIRST_REPLAY,
     OPEN,
     RETRIES_FROM,
+    WARNINGS_MAX,
     StepKind,
     StepStatus,
     StepView,
@@ -74,9 +76,10 @@ class ReplayPromises:
     def _added(self, command: AddSteps, change: Change) -> Iterator[Finding]:
         old, new = change.before[command.task_id], change.after[command.task_id]
         expected = tuple(dict.fromkeys((*old.warnings, *command.warnings)))
-        if new.warnings != expected and not (self._has_quota and new.warnings == old.warnings):
+        kept = new.warnings[: len(expected)] if change.is_stop else new.warnings
+        if kept != expected[:WARNINGS_MAX] and not (self._has_quota and kept == old.warnings):
             yield "a task keeps each warning once", f"{old.id} has {new.warnings}"
-        for given in (each for each in command.steps if each.name not in old.steps):
+        for given in (each for each in change.stored if each.name not in old.steps):
             step = new.steps[given.name]
             if (step.inputs, step.compensates) != (given.inputs, given.compensates):
                 yield "an accepted step is stored", f"{old.id}: {step}"
@@ -101,11 +104,14 @@ def _retried(old: TaskCopy, new: TaskCopy, start: StepView | None) -> Iterator[F
         if name in new.steps:
             continue
         what, is_undone = f"{old.id}: {step}", start is not None and step.added >= start.added
-        is_owed = step.compensates and step.kind is not StepKind.SLEEP and not is_undone
+        undoes = step.compensates not in (None, CLEANUP)
+        is_owed = undoes and step.kind is not StepKind.SLEEP and not is_undone
         if is_owed and not name.startswith(BEGUN_PREFIX) and BEGUN_PREFIX + name not in new.steps:
             yield "a retry remembers that a compensation has begun", what
         if step.kind is not StepKind.FUNCTION or RETRIES_FROM in renewed:
             continue
+        if new.keeps_keys or name in old.uncertain:
+            continue  # `trees.py` checks these.
         # Simulated functions that raise in version 2 have an exception.
         if (name in renewed) != (is_first or step.exception is not None):
             yield "a function gets a new step key unless it was cut off", what

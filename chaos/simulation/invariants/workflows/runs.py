@@ -51,12 +51,15 @@ class RunPromises:
                 yield rule, f"{task_id} is still {task.status}"
 
     def _note_orphans(self, change: Change) -> None:
+        given_up = [each.name for each in change.stored if each.cancel]
         for old in change.before.values():
             new = change.after.get(old.id)
             is_cancelled = new and new.cancel_requested > old.cancel_requested
             for name, child in old.awaited_tasks().items():
                 is_awaited = new and not new.status.is_final and name in new.awaited_tasks()
                 if is_cancelled and not old.steps[name].compensates:
+                    is_awaited = False
+                if name in given_up and old.id == getattr(change.accepted, "task_id", None):
                     is_awaited = False
                 if not is_awaited and not name.startswith(DEPENDENCY_PREFIX):
                     self._doomed.setdefault((child, _ORPHANS), change.log_index)
@@ -102,8 +105,11 @@ class RunPromises:
             yield from self._leased(change, event, task)
         elif change.is_retried(task.id):
             self._forced.discard(task.id)
-            if task.spec.is_child:
-                yield "a child is never retried", task.id
+            is_resumed = isinstance(change.command, AddSteps) and (
+                task.id in change.after[change.command.task_id].awaited_tasks().values()
+            )
+            if task.spec.is_child and not is_resumed:
+                yield "only its parent's replay retries a child", task.id
         elif event.kind == "expired" and task.spec.has_steps:
             yield "a task with steps does not expire", task.id
         elif event.kind == "cancelled" and task.spec.has_steps:

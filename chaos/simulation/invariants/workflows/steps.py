@@ -16,6 +16,7 @@ from quorate.cluster.state_machine.step_values import (
     FIRST_REPLAY,
     OPEN,
     SIGNAL_PREFIX,
+    THIRD_REPLAY,
     TIMER_PREFIX,
     StepKind,
     StepStatus,
@@ -69,12 +70,14 @@ class StepPromises:
         what = f"{old.id} with lease {command.lease_token}"
         if old.lease_token != command.lease_token:
             yield "only the current lease adds steps", what
-        added = [given for given in command.steps if given.name not in old.steps]
+        added = [given for given in change.stored if given.name not in old.steps]
         is_unaware = command.lease_token in self._surprised and (
             CANCEL not in old.steps or (command.cursor or (0, 0))[1] < old.steps[CANCEL].added
         )
-        for given in command.steps:
-            if given.name not in new.steps or (given.cancel and not new.has_ended(given.name)):
+        stopping = new.awaited_tasks() if new.spec.replay >= THIRD_REPLAY else {}
+        for given in change.stored:
+            must_end = given.cancel and given.name not in stopping
+            if given.name not in new.steps or (must_end and not new.has_ended(given.name)):
                 yield "an accepted step is stored", f"{what}: {given}"
         for given in added:
             step = new.steps[given.name]
@@ -83,7 +86,11 @@ class StepPromises:
                     yield "an accepted step is stored", f"{what}: {step}"
             elif is_unaware and not given.compensates and step.status is not StepStatus.CANCELLED:
                 yield "a run that missed its cancellation starts nothing", f"{what}: {step.name}"
-        children = {task_id for task_id in change.after if task_id not in change.before}
+        children = {
+            task_id
+            for task_id in change.after
+            if task_id not in change.before or change.is_retried(task_id)
+        }
         children = {each for each in children if change.after[each].extras.parent == old.id}
         if children != {new.steps[given.name].task_id for given in added} - {None}:
             yield "a step creates exactly one child", f"{what} created {sorted(children)}"
@@ -159,7 +166,7 @@ class StepPromises:
             elif name not in later and step.position is not None and step.position <= handled:
                 if not is_kept:
                     yield "a retry never resumes behind a compensation", what
-            elif is_kept:
+            elif is_kept and name not in new.resumable:
                 yield "a retry discards the steps that must run again", what
             elif is_dependency and now is None:
                 yield "a retry waits again for its dependencies", what
@@ -170,6 +177,8 @@ class StepPromises:
 def _kept(old: TaskCopy, new: TaskCopy, names: list[str]) -> Iterator[Finding]:
     for name in names:
         step, now = old.steps[name], new.steps.get(name)
+        if now is None and (name in new.resumable or name in old.resumable):
+            continue  # `trees.py` checks these.
         if now is None:
             yield "a step stays until it must be discarded", f"{old.id} has lost {name}"
         elif now.task_id != step.task_id:

@@ -61,7 +61,7 @@ class WaitPromises:
     def _check_sleeps(self, change: Change) -> Iterator[Finding]:
         command = change.accepted
         if isinstance(command, AddSteps):
-            for new in command.steps:
+            for new in change.stored:
                 end_ms = new.until_ms if new.sleep_ms is None else change.wall_ms + new.sleep_ms
                 if end_ms is not None and new.name not in change.before[command.task_id].steps:
                     self._sleeps[command.task_id, new.name] = end_ms, new.sleep_ms is None
@@ -146,6 +146,8 @@ class WaitPromises:
                 self._until.pop(task.id, None)  # Whether `until` counts depends on what it knew.
             elif event.kind == "blocked" and isinstance(command, Suspend):
                 self._until[task.id] = command.until
+            elif event.kind == "blocked" and task.spec.has_steps:  # A retry waits for children.
+                self._until[task.id] = [list(task.awaited_tasks())]
             else:  # It has dependencies, or was asked to cancel.
                 names = [name for name in task.awaited_tasks() if not task.steps[name].compensates]
                 self._until[task.id] = [names]
@@ -154,7 +156,9 @@ class WaitPromises:
         until = self._until.get(task.id)
         if until is None:
             return
-        is_over = any(all(map(task.has_ended, names)) for names in until)
+        old = change.before.get(task.id, task)
+        ended = {name for name in old.steps if name not in task.steps}  # A lease discards some.
+        is_over = any(all(e in ended or task.has_ended(e) for e in names) for names in until)
         is_over |= any(task.needs_worker(name) for names in until for name in names)
         if task.status is BLOCKED:
             if is_over:
