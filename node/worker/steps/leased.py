@@ -306,6 +306,10 @@ class LeasedWorkflow(Workflow):
         with self._lock:
             self._is_closed = self._root_knows = True
             self._forgotten = list(self._unwaited)
+            if self.replay.matching.guesses and not (
+                self._ending or self.replay.matching.objection()
+            ):
+                self.replay.save_guesses()
             has_branches = self._close_branches(error)
             self.replay.is_leaving |= not has_branches
             if error is None and self._ending is None:
@@ -369,8 +373,7 @@ class LeasedWorkflow(Workflow):
     def _own_ending(self, error: BaseException | None) -> BaseException | None:
         if mixed := self.replay.matching.mix_up():
             return mixed
-        patches = self.replay.matching.patches
-        if patches is not None and isinstance(other := patches.objection(), OtherPath):
+        if isinstance(other := self.replay.matching.other_path(), OtherPath):
             return other  # The wrong path may be the cause of *error*.
         if self.replay.has_shown_cancel and not self.replay.has_failed:
             if isinstance(error, asyncio.CancelledError):

@@ -27,7 +27,7 @@ from quorate.node.worker.steps import inputs
 from quorate.node.worker.steps.journal import Journal, is_asked_for
 from quorate.node.worker.steps.keyed_digests import keyed
 from quorate.node.worker.steps.kinds import Call, Single, StepsChanged
-from quorate.node.worker.steps.patches import FormerPatches, Patches
+from quorate.node.worker.steps.patches import FormerPatches, Guesses, Patches
 from quorate.node.worker.steps.versions import Rules
 
 REMEDIES = (
@@ -47,6 +47,7 @@ class Matching:
     _has_loaded = False
     _has_differences = False
     patches: Patches | None = None  # Set if earlier runs have saved any.
+    guesses: Guesses | None = None  # Set while this run has answers that are not saved yet.
 
     def __init__(
         self,
@@ -107,7 +108,7 @@ class Matching:
         """Why the run must have no new effect, unless it asks for further saved steps first."""
         if self._has_differences and (mixed := self.mix_up()):
             return mixed
-        if self.patches is not None and (other_path := self.patches.objection()):
+        if (self.patches or self.guesses) and (other_path := self.other_path()):
             return other_path
         if not self._unreached:
             return None
@@ -121,6 +122,19 @@ class Matching:
             f" nothing was undone, retry from {first!r}, and make that step inside"
             " `with context.compensating(False):`"
         )
+
+    def other_path(self) -> StepsChanged | None:
+        """Why the run may be on another path of a patch than earlier runs."""
+        objection = None if self.patches is None else self.patches.objection()
+        return objection or (None if self.guesses is None else self.guesses.objection())
+
+    def guess(self, note: Single, position: int, failed_starts: int) -> bool:
+        """Answer a patch that has saved steps after it. Each refused run tries another answer."""
+        if self.guesses is None:
+            tries = failed_starts >> (0 if self.patches is None else self.patches.doubts)
+            self.guesses = Guesses(self._journal, self.asked, position, tries)
+        self.guesses.notes.append(note)
+        return self.guesses.answer
 
     @property
     def misses_compensation(self) -> bool:

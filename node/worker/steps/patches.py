@@ -7,7 +7,7 @@ asks has found the one with which it makes all saved steps. This module does no 
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import cached_property
 
@@ -46,6 +46,7 @@ class Patches:
         doubted = (each for each in self._by_name.values() if each.is_in_doubt)
         for place, patch in enumerate(doubted):
             patch.answer ^= bool(failed_starts >> place & 1)
+        self.doubts = sum(each.is_in_doubt for each in self._by_name.values())
 
     def answer(self, name: str) -> bool | None:
         """The answer for the step *name*, if an earlier run has saved one."""
@@ -112,6 +113,47 @@ class FormerPatches(Patches):
             if patch.answer and (step := next(filter(_is_of_code, later), None)):
                 found.append((name, step))
         return found
+
+
+class Guesses:
+    """The answers for patches that an earlier run may have passed without asking.
+
+    Its code was older than the patches, or has had them removed. So a first try answers False, and
+    a second True. If neither makes all the steps that ended after *position*, the code has dropped
+    one of them, and the third try goes on with False.
+    """
+
+    def __init__(
+        self, journal: Journal, asked: Mapping[str, Single], position: int, tries: int
+    ) -> None:
+        self.notes: list[Single] = []  # They are saved when nothing objects any more.
+        self.answer, self._is_last = tries % 3 == 1, tries % 3 == 2
+        self._asked = asked
+        later = (
+            name.removeprefix(BEGUN_PREFIX)
+            for name, saved in journal.steps.items()
+            if saved.position is None or saved.position > position
+        )
+        self._later = [*filter(_is_of_code, later)]
+
+    def objection(self) -> StepsChanged | None:
+        """Why the answer may be wrong, unless the run makes further steps."""
+        step = None if self._is_last else self._unmade()
+        return None if step is None else _other_path(step, self.notes[0].name, self.answer)
+
+    def warn_of_unmade(self, warn: Callable[[str], None]) -> None:
+        """Say so if the run goes on although it has not made all saved steps."""
+        if step := self._unmade():
+            warn(
+                f"neither answer of the patch {self.notes[0].name.removeprefix(PATCH_PREFIX)!r}"
+                f" leads to the saved step {step!r}, so it is false. That is right if the code has"
+                " dropped that step"
+            )
+
+    def _unmade(self) -> str | None:
+        while self._later and self._later[-1] in self._asked:
+            self._later.pop()
+        return self._later[-1] if self._later else None
 
 
 def _is_of_code(name: str) -> bool:

@@ -202,16 +202,31 @@ class Replay:
         self.matching.asked[note.name], self.uses_patches = note, True
         patches = self.matching.patches
         note.value = None if patches is None else patches.answer(note.name)
-        if note.value is None:
-            note.value = not self._may_have_passed(note.name, unawaited)
-            self.backlog.add(note, {"result": note.value})
-            self._unsaved_patch = note.name
+        if note.value is not None:
+            return bool(note.value)
+        has_steps = self.matching.has_steps_after(self.shown, unawaited)
+        if has_steps and self.rules.keeps_one_path:
+            note.value = self.matching.guess(note, self.shown, self._failed_starts)
+        else:
+            note.value = not (has_steps or self._may_have_passed(note.name))
+            self._save_answer(note)
         return bool(note.value)
 
-    def _may_have_passed(self, patch: str, unawaited: Set[str]) -> bool:
+    def save_guesses(self) -> None:
+        """Save the answers with which the run has come to the end of the saved steps."""
+        guesses, self.matching.guesses = self.matching.guesses, None
+        if guesses is not None:
+            guesses.warn_of_unmade(self.backlog.warn)
+            for note in guesses.notes:
+                self._save_answer(note)
+
+    def _save_answer(self, note: Single) -> None:
+        self.backlog.add(note, {"result": note.value})
+        self._unsaved_patch = note.name
+
+    def _may_have_passed(self, patch: str) -> bool:
         seen = self.journal.seen
-        has_passed = seen is not None and self.shown <= seen
-        if has_passed or self.matching.has_steps_after(self.shown, unawaited):
+        if seen is not None and self.shown <= seen:
             return True
         if self._is_live or not (self._other_code_was_cut_off and self.rules.keeps_one_path):
             return False
@@ -243,6 +258,9 @@ class Replay:
     def start(self, wait: Wait) -> None:
         """Start the steps of a wait that the latest `look` has left open, if they may start."""
         if not self._may_start or self.matching.objection():
+            return
+        if self.matching.guesses is not None:
+            self.save_guesses()
             return
         if (self.is_cancelling or self.is_closing) and not self._owes(wait):
             return

@@ -123,6 +123,50 @@ async def test_a_dry_run_finds_the_path_too(quorate_cluster):
     assert (findings, run.made["patch:bank"].value) == ([], False)
 
 
+def with_two_patches(calls, version):
+    @task("flow")
+    async def flow(context):
+        for name in ("bank", "mail"):
+            is_true = await context.patched(name) if version == "both" else version == "new"
+            step = f"{'new' if is_true else 'old'} {name}"
+            await context.step(step, calls.append, step)
+        await context.signal("go")
+
+    return flow
+
+
+@pytest.mark.parametrize("first", ["old", "new"])
+def test_code_with_patches_follows_code_that_has_passed_them_without_asking(quorate_cluster, first):
+    calls = []
+    handle = started(quorate_cluster, with_two_patches(calls, first))
+
+    deployed(quorate_cluster, with_two_patches(calls, "both"))
+    handle.signal("go")
+    quorate_cluster.advance(2)
+
+    assert (handle.status(), calls) == ("completed", [f"{first} bank", f"{first} mail"])
+    assert list(answers(handle).values()) == [first == "new"] * 2
+
+
+def test_a_patch_is_false_with_a_warning_if_no_answer_leads_to_a_saved_step(quorate_cluster):
+    calls = []
+    handle = started(quorate_cluster, with_two_patches(calls, "old"))
+
+    @task("flow")
+    async def without_mail(context):
+        bank = "new bank" if await context.patched("bank") else "old bank"
+        await context.step(bank, calls.append, bank)
+        await context.step("ship", calls.append, "ship")
+
+    deployed(quorate_cluster, without_mail)
+    handle.signal("go")
+    quorate_cluster.advance(10)
+
+    assert (handle.status(), calls) == ("completed", ["old bank", "old mail", "ship"])
+    (warning,) = handle.task()["warnings"]
+    assert "neither answer of the patch 'bank' leads to the saved step 'old mail#1'" in warning
+
+
 def test_a_patch_that_is_removed_too_early_stops_the_workflow(quorate_cluster):
     calls = []
     handle = started(quorate_cluster, after_a_signal(calls, "old"))
