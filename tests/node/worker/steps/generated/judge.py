@@ -233,6 +233,9 @@ def _after_ending(ledger, handlers, ending):
         if not any(each.has_transient_error for each in runs):
             yield from _unfinished(calls)
         return
+    if _may_stop_retry(runs) and any("retry_stopped" in e.error for e in ending.with_descendants):
+        yield from _unfinished(calls)
+        return
     has_alerted = any(each.run.has_own_error and "alert" in each.work.label for each in calls)
     if ledger.replays and has_alerted and "did not reach the saved step" in ending.error:
         return  # In a test, each run must come to all saved steps.
@@ -242,6 +245,13 @@ def _after_ending(ledger, handlers, ending):
             yield from _status(ledger, last, own, runs, calls)
     yield from _unfinished(calls)
     yield from tree_rules.left_open(runs, calls)
+
+
+def _may_stop_retry(runs):
+    """Whether a child may have reacted to a failure or a cancel, which a retry must not pass."""
+    children = [each for each in runs if each.piece]
+    has_failed = any(seen.kind == "failed" for each in children for seen in each.seen.values())
+    return has_failed or any(each.compensating or each.cleaning for each in children)
 
 
 def _status(ledger, last, ending, runs, calls):
@@ -264,7 +274,9 @@ def _warnings(ledger, ending):
     for text in ending.warnings:
         is_of_alert = has_own_error and "no branch came to the saved step 'alert" in text
         is_of_patch = has_crashed and "patch" in text
-        if not (is_of_alert or is_of_patch or "of a cancelled branch was unfinished" in text):
+        is_of_retry = text.startswith("retry_stopped") and _may_stop_retry(ledger.runs)
+        is_of_timeout = "of a cancelled branch was unfinished" in text
+        if not (is_of_alert or is_of_patch or is_of_retry or is_of_timeout):
             yield "warned", text
 
 

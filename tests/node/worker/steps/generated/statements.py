@@ -306,7 +306,7 @@ class Writer:
 
     def task_group(self, scope):
         start = under("for each in branches:", ["group.create_task(each())"])
-        join = under("async with asyncio.TaskGroup() as group:", start)
+        join = under("async with TaskGroup() as group:", start)
         return self._branches(scope, join, is_awaited=True)
 
     def as_completed(self, scope):

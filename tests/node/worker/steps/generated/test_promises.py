@@ -13,7 +13,9 @@ from tests.seeds import SEED
 def test_workflows_that_are_interrupted_at_one_point_have_the_right_effects():
     report = run_trials(Settings(seed=SEED, programs=25, points=1, kinds=KINDS - TREE_KINDS))
 
-    assert report.violations.keys() <= {"not compensated", "overtaken", "lost cancel"}, report.text()
+    assert report.violations.keys() <= {"not compensated", "overtaken", "lost cancel"}, (
+        report.text()
+    )
 
 
 @pytest.mark.search

@@ -66,7 +66,9 @@ class User:
         if self.plan.by_filter and first is None:
             return await self._operate(self._client.retry_tasks, status=status) > 0
         with _unless_too_late():
-            await self._handle.retry(from_step=first)
+            # An earlier retry may have discarded the step of a child that came before *first*.
+            children = {each.task_id for each in self.ledger.runs if each.piece and first}
+            await self._handle.retry(from_step=first, anew=sorted(children))
             return True
         return False
 
