@@ -22,7 +22,7 @@ from quorate.node.worker.steps.activity import Activity, Task, Timer
 from quorate.node.worker.steps.cancels import Cancels
 from quorate.node.worker.steps.errors import is_saved
 from quorate.node.worker.steps.generators import Generators
-from quorate.node.worker.steps.kinds import Part, Single, Until, Wait
+from quorate.node.worker.steps.kinds import Part, Patch, Single, Until, Wait
 from quorate.node.worker.steps.leased import LeasedWorkflow
 from quorate.node.worker.steps.matching import base_of
 from quorate.node.worker.steps.order import Order
@@ -58,6 +58,7 @@ class OrderedWorkflow(LeasedWorkflow):
         self._cancels = Cancels(self.replay, activity)
         self._patience_seconds = min(MISSING_SECONDS, (lease.get("timeout") or math.inf) / 2)
         self._has_final_names = self.replay.is_loaded
+        self._was_unloaded = not self.replay.is_loaded and self.replay.rules.keeps_one_path
         self.replay.is_leaving = activity.is_late  # The next run is watched with all its timers.
         activity.listener = self
 
@@ -172,6 +173,8 @@ class OrderedWorkflow(LeasedWorkflow):
         if (cancels.asked or cancels.owed or replay.has_shown_cancel) and self._cancel():
             return True
         cancels.timed_out = None
+        if self._was_unloaded and self._end_early_patch():
+            return True
         if (activity.generators and self._tend(activity.generators)) or self._show_failure():
             self._plan()
             return True
@@ -185,6 +188,16 @@ class OrderedWorkflow(LeasedWorkflow):
         if self._order.timeouts:
             self._timeouts.save_due()
         return False
+
+    def _end_early_patch(self) -> bool:
+        """Answer a patch that has waited for the journal. No timer may be named after it."""
+        wait = next((each for each in self._order.fresh if type(each.step) is Patch), None)
+        self._was_unloaded = wait is not None
+        if wait is None or wait not in self.replay.waits or not self.replay.settle(wait.step):
+            return False
+        self._order.fresh.remove(wait)
+        self._end_wait(wait)
+        return True
 
     def _fire_unnamed(self) -> None:
         """Fire the timers that became due beside waits that have ended since."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import threading
 
 import pytest
@@ -256,3 +257,20 @@ def test_a_worker_that_stops_saves_which_functions_are_running(quorate_cluster):
 
     until(lambda: statuses(handle).get("old bank#1") == "open")
     go.set()
+
+
+def test_a_timeout_around_a_patch_lasts_although_the_steps_must_be_read_first(quorate_cluster):
+    @task("flow")
+    async def flow(context):
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(100):
+                await context.patched("bank")
+                await context.all(context.step("beyond a lease", int) for _ in range(101))
+                await context.signal("never")
+
+    handle = started(quorate_cluster, flow)
+    deployed(quorate_cluster, flow)
+
+    quorate_cluster.advance(101)
+
+    assert handle.status() == "completed"
