@@ -110,6 +110,9 @@ class Probe:
             ending = _ending_of(error)
             raise
         finally:
+            # The cluster takes the lease if a child that a retry has resumed cannot go on.
+            is_stopped = self._run.retries and self._context.cancelled.reason == "lease lost"
+            self._run.is_cut_off |= bool(is_stopped)
             self._run.ending = ending if self._is_live else None
             self._log(f"ends: {self._run.ending or self._context.cancelled.reason}")
 

@@ -51,8 +51,9 @@ class Scope:
         return replace(self, blocks=(*self.blocks, (self.level, label)))
 
     def in_race(self):
-        """A child may complete while the losers of its races are stopping."""
-        return replace(self, blocks=tuple(each for each in self.blocks if each[0] == self.level))
+        """Only a compensation waits for the losers. A cleanup or a child's end does not."""
+        own = (each for each in self.blocks if each[0] == self.level and "saga" in each[1])
+        return replace(self, blocks=tuple(own))
 
 
 def under(head, lines):

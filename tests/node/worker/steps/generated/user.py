@@ -9,7 +9,7 @@ import asyncio
 import random
 import threading
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from quorate import RequestRefused, TaskEnded, TaskUnknown
 from tests.node.worker.steps.generated.ledger import Ending, Ledger
@@ -88,14 +88,17 @@ class User:
                 if task_id != self.task_id:
                     ending.descendants[task_id] = None
                     ending.descendants[task_id] = await self._ending(handle, patience_seconds)
-                unseen += [each["task_id"] for each in await handle.steps() if each.get("task_id")]
+                steps = await handle.steps()
+                unseen += [each["task_id"] for each in steps if each.get("task_id")]
+                shown = (f"{e['added']}-{e['position']} {e['name']} {e['status']}" for e in steps)
+                self.ledger.lines += [f"user: reads {', '.join(shown)}"] * bool(steps)
             # A restart discards the steps of children that may still be compensating.
             unseen = unseen or [each.task_id for each in self.ledger.runs]
             unseen = [e for e in unseen if e != self.task_id and e not in ending.descendants]
         while self._requests:
             await asyncio.wrap_future(self._requests.pop())
         self.ledger.endings.append(ending)
-        self.ledger.lines.append(f"user: sees {ending}")
+        self.ledger.lines.append(f"user: sees {replace(ending, descendants={})}")
         return ending.status
 
     async def _ending(self, handle, patience_seconds):
