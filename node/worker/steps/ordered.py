@@ -173,9 +173,11 @@ class OrderedWorkflow(LeasedWorkflow):
         if (cancels.asked or cancels.owed or replay.has_shown_cancel) and self._cancel():
             return True
         cancels.timed_out = None
-        if self._was_unloaded and self._end_early_patch():
-            return True
-        if (activity.generators and self._tend(activity.generators)) or self._show_failure():
+        if (
+            (self._was_unloaded and self._end_early_patch())
+            or (activity.generators and self._tend(activity.generators))
+            or self._show_failure()
+        ):
             self._plan()
             return True
         if len(replay.waits) == 1 and not (activity.tasks or activity.timers):
