@@ -1,4 +1,4 @@
-"""Moves the workflows of `workflows_of_0_3_0.py` from pause to pause. It judges nothing."""
+"""Moves the workflows of this folder from pause to pause. It judges nothing."""
 
 import asyncio
 
@@ -36,6 +36,31 @@ async def advance(handles):
         return await reach(handle, "blocked", *ENDS) in ENDS
 
     return all(await asyncio.gather(*map(advance_one, handles)))
+
+
+async def advance_tree(client, handle):
+    """Like `advance` for one workflow, whose pauses may be in its descendants."""
+
+    async def pausing(task_id):
+        """The ids of the tasks at a pause, or None if some task can still go on."""
+        task = await client.handle(task_id).task()
+        if task["status"] != "blocked":
+            return [] if task["status"] in ENDS and task_id == handle.id else None
+        steps = await client.handle(task_id).steps()
+        children = [e["task_id"] for e in steps if e["kind"] == "task" and e["status"] == "open"]
+        if children:
+            return await pausing(*children)
+        return [task_id] if "signal:go#" in str(task["blocked_on"]) else None
+
+    async def rest():
+        return None if (found := await pausing(handle.id)) is None else [found]
+
+    async def await_rest():
+        return (await wait_until(rest, what=f"{handle.id} to pause", timeout_seconds=60))[0]
+
+    for task_id in await await_rest():
+        await client.signal(task_id, "go")
+    return not await await_rest()
 
 
 async def finish(handles):

@@ -7,27 +7,66 @@ import pytest
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.gateway import Client
 from quorate.node.local.child_process import QUORATE
+from tests.upgrade import workflow_trees
 from tests.upgrade import workflows_of_0_3_0 as workflows
-from tests.upgrade.pauses import ENDS, LOOPS, advance, end_of, finish, reach, submit
+from tests.upgrade.pauses import ENDS, LOOPS, advance, advance_tree, end_of, finish, reach, submit
 from tests.upgrade.released import program, since
 from tests.upgrade.workflows_of_0_3_0 import LETTERS, NUMBERS, effects_of
+
+# The status and the effects of each tree that begins on the current code, under the new rules.
+TREES = {
+    "family": ("completed", "open-0 open-1 open-2 close-2 close-1 close-0"),
+    "retried_parent": ("completed", "reserve decline charge"),
+    "trip": ("failed", "reserve refuse release"),
+    "cleaning_up": ("completed", "refuse destroy report"),
+    "locking": ("completed", "lock unlock"),
+    "new_path": ("completed", "new-bank receipt"),
+    "old_path": ("completed", "old-bank receipt"),
+}
+WITH_PATCHES = ("new_path", "old_path")  # 0.3.0 has none.
 
 
 class Upgrade:
     """A cluster with the workers `old` and `new`, and groups of one workflow of each type."""
 
-    def __init__(self, cluster, client):
-        self.cluster, self.client = cluster, client
+    def __init__(self, cluster, client, tree_types):
+        self.cluster, self.client, self.tree_types = cluster, client, tree_types
         self.handles = {}
+        self.trees = {}
 
     async def begin(self, group):
         for type_ in LOOPS:
             self.handles[group, type_] = await submit(self.client, type_, f"{group}/{type_}")
-        for type_ in LOOPS:
-            await reach(self.handles[group, type_], "blocked", *ENDS)
+        for type_ in self.tree_types:
+            self.trees[group, type_] = await submit(self.client, type_, f"{group}/{type_}")
+        for handle in (*self.handles.values(), *self.trees.values()):
+            await reach(handle, "blocked", *ENDS)
 
     async def advance(self):
-        await advance(self.handles.values())
+        await asyncio.gather(advance(self.handles.values()), self.advance_trees())
+
+    async def advance_trees(self):
+        """Returns whether all have ended."""
+        trees = (advance_tree(self.client, each) for each in self.trees.values())
+        return all(await asyncio.gather(*trees))
+
+    async def finish(self):
+        await finish(self.handles.values())
+        while not await self.advance_trees():
+            pass
+        for (_group, type_), handle in self.trees.items():
+            if type_ == "retried_parent" and await handle.status() == "failed":
+                await handle.retry()
+        while not await self.advance_trees():
+            pass
+
+    async def tree_outcomes(self, group):
+        """The status and the effects of each type."""
+        return {
+            type_: (await handle.status(), " ".join(effects_of(f"{group}/{type_}")))
+            for (own, type_), handle in self.trees.items()
+            if own == group
+        }
 
     async def restart(self, node):
         await self.cluster.children[node].stop(timeout_seconds=30)
@@ -53,7 +92,7 @@ class Upgrade:
     async def run(self):
         await self.use_workers("old")
         await self.begin("alone")
-        await finish(self.handles.values())
+        await self.finish()
         await self.begin("before")
         await self.advance()
 
@@ -70,7 +109,7 @@ class Upgrade:
             await self.use_workers(*workers)
             await self.advance()
             await self.begin("-".join(["after", *workers]))
-        await finish(self.handles.values())
+        await self.finish()
 
 
 @pytest.mark.parametrize(
@@ -79,15 +118,17 @@ class Upgrade:
     indirect=True,
 )
 async def test_earlier_workflows_end_as_on_the_release_and_later_ones_have_each_effect_once(
-    start_cluster, released_root, tmp_path, monkeypatch
+    start_cluster, release, released_root, tmp_path, monkeypatch
 ):
     monkeypatch.setenv("PYTHONHASHSEED", workflows.HASH_SEED)
     monkeypatch.setenv(workflows.EFFECTS_VARIABLE, str(tmp_path / "effects"))
     released = program(released_root)
-    cluster = await start_cluster(workers=0, node_program=released, modules=(workflows.__name__,))
+    modules = (workflows.__name__, workflow_trees.__name__)
+    cluster = await start_cluster(workers=0, node_program=released, modules=modules)
+    trees = {name: e for name, e in TREES.items() if release != "0.3.0" or name not in WITH_PATCHES}
     cluster.programs["old"] = released
     async with Client(cluster.urls) as client:
-        upgrade = Upgrade(cluster, client)
+        upgrade = Upgrade(cluster, client, trees)
 
         await upgrade.run()
 
@@ -95,6 +136,10 @@ async def test_earlier_workflows_end_as_on_the_release_and_later_ones_have_each_
         alone = await upgrade.outcomes("alone")
         assert await upgrade.outcomes("before") == alone
         assert await upgrade.outcomes("during") == alone
+        trees_alone = await upgrade.tree_outcomes("alone")
+        for group in ("before", "during", "after-old"):
+            assert await upgrade.tree_outcomes(group) == trees_alone, group
+        assert await upgrade.tree_outcomes("after-new") == trees
         for group in ("alone", "after-old", "after-new", "after-old-new"):
             for type_, (status, result, effects) in (await upgrade.outcomes(group)).items():
                 items = map(str, NUMBERS) if type_ == "set_of_numbers" else LETTERS
