@@ -48,14 +48,17 @@ class User:
 
     async def follow(self, patience_seconds):
         """Wait for the end of the workflow, and retry it as planned."""
+        oldest = {}
         for retry in (*self.plan.retries, None):
             status = await self._await_end(patience_seconds)
             if retry is None or status not in ("failed", "cancelled") or self.ledger.mix_ups:
                 return
             steps = [each for each in await self._handle.steps() if each["kind"] != "signal"]
-            first = None
-            if retry == "fresh" and steps:
-                first = min(steps, key=lambda each: each["added"])["name"]
+            before, oldest = oldest, min(steps, key=lambda each: each["added"], default={})
+            first = oldest.get("name") if retry == "fresh" else None
+            if first and before.get("kind") == "task" and before["name"] != first:
+                return  # That child has lost its step, but a retry from *first* would resume it.
+            if first:
                 self.ledger.fresh_starts += 1
             self.ledger.lines.append(f"user: retries with from_step={first!r}")
             if not await self._retry(status, first):
@@ -66,9 +69,7 @@ class User:
         if self.plan.by_filter and first is None:
             return await self._operate(self._client.retry_tasks, status=status) > 0
         with _unless_too_late():
-            # An earlier retry may have discarded the step of a child that came before *first*.
-            children = {each.task_id for each in self.ledger.runs if each.piece and first}
-            await self._handle.retry(from_step=first, anew=sorted(children))
+            await self._handle.retry(from_step=first)
             return True
         return False
 
