@@ -118,10 +118,20 @@ async def measure_children(effort: Effort) -> Results:
         with suppress(TaskCancelled):
             await handle.result()
         await _until(client, "unserved", "cancelled", effort.children)
+        cancelling, began = _longest_step(cluster, began), time.time()
+        await handle.retry()
+        await _until(client, "unserved", "pending", effort.children)
+        await _until(client, "default", "blocked", 1)
+        retrying, began = _longest_step(cluster, began), time.time()
+        await client.delete_task(handle.id)
+        while await client.count_tasks("delete", queue="unserved"):  # noqa: ASYNC110 - No event.
+            await asyncio.sleep(0.5)
         return {
             "parent_runs": Result(value=runs, bar=2),
             "children_step_ms": ending,
-            "cancel_step_ms": _longest_step(cluster, began),
+            "cancel_step_ms": cancelling,
+            "retry_step_ms": retrying,
+            "delete_step_ms": _longest_step(cluster, began),
         }
 
 
@@ -186,7 +196,10 @@ async def measure_replay(effort: Effort) -> Results:
 
 MEASUREMENTS = (
     program.Measurement(("sleeper_bytes", "sleepers_log_entries"), measure_sleepers),
-    program.Measurement(("parent_runs", "children_step_ms", "cancel_step_ms"), measure_children),
+    program.Measurement(
+        ("parent_runs", "children_step_ms", "cancel_step_ms", "retry_step_ms", "delete_step_ms"),
+        measure_children,
+    ),
     program.Measurement(("sends_per_step",), measure_loop),
     program.Measurement(("replay_ratio",), measure_replay),
 )

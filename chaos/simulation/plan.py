@@ -116,6 +116,7 @@ class Plan:
     batchers: int = 0  # Workers that run batches. There is one submitter for their items.
     # Whether there are idle workers, workers have tags of their own, and tasks name many limits.
     is_crowded: bool = False
+    pruners: int = 0  # Clients that cancel and delete workflows, also by filters.
     maximizers: int = 0  # Clients that draw all sizes up to their limits.
     # The limits of frames, entries and commands are divided by this, so that a run reaches them.
     shrinks: int = 1

@@ -36,6 +36,7 @@ from quorate.chaos.simulation.clients.limit_admin import LimitAdmin
 from quorate.chaos.simulation.clients.maintainer import Maintainer
 from quorate.chaos.simulation.clients.maximizer import Maximizer
 from quorate.chaos.simulation.clients.output import Emitter, Follower
+from quorate.chaos.simulation.clients.pruner import Pruner
 from quorate.chaos.simulation.clients.queue_admin import Steward
 from quorate.chaos.simulation.clients.schedule_admin import ScheduleAdmin
 from quorate.chaos.simulation.clients.store_user import StoreUser
@@ -379,6 +380,7 @@ class Simulation:
             (Historian, int(plan.block_rows > 0)),
             (Archivist, int(plan.body_bytes > 0)),
             (Maximizer, plan.maximizers),
+            (Pruner, plan.pruners),
         )
         for kind, count in kinds:
             for number in range(1, count + 1):

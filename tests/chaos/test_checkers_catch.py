@@ -83,6 +83,7 @@ UNSEEN = {
         for name, bug in bugs().items()
         if bug.profile in ("small-quotas", "full-workflows", "bodies", "restored-bodies", "uploads")
     },
+    **{name: _UNSTEPPED for name, bug in bugs().items() if bug.profile == "pruning"},
     **{
         name: "the history does not record the store"
         for name, bug in bugs().items()

@@ -10,7 +10,7 @@ from typing import Any, Literal, NamedTuple
 from quorate.chaos.simulation.clients.clients import DEMANDS, QUEUES, TENANTS, Client
 from quorate.chaos.simulation.clients.padding import label_of
 from quorate.chaos.simulation.hosts.clock import Dice, dice
-from quorate.cluster.state_machine.new_task import Backoff, NewTask, Notify, Policy
+from quorate.cluster.state_machine.new_task import LEFT_OUT_BITS, Backoff, NewTask, Notify, Policy
 
 WORKFLOW, DELIVERY = "workflow", "delivery"  # Task types.
 SIGNALS = ("go", "go", "stop")
@@ -115,7 +115,7 @@ def new_workflow(
             roll.choice((None, 400)),
         )
         return NewTask.of(task_id, WORKFLOW, payload, "text/plain", queue=QUEUES[0], policy=policy)
-    return NewTask.of(
+    new = NewTask.of(
         task_id,
         WORKFLOW,
         payload,
@@ -135,6 +135,9 @@ def new_workflow(
         notify=roll.choice((None, None, Notify(DELIVERY), Notify(DELIVERY, ("failed",)))),
         **options,
     )
+    if depth and new.spec.policy.retention_ms == Policy().retention_ms:
+        return new._replace(spec=new.spec._replace(left_out=LEFT_OUT_BITS["retention_ms"]))
+    return new
 
 
 def some_limits(roll: Dice) -> tuple[tuple[str, int], ...]:

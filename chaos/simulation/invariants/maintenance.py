@@ -104,7 +104,7 @@ class MaintenancePromises:
             elif event.kind in _OF_TIMERS or (is_passive and not self._was_operating):
                 yield NO_TIMERS, f"{event.kind} of {event.task_id or event.worker_id}"
         deadline = self._machine.next_deadline()
-        if deadline != Deadline(None, None) and not self._machine.state.of(Operations).current:
+        if deadline != Deadline(None, None) and not self._is_operating():
             yield NO_TICKS, f"the leader waits for {deadline}"
 
     def _happened(self, event: Event, refused: set[str]) -> Iterator[Finding]:
@@ -125,7 +125,7 @@ class MaintenancePromises:
         operations = self._machine.state.of(Operations)
         for name, done in self._stopped.items():
             operation = operations.find(DEFAULT_NAMESPACE, name)
-            if operation is not None and operation.done != done:
+            if operation is not None and operation.done - operation.children != done:
                 yield OPERATIONS_WAIT, f"{name} went on from {done} to {operation.done} tasks"
         names = [each.operation_id for each, _ in answered if isinstance(each, CancelOperation)]
         for name in names:
@@ -136,6 +136,13 @@ class MaintenancePromises:
             later = dropwhile(lambda each: not isinstance(each[0], BeginMaintenance), answered)
             newer = [reply.operation_id for _, reply in later if isinstance(reply, Started)]
             self._stopped = {
-                each.id: each.done for each in operations.open.values() if each.id not in newer
+                each.id: each.done - each.children
+                for each in operations.open.values()
+                if each.id not in newer
             }
-        self._was_operating = operations.current is not None
+        self._was_operating = self._is_operating()
+
+    def _is_operating(self) -> bool:
+        """Descendants follow a deleted task in the mode too."""
+        state = self._machine.state
+        return state.of(Operations).current is not None or bool(state.workflows.orphans)

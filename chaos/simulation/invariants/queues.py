@@ -15,6 +15,7 @@ from quorate.chaos.checkers.events import KEEPS_STATUS, shows_steps
 from quorate.chaos.simulation.invariants.audit import AuditPromises
 from quorate.chaos.simulation.invariants.batches import BatchPromises
 from quorate.chaos.simulation.invariants.debounce import DebouncePromises
+from quorate.chaos.simulation.invariants.descendants import DescendantPromises
 from quorate.chaos.simulation.invariants.disk_quota import DiskPromises
 from quorate.chaos.simulation.invariants.duplicates import DuplicatePromises
 from quorate.chaos.simulation.invariants.erasing import SKIPS, ErasurePromises
@@ -177,6 +178,7 @@ class Promises:
         self._audit = AuditPromises(machine)
         self._disk = DiskPromises(machine)
         self._refusals = RefusalPromises(machine)
+        self._descendants = DescendantPromises(machine)
 
     def before(self) -> None:
         """Record the state before the next entry is applied."""
@@ -211,6 +213,7 @@ class Promises:
         yield from self._uploads.after(answered, events)
         yield from self._disk.after(answered, events)
         yield from self._refusals.after(answered)
+        yield from self._descendants.after(answered, events)
         entry = _Entry.of(answered)
         self._losses.hear(answered)
         for event in events:
@@ -260,6 +263,8 @@ class Promises:
         if place is None:
             return False
         if self._erasures.removes(event.task_id or ""):
+            return True
+        if self._descendants.has_followed(event.task_id or ""):
             return True
         if event.task_id in entry.deleted and place.status != TaskStatus.PROCESSING:
             return True
@@ -312,7 +317,10 @@ class Promises:
                 continue  # Archived tasks are retried only while there is room.
             if known is not None and known.digest and known.skipped < self._running(begun):
                 yield SKIPS, f"{id_} has counted {known.skipped} of {self._running(begun)}"
+            spares_children = known is None or known.skipped > 0 or known.unfinished > 0
             for task_id, place in self._places.items():
+                if spares_children and self._descendants.is_child(task_id):
+                    continue
                 if place.moved < begun.began and begun.selects(place, place.spec.queue):
                     yield (
                         "a bulk operation covers every task it selects",
@@ -326,8 +334,8 @@ class Promises:
             return 0
         return sum(
             place.moved < begun.began and command.filter == TaskFilter(queue=place.spec.queue)
-            for place in self._places.values()
-            if place.status == TaskStatus.PROCESSING
+            for task_id, place in self._places.items()
+            if place.status == TaskStatus.PROCESSING and not self._descendants.is_child(task_id)
         )
 
     def _workers(self) -> Iterator[Worker]:

@@ -336,6 +336,22 @@ PROFILES["snoozed-restarts"] = PROFILES["snoozed"]._replace(
     pace=(0.8, 1.5),
     shape={**PROFILES["snoozed"].shape, "chosen_retries": (0.9,), "snapshot_bytes": (1_000,)},
 )
+PROFILES["pruning"] = PROFILES["workflows"]._replace(
+    why="workflows with children are cancelled and deleted, by their ids and by filters",
+    shape={
+        **PROFILES["workflows"].shape,
+        "pruners": (1,),
+        "seconds": (14.0,),
+        "nodes": (1, 1, 3),
+        "submitters": (0,),
+        "workers": (0,),
+        "limiters": (0,),
+        "step_workers": (5,),
+        "pause_seconds": (0.1,),
+        "former_version": (5,),
+        "block_rows": (0, 2),
+    },
+)
 PROFILES["sagas"] = PROFILES["workflows"]._replace(
     why="the functions of workflows raise, hang and crash, and their handlers compensate",
     shape={

@@ -233,6 +233,21 @@ def test_many_children_are_cancelled_over_several_entries(large, count, force):
 
 
 @COUNTS
+@pytest.mark.parametrize("have_ended", [False, True])
+def test_many_children_are_deleted_over_several_entries(large, count, have_ended):
+    fan_out(large, count)
+    if have_ended:
+        large.do(Cancel("a"))
+        large.settle()
+
+    large.delete("a")
+    large.settle()
+
+    assert large.listed() == ()
+    assert large.events_max < 1_010
+
+
+@COUNTS
 def test_many_dependants_wake_over_several_entries(large, count):
     large.put("x", retention_ms=0)
     large.submit(*map(str, range(count)), depends_on=("x",))
