@@ -194,6 +194,8 @@ def _keep_children(
             return
         if step.name not in names:
             place += step.kind is not StepKind.SIGNAL
+        elif not (step.stake or own.resumable or step.status is OPEN):
+            continue
         elif step.task_id is not None and not step.is_dependency:
             before = (own.resumable or {}).get(step.name)
             child = Resumable(
@@ -227,7 +229,7 @@ def _discard(state: State, task: Task, own: Steps, lost: list[Step], start: Step
     has_patch = task.spec.plain.replay >= THIRD_REPLAY and any(
         name.startswith(PATCH_PREFIX) for name in own.by_name
     )
-    for step in earlier:
+    for step in earlier if has_patch else [each for each in earlier if each.compensates]:
         _keep_beginning(state, task, own, step, has_patch=has_patch)
 
 

@@ -10,7 +10,7 @@ from typing import Final
 
 from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.model import FINAL, RETRYING, SCHEDULED
-from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records import disk_use, sizes
 from quorate.cluster.state_machine.records.steps import (
     Attempts,
     Step,
@@ -133,13 +133,19 @@ def discard(state: State, task: Task, discarded: list[Step]) -> None:
     spend(state, len(own.by_name) + len(own.former_children))
     resumable = own.resumable or {}
     transitions.release_children(state, task, [e for e in discarded if e.name not in resumable])
+    is_most = 2 * len(discarded) > len(own.by_name) and not own.shared
     for step in discarded:
-        state.workflows.unwatch(step)
-        _count(state, task, own, step, -1)
+        if step.owner is not None:
+            state.workflows.unwatch(step)
+        if not is_most:
+            _count(state, task, own, step, -1)
         del own.by_name[step.name]
+    if is_most:  # Counting the rest is quicker.
+        _count_anew(state, task, own)
     before = sizes.READER_BYTES * len(own.readers) + sizes.names_bytes(own.former_children)
     ids = [*own.former_children, *children_of(discarded)]
-    children = [state.task(task.spec.namespace, each) for each in ids]
+    tasks = task.spec.namespace_record.tasks
+    children = [tasks.get(each) for each in ids]
     own.former_children = tuple([each.id for each in children if each and each.status not in FINAL])
     own.renumber(state.now.index)
     grow(state, task, own, sizes.names_bytes(own.former_children) - before)
@@ -247,6 +253,16 @@ def _count(state: State, task: Task, own: Steps, step: Step, sign: int) -> None:
     grow(state, task, own, sign * sizes.step_bytes(step))
     if step.shared:
         _share(state, step, sign, 0 if task.status in FINAL else sign)
+
+
+def _count_anew(state: State, task: Task, own: Steps) -> None:
+    state.disk.count_task(task, -1)
+    own.open = own.failed = own.cancelled = own.children = own.size = own.weight = own.stored = 0
+    for step in own.by_name.values():
+        own.count(step, 1)
+        own.stored += disk_use.step_bytes(step)
+    state.disk.count_task(task, 1)
+    grow(state, task, own, sizes.steps_bytes(own) - own.memory)
 
 
 def _share(state: State, step: Step, users: int, unfinished: int) -> None:
