@@ -176,7 +176,9 @@ def _purged(attempts: Sequence[Attempt], events: Sequence[Event]) -> set[str | N
     queues |= {each.asked.operation_id for each in attempts if isinstance(each.asked, EraseTenant)}
     named = {each.asked.task_id for each in attempts if isinstance(each.asked, DeleteTask)}
     removals = [event for event in events if event.kind == "removed"]
-    return {each.task_id for each in removals if each.queue in queues or each.task_id in named}
+    return {
+        each.task_id for each in removals if queues & {None, each.queue} or each.task_id in named
+    }
 
 
 def _final(

@@ -341,8 +341,9 @@ PROFILES["pruning"] = PROFILES["workflows"]._replace(
     shape={
         **PROFILES["workflows"].shape,
         "pruners": (1,),
-        "seconds": (14.0,),
-        "nodes": (1, 1, 3),
+        "seconds": (10.0,),
+        "nodes": (1, 1, 1, 3),
+        "workflow_users": (1,),
         "submitters": (0,),
         "workers": (0,),
         "limiters": (0,),
