@@ -51,6 +51,7 @@ class Unrecorded(NamedTuple):
     completion: bool  # No worker that ran the task recorded its requests.
     submission: bool  # A schedule, a parent or `notify` created the task.
     removal: bool  # An event says that the task was removed, so its id can be used again.
+    resumption: bool = False  # It is a child, which a retry of its parent may resume.
 
 
 def linearizable(evidence: Evidence) -> Verdict:
@@ -64,7 +65,10 @@ def linearizable(evidence: Evidence) -> Verdict:
     for task_id, rows in by_task.items():
         checked += len(rows)
         unrecorded = Unrecorded(
-            completion=False, submission=task_id in created, removal=task_id in removed
+            completion=False,
+            submission=task_id in created,
+            removal=task_id in removed,
+            resumption=task_id in evidence.workflows.parents,
         )
         answer = _explain(rows, unrecorded)
         if answer is None:
@@ -152,6 +156,8 @@ def _moved(standing: Standing, unrecorded: Unrecorded) -> tuple[Standing, ...]:
     """
     if standing is ABSENT:
         return (ABSENT, *_moved(ALIVE, unrecorded)) if unrecorded.submission else (ABSENT,)
+    if unrecorded.resumption and standing in _ENDS.values():
+        return _moved(ALIVE, unrecorded)
     reached = _AFTER_LIVE if standing is ALIVE else (standing, GONE)
     if standing is ALIVE and unrecorded.completion:
         reached += (_DONE_UNSEEN,)

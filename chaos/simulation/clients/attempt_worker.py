@@ -53,6 +53,8 @@ class AttemptWorker(StepWorker):
         share = OUTDATED / 3 if self.has_trees else OUTDATED
         newer = SECOND_REPLAY if self._modernity < 2 * share else self.newest_replay
         self.replay = FIRST_REPLAY if self._modernity < share else newer
+        if self.has_trees:
+            self.slots = 8  # Otherwise few trees would end.
         await super().run()
 
     def new_run(self, lease: Lease) -> Run:

@@ -61,7 +61,7 @@ class WorkflowUser(Client):
         pauses = {self._submit: 0.7, self._signal: 0.25, self._cancel: 0.9, self._retry: 0.7}
         pauses[self._wake] = 0.8
         if self.has_trees:
-            pauses |= {self._submit: 1.5, self._signal: 2.0, self._retry: 0.15, self._delete: 6.0}
+            pauses |= {self._submit: 2.0, self._signal: 2.0, self._retry: 0.15, self._delete: 6.0}
         await asyncio.gather(*(self._repeat(job, seconds) for job, seconds in pauses.items()))
 
     async def _repeat(self, job: Callable[[], Awaitable[None]], pause_seconds: float) -> None:
@@ -154,7 +154,7 @@ class WorkflowUser(Client):
         """Like `_some_task`, for a retryable task that is no child."""
         wanted = TaskFilter(status=self.dice.choice(_RETRYABLE), type=WORKFLOW)
         page = (await self.read(ListTasks(wanted, limit=30), kind=RequestKind.STALE)).value
-        roots = [] if page is None else [each.id for each in page.tasks if each.parent is None]
+        roots = [] if page is None else [each.id for each in page.tasks if not each.spec.is_child]
         return [self.dice.choice(roots)] if roots else []
 
     async def _send(self, command: Command[Any]) -> None:
