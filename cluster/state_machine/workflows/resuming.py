@@ -191,7 +191,7 @@ def _has_compensated(child: Task) -> bool:
     newer = [step.name for step in own.by_name.values() if step.position > own.resumed_at]
     if not all(name.startswith((TIMER_PREFIX, PATCH_PREFIX)) for name in newer):
         return False
-    if child.status is not FAILED:
+    if CANCEL in own.by_name or child.status is not FAILED:
         return CANCEL in own.by_name
     marks = [step.compensates for step in own.by_name.values()]
     return own.failed > 0 or any(each is not None and each != CLEANUP for each in marks)
