@@ -1,11 +1,13 @@
 """A saga for `quorate worker`: it collects money from some accounts, and pays it to others.
 
-It follows the manual, and takes no precaution of its own against a wrong replay.
+It follows the manual, and takes no precaution of its own against a wrong replay. Its parts are
+children, to three levels. A worker with `OLD_CODE_VARIABLE` has the code from before a patch.
 """
 
 from __future__ import annotations
 
 import asyncio
+import os
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -14,6 +16,7 @@ from tests.node.worker.steps.bank import Bank
 
 OPTIONS = {"max_attempts": 4, "backoff": {"initial": 0.05, "max": 0.2}}
 FEE_CENTS = 7
+OLD_CODE_VARIABLE = "MONEY_OLD_CODE"
 
 
 @dataclass
@@ -23,81 +26,121 @@ class Order:
     payers: set[str]
     payees: list[str]  # As many as payers.
     cents: int
-    fault: str | None  # "flaky", "closed" or "bug". The last two last until they are mended.
+    fault: str | None  # "flaky", or one that lasts until it is mended: see `has`.
 
     @property
     def mended(self) -> Path:
         return Path(f"{self.bank}.mended-{self.number}")
 
     def has(self, fault: str) -> bool:
+        """`closed` and `bug` make the saga compensate. `silent` and `no receipt` come too late."""
         return self.fault == fault and not self.mended.exists()
 
 
-@task("money.reverse", **OPTIONS)
-def reverse_in_child(context: Context, bank: str, reference: str) -> None:
-    Bank(bank).reverse(context.task_id, reference)
+@dataclass
+class Transfer:
+    reference: str
+    source: str
+    target: str
+    cents: int
+
+
+def transfer_of(booking: str, source: str, target: str, cents: int) -> Transfer:
+    return Transfer(f"{booking} {source} {target}", source, target, cents)
+
+
+def look_up_fee(order: Order) -> None:
+    if order.has("bug"):
+        raise KeyError("fee")
 
 
 @task("money.settle", **OPTIONS)
 async def settle(context: Context, order: Order) -> None:
-    saga = Saga(context, order, await context.step("open", lambda: context.step_key))
+    booking = await context.step("open", lambda: context.step_key)
+    begun: list[Transfer] = []  # They may have been made.
+    paid: list[str] = []
+
+    async def pay_one(payee: str) -> None:
+        await context.sleep(f"notice {payee}", 0.01 + 0.02 * order.payees.index(payee))
+        begun.append(payment := transfer_of(booking, "escrow", payee, order.cents))
+        await context.step(f"pay {payee}", pay, order, payment)
+        paid.append(payee)
+
+    def payees() -> set[str]:
+        return set(order.payees)
+
     try:
-        await saga.carry_out()
-    except (Exception, asyncio.CancelledError):
-        await saga.compensate()
-        raise
-
-
-class Saga:
-    def __init__(self, context: Context, order: Order, booking: str) -> None:
-        self._context = context
-        self._order = order
-        self._booking = booking
-        self._begun: list[str] = []  # The references of the transfers that may have been made.
-        self._paid: list[str] = []
-
-    async def carry_out(self) -> None:
-        context, order = self._context, self._order
-        for payer in order.payers:
-            await self._move("collect", payer, "escrow", order.cents)
+        begun += [transfer_of(booking, each, "escrow", order.cents) for each in order.payers]
+        await context.step("collect", collect, order, booking, list(begun))
         async with asyncio.TaskGroup() as group:
-            for payee in await context.step("payees", self._payees):
-                group.create_task(self._pay(payee))
-        if order.has("bug"):
-            raise KeyError("fee")
-        for payee in self._paid:
-            await self._move("fee", payee, "fees", FEE_CENTS)
-            await context.sleep("pause", 0.01)
+            for payee in await context.step("payees", payees):
+                group.create_task(pay_one(payee))
+        look_up_fee(order)
+    except (Exception, asyncio.CancelledError):
+        await context.step("refund", refund, order, begun[::-1])
+        raise
+    # From here on there is no way back: the user retries the saga until it completes.
+    fees = [transfer_of(booking, each, "fees", FEE_CENTS) for each in paid]
+    await context.step("close", close, order, fees)
 
-    async def compensate(self) -> None:
-        *later, first = reversed(self._begun)
-        for reference in later:
-            await self._context.step("reverse", self._reverse, reference)
-        await self._context.step("refund", reverse_in_child, self._order.bank, first)
 
-    async def _pay(self, payee: str) -> None:
-        await self._context.sleep(f"notice {payee}", 0.01 + 0.02 * self._order.payees.index(payee))
-        await self._move(f"pay {payee}", "escrow", payee, self._order.cents)
-        self._paid.append(payee)
+@task("money.collect", **OPTIONS)
+async def collect(context: Context, order: Order, booking: str, transfers: list[Transfer]) -> None:
+    deposit = transfer_of(booking, "house", "deposits", order.cents)
+    try:
+        await context.step("deposit", make, context, order, deposit)
+        await context.step("move", move, order, transfers)
+    finally:
+        await context.step("return deposit", reverse, context, order, deposit)
 
-    async def _move(self, name: str, source: str, target: str, cents: int) -> None:
-        reference = f"{self._booking} {source} {target}"
-        self._begun.append(reference)
-        await self._context.step(name, self._transfer, reference, source, target, cents)
 
-    # The functions of steps.
+@task("money.pay", **OPTIONS)
+async def pay(context: Context, order: Order, payment: Transfer) -> None:
+    async def send() -> None:
+        if not os.environ.get(OLD_CODE_VARIABLE) and await context.patched("instant"):
+            await context.sleep("check", 0.01)
+            await context.step("send instantly", make, context, order, payment)
+        else:
+            await context.step("send", make, context, order, payment)
+        await context.sleep("clear", 0.01)
 
-    def _payees(self) -> set[str]:
-        return set(self._order.payees)
+    await asyncio.gather(send(), context.step("confirm", str))
 
-    def _transfer(self, reference: str, source: str, target: str, cents: int) -> None:
-        context, order = self._context, self._order
-        if order.has("closed") and target == order.payees[1]:
-            raise GiveUp(f"the account {target} is closed")
-        movement = (source, target, cents)
-        Bank(order.bank).transfer(context.step_key, order.number, reference, movement)
-        if order.has("flaky") and context.attempt == 1:
-            raise ConnectionError("the bank's answer was lost")
 
-    async def _reverse(self, reference: str) -> None:
-        await asyncio.to_thread(Bank(self._order.bank).reverse, self._context.step_key, reference)
+@task("money.close", **OPTIONS)
+async def close(context: Context, order: Order, fees: list[Transfer]) -> None:
+    def print_receipt() -> None:
+        if order.has("no receipt"):
+            raise GiveUp("out of paper")
+
+    await context.step("move", move, order, fees)
+    await context.step("receipt", print_receipt)
+
+
+@task("money.move", **OPTIONS)
+def move(context: Context, order: Order, transfers: list[Transfer]) -> None:
+    for each in transfers:
+        context.step("transfer", make, context, order, each).result()
+
+
+@task("money.refund", **OPTIONS)
+async def refund(context: Context, order: Order, transfers: list[Transfer]) -> None:
+    for each in transfers:
+        await context.step("reverse", reverse, context, order, each)
+
+
+# The functions of steps.
+
+
+def make(context: Context, order: Order, transfer: Transfer) -> None:
+    if order.has("closed") and transfer.target == order.payees[1]:
+        raise GiveUp(f"the account {transfer.target} is closed")
+    movement = (transfer.source, transfer.target, transfer.cents)
+    Bank(order.bank).transfer(context.step_key, order.number, transfer.reference, movement)
+    is_silent = order.has("silent") and transfer.target == "fees"
+    if is_silent or (order.has("flaky") and context.attempt == 1):
+        raise ConnectionError("the bank's answer was lost")
+
+
+async def reverse(context: Context, order: Order, transfer: Transfer) -> None:
+    await asyncio.to_thread(Bank(order.bank).reverse, context.step_key, transfer.reference)

@@ -1,4 +1,7 @@
-"""Sagas move money while workers and leaders are killed, and users cancel and retry them."""
+"""Nested sagas move money while workers and leaders are killed, and users cancel and retry them.
+
+Workers with and without a patch run at once. Half of the users select their saga by a filter.
+"""
 
 from __future__ import annotations
 
@@ -11,6 +14,7 @@ from collections import Counter
 import pytest
 
 from quorate import Client, OutcomeUnknown, RequestRefused
+from quorate.node.local.cluster import wait_until
 from tests.node.worker.steps import money_flows as flows
 from tests.node.worker.steps.bank import Bank
 from tests.seeds import SEED
@@ -46,7 +50,9 @@ class Users:
     async def settle(self, number):
         dice = random.Random(f"{SEED} {number}")
         names = dice.sample(ACCOUNTS, 6)
-        fault = dice.choice([None] * 5 + ["flaky", "closed", "closed", "bug"])
+        fault = dice.choice(
+            [None] * 5 + ["flaky", "closed", "closed", "bug", "silent", "no receipt"]
+        )
         cents = dice.randint(100, 9_999)
         order = flows.Order(self._bank_path, number, set(names[:3]), names[3:], cents, fault)
         async with self._room:
@@ -56,42 +62,70 @@ class Users:
         self.finished.release()
 
     async def _follow(self, order, dice):
-        handle = await self._client.submit(flows.settle, order)
-        must_complete = order.fault in (None, "flaky")
+        tenant = f"customer {order.number}"
+        handle = await self._client.submit(flows.settle.using(tenant=tenant), order)
+        selected = tenant if dice.random() < 0.5 else None
+        must_complete = order.fault not in ("closed", "bug")
         if dice.random() < 0.3:
-            await self._cancel(handle, after_steps=dice.randint(1, 16))
+            await self._await_steps(handle, dice.randint(1, 11))
+            await self._cancel(handle, selected)
             must_complete = False
         task = await handle.ended()
         order.mended.touch()
-        for from_step in dice.choice([(), (None,), ("open#1",), (None, "open#1")]):
-            if task["status"] == "completed" or must_complete or not await handle.steps():
-                break
-            kind = "retries from the first step" if from_step else "plain retries"
-            await self._request(kind, handle.retry, from_step=from_step)
-            task, must_complete = await handle.ended(), from_step is not None
+        names = {each["name"] for each in await handle.steps()}
+        retries = dice.choice([(), (None,), ("open#1",), (None, "open#1")])
+        if "refund#1" not in names:
+            retries, must_complete = (None,), must_complete or "close#1" in names
+        for from_step in retries:
+            if task["status"] != "completed":
+                await self._retry(handle, selected, task["status"], from_step)
+                task, must_complete = await handle.ended(), must_complete or from_step is not None
         if must_complete and task["status"] != "completed":
             self.stopped[order.number] = task["error"]
         return task
 
-    async def _cancel(self, handle, *, after_steps):
+    async def _await_steps(self, handle, count):
         names, cursor = set(), None
-        while len(names) < after_steps:
+        while len(names) < count:
             page = await self._client.steps_page(handle.id, cursor=cursor, wait=1)
             if page["status"] in ("completed", "failed"):
                 return
             names, cursor = names | {each["name"] for each in page["steps"]}, page["next"]
-        await self._request("cancels", handle.cancel)
+
+    async def _cancel(self, handle, tenant):
+        if tenant:
+            await self._operate("cancels by filter", self._client.cancel_tasks, tenant=tenant)
+        else:
+            await self._request("cancels", handle.cancel)
+
+    async def _retry(self, handle, tenant, status, from_step):
+        if tenant and not from_step:
+            retry = self._client.retry_tasks
+            await self._operate("retries by filter", retry, tenant=tenant, status=status)
+        else:
+            kind = "retries from the first step" if from_step else "plain retries"
+            await self._request(kind, handle.retry, from_step=from_step)
+
+    async def _operate(self, kind, action, **filters):
+        operation_id = await self._request(kind, action, **filters)
+
+        async def is_finished():
+            return (await self._client.operation(operation_id))["finished"]
+
+        await wait_until(is_finished, what=kind, timeout_seconds=60)
 
     async def _request(self, kind, request, **options):
         try:
-            await request(**options)
-            self.counts[kind] += 1
+            answer = await request(**options)
         except OutcomeUnknown:
-            await self._request(kind, request, **options)
+            return await self._request(kind, request, **options)
         except RequestRefused as error:
             # The saga has just ended, or a leader has carried the request out before it died.
             if error.status != 409:
                 raise
+            return None
+        self.counts[kind] += 1
+        return answer
 
 
 async def kill_in_turns(cluster, users, start_worker):
@@ -115,6 +149,7 @@ async def test_the_books_balance_for_each_saga(start_cluster, tmp_path, monkeypa
 
     async def start_worker(name):
         monkeypatch.setenv("PYTHONHASHSEED", str(next(hash_seeds)))
+        monkeypatch.setenv(flows.OLD_CODE_VARIABLE, "1" if name == WORKERS[0] else "")
         await cluster.start_worker(name)
 
     for name in WORKERS:
