@@ -128,10 +128,14 @@ def abort(state: State, task: Task, status: TaskStatus, error: str | None) -> No
     """End an unfinished task now. A run keeps its key and its limits until it has stopped."""
     worker_id = None
     if task.status is PROCESSING:
-        run = transitions.run_of(state, task)
-        worker_id = run.worker_id
-        assert worker_id is not None, "a running task must have a worker"
-        if task.spec.namespace_record.workers[worker_id].status is not LOST:
-            overruns.begin(state, task, run)
-        leases.take_back(state, task)
+        let_overrun(state, task)
+        worker_id = leases.take_back(state, task).id
     transitions.finish(state, task, status, worker_id, error=error)
+
+
+def let_overrun(state: State, task: Task) -> None:
+    """Let a run that is about to lose its lease keep its key and its limits until it stops."""
+    run = transitions.run_of(state, task)
+    assert run.worker_id is not None, "a running task must have a worker"
+    if task.spec.namespace_record.workers[run.worker_id].status is not LOST:
+        overruns.begin(state, task, run)

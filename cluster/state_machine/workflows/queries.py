@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from math import inf
 from typing import Final, NamedTuple
 
 from quorate.cluster.state_machine.archive import lookups
@@ -17,7 +18,6 @@ from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.scope import Hides, no_queue
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
-    ANCESTORS_MAX,
     BATCH_STEPS_MAX,
     REJECTION_PREFIX,
     STEPS_MAX,
@@ -152,9 +152,10 @@ def get_strangers(state: State, query: GetStrangers) -> StepNames | None:
 
 def _descends(state: State, namespace: str, task_id: str, known: dict[str, None]) -> bool:
     """Whether the task is one of the *known* ones, or an uncompleted descendant of one."""
-    for _ in range(ANCESTORS_MAX):
-        task = None if task_id in known else lookups.read_task(state, namespace, task_id)
-        if task is None or task.status is COMPLETED:
-            break
-        task_id = (task.extras or NO_EXTRAS).parent or ""
-    return task_id in known
+    below = inf  # A younger task only reuses the id of a parent.
+    while task_id not in known:
+        task = lookups.read_task(state, namespace, task_id)
+        if task is None or task.status is COMPLETED or task.number >= below:
+            return False
+        task_id, below = (task.extras or NO_EXTRAS).parent or "", task.number
+    return True

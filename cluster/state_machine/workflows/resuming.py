@@ -15,7 +15,7 @@ from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import NotLookedUp, Refusal, Refused
 from quorate.cluster.state_machine.memory import quota
-from quorate.cluster.state_machine.model import BLOCKED, COMPLETED, FAILED, LOST, PROCESSING
+from quorate.cluster.state_machine.model import BLOCKED, COMPLETED, FAILED, PROCESSING
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask
 from quorate.cluster.state_machine.records import disk_use, sizes
 from quorate.cluster.state_machine.records.steps import (
@@ -25,7 +25,7 @@ from quorate.cluster.state_machine.records.steps import (
     StepOutcome,
     Steps,
 )
-from quorate.cluster.state_machine.records.tasks import Run, Task, steps_of
+from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
     CANCEL,
@@ -42,7 +42,6 @@ from quorate.cluster.state_machine.tasks import (
     cancellation,
     family,
     leases,
-    overruns,
     step_retries,
     steps,
     transitions,
@@ -117,7 +116,8 @@ def stop(state: State, task: Task, stops: list[Stop]) -> None:
     steps.spend(state, len(own.by_name))
     if others := [step.name for step in own.open_steps() if step.kind is StepKind.TASK]:
         warning_texts.keep(state, task, (error,))
-        run = _let_overrun(state, task)
+        cancellation.let_overrun(state, task)
+        run = transitions.run_of(state, task)
         worker, run.worker_id = leases.take_back(state, task), None
         transitions.move(state, task, BLOCKED)
         state.happened(BLOCKED, task, worker.id, run.attempts + 1, STOPPED)
@@ -143,7 +143,7 @@ def child_ended(state: State, parent: Task, step: Step, child: Task) -> None:
     if step.name not in (own.resumable or ()) and _has_compensated(child):
         _note_stop(state, parent, step, child.id, "has compensated, so it cannot go on")
     if step.name in (own.resumable or ()) and parent.status is PROCESSING:
-        _let_overrun(state, parent)
+        cancellation.let_overrun(state, parent)
         leases.give_back(state, parent, why="a child cannot go on as it is")
         step_retries.discard_unseen(state, parent, own)
 
@@ -229,11 +229,3 @@ def _pass_up(state: State, parent: Task, child: Task, task_id: str, reason: str)
 def _note_stop(state: State, parent: Task, step: Step, task_id: str, reason: str) -> None:
     earlier = Resumable(step.task_id or "", stop=(task_id, reason))
     step_retries.set_resumable(state, parent, steps.of(state, parent), step.name, earlier)
-
-
-def _let_overrun(state: State, task: Task) -> Run:
-    """Let a run that is about to lose its lease keep its key and its limits until it stops."""
-    run = transitions.run_of(state, task)
-    if task.spec.namespace_record.workers[run.worker_id or ""].status is not LOST:
-        overruns.begin(state, task, run)
-    return run

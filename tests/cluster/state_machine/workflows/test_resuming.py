@@ -258,6 +258,34 @@ def test_a_retry_waits_for_a_child_that_is_still_being_cancelled(driver, complet
     assert driver.status("b") == ("completed" if completes else "pending")
 
 
+def test_a_child_whose_end_no_run_has_seen_is_resumed_by_the_next_retry(driver):
+    driver.start("a")
+    driver.add("a", new("b"))
+    driver.block("b", saved("charge"), sleep("nap"))
+    driver.fail("a", retry=False)
+    driver.do(Retry("a"))
+
+    driver.do(Cancel("a", force=True))
+    driver.do(Retry("a"))
+
+    assert (driver.replay_child(), driver.status("b")) == ("b", "pending")
+
+
+def test_the_stop_of_a_discarded_child_does_not_concern_its_parent(driver):
+    driver.block("a", new("b"))
+    driver.block("b", new("g"))
+    driver.break_down("g", saved("charge"))
+    driver.give_up("b")
+    driver.give_up("a")
+    driver.do(Retry("a"))
+    driver.replay_child()
+    driver.restart("a")
+
+    driver.replay_child("b", "g", type="other")
+
+    assert (driver.status("b"), driver.status(driver.replay_child())) == ("failed", "pending")
+
+
 def test_a_child_without_steps_that_was_still_running_is_replaced(driver):
     driver.start("a")
     driver.add("a", new("b"))

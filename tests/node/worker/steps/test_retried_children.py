@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import subprocess
+import sys
 import threading
 
 import pytest
@@ -202,6 +204,21 @@ def test_a_worker_sends_fewer_children_if_too_many_would_resume(quorate_cluster,
     retried(quorate_cluster, handle)
 
     assert (handle.status(), len(effects)) == ("completed", 6)
+
+
+def test_the_command_names_new_keys_and_starts_a_child_anew(quorate_cluster):
+    broken["ship book"] = GiveUp("no van")
+    handle = run(quorate_cluster, 0, "order")
+    said = []
+
+    for options in ([], ["--keep-keys"], ["--anew", descendant(handle, 1)]):
+        command = [sys.executable, "-m", "quorate", "retry", handle.id, *options]
+        command += ["--url", quorate_cluster.url]
+        said.append(subprocess.run(command, capture_output=True, text=True, check=True).stderr)
+        settle(quorate_cluster)
+
+    assert ["new step key: in#1/ship book#1" in each for each in said[:2]] == [True, False]
+    assert (effects, len(keys["ship book"])) == (["charge book"] * 2, 3)
 
 
 def test_only_an_ended_descendant_can_start_anew(quorate_cluster):
