@@ -19,7 +19,11 @@ _skipped = partial(workflows._skipped, profile=PROFILE)
 
 # Bulk actions.
 
-_skipped(ancestors, "compensates", "compensations-selected", "a bulk action skips compensations")
+
+@_around(ancestors, "_of_cancel", "compensations-selected", "a bulk cancel skips compensations")
+def _compensations_selected(original: Any, line: Any, *rest: Any) -> Any:
+    target = original(line, *rest)
+    return ancestors.Target(line[-1]) if target.is_skipped else target
 
 
 @_around(ancestors, "_of_cancel", "children-first", "a bulk cancel turns to the ancestor")

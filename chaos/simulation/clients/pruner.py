@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any
 
 from quorate.chaos.simulation.clients.clients import QUEUES, Client
@@ -13,8 +14,9 @@ from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQ
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.rule_versions import TREES_FROM
-from quorate.cluster.state_machine.searches.queries import ListTasks
+from quorate.cluster.state_machine.searches.queries import GetTask, ListTasks
 from quorate.cluster.state_machine.tasks.commands import DeleteTask, RemoveDead
+from quorate.cluster.state_machine.workflows.commands import AddSteps
 
 _STATUSES = (None, None, TaskStatus.BLOCKED, TaskStatus.PENDING, TaskStatus.FAILED)
 _EVERYWHERE = ("*",)
@@ -24,6 +26,33 @@ class Pruner(Client):
     """Some of its deletions are those of a token for one queue."""
 
     async def run(self) -> None:
+        await asyncio.gather(self._prune(), self._follow_children())
+
+    async def _follow_children(self) -> None:
+        """Act while a child is new. Compensations and deep trees are rare, and do not last."""
+        seen = 0
+        while True:
+            await self.rest(0.05)
+            asked = [each.asked for each in self.history.attempts[seen:]]
+            seen = len(self.history.attempts)
+            for command in [each for each in asked if isinstance(each, AddSteps) and each.tasks]:
+                if self.knows(TREES_FROM):
+                    await self._interfere(command)
+
+    async def _interfere(self, added: AddSteps) -> None:
+        name = f"{self.name}-at-{len(self.history.attempts)}"
+        if added.steps[0].compensates:
+            wanted = TaskFilter(queue=added.tasks[0].spec.queue)
+            await self._send(ActOnTasks(name, OperationKind.CANCEL, wanted))
+            return
+        task = (await self.read(GetTask(added.task_id), kind=RequestKind.STALE)).value
+        parent = task and task.extras and task.extras.parent
+        if parent and self.dice.random() < 0.5:
+            await self._send(DeleteTask(parent, descendants_in=_EVERYWHERE))
+        elif self.dice.random() < 0.1:
+            await self._send(ActOnTasks(name, OperationKind.CANCEL, TaskFilter()))
+
+    async def _prune(self) -> None:
         count = 0
         while True:
             await self.rest(0.8)
@@ -36,7 +65,7 @@ class Pruner(Client):
         wanted = TaskFilter(roll.choice(_STATUSES), roll.choice((None, *QUEUES)))
         is_limited = wanted.queue is not None and roll.random() < 0.5
         queues = (wanted.queue or "",) if is_limited else _EVERYWHERE
-        match roll.choices(("cancel", "delete", "purge", "one"), (3, 1, 0.5, 5))[0]:
+        match roll.choices(("cancel", "delete", "purge", "one"), (2, 1, 0.5, 4))[0]:
             case "cancel":
                 return ActOnTasks(name, OperationKind.CANCEL, wanted)
             case "delete":
