@@ -73,9 +73,9 @@ def target(
             return Target(None, is_skipped=deletion.operation_id != operation.id)
         if at and compensates(line[at - 1], task):
             return _SKIPPED
-        if (leads_down and task in matching) or task is line[-1]:
-            break
-    return Target(task) if is_meant(task) else _SKIPPED
+        if leads_down and task in matching:
+            return Target(task) if is_meant(task) else _SKIPPED
+    return Target(line[-1]) if is_meant(line[-1]) else _SKIPPED
 
 
 def _of_cancel(

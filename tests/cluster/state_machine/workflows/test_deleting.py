@@ -3,11 +3,23 @@
 import pytest
 
 from quorate.cluster.state_machine.archiving.part import SetArchive
+from quorate.cluster.state_machine.handlers import COMMANDS
+from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance
+from quorate.cluster.state_machine.operations import archived_tasks
 from quorate.cluster.state_machine.operations.queries import GetOperation
-from quorate.cluster.state_machine.tasks.commands import Cancel, RemoveDead, Retry, Wake
+from quorate.cluster.state_machine.records.workflows import Deletion
+from quorate.cluster.state_machine.tasks.commands import (
+    Cancel,
+    DeleteTask,
+    RemoveDead,
+    Retry,
+    Submit,
+    Wake,
+)
+from quorate.cluster.state_machine.workflows.orphans import ORPHANS, DeleteOrphans, PlanOrphans
 from tests.cluster.state_machine.archive.archiving import TINY, planned
-from tests.cluster.state_machine.workflows.conftest import DAY_MS, Leader, new
+from tests.cluster.state_machine.workflows.conftest import DAY_MS, Leader, new, sleep
 
 DELETIONS = [
     lambda driver: driver.delete("a"),
@@ -176,6 +188,59 @@ def test_a_plan_that_is_applied_twice_changes_nothing(driver):
     driver.entry(*commands)
 
     assert driver.left_after(0) == "b"
+
+
+@pytest.mark.parametrize("wanted", [{"type": "a"}, {}, {"text": "both"}, {"text": "other"}])
+def test_the_leader_may_find_one_task_for_each_command(driver, monkeypatch, wanted):
+    monkeypatch.setattr(archived_tasks, "BYTES_MAX", 1)
+    driver.do(Submit((new("a")._replace(payload=b'"both"'),)))
+    run_tree(driver)
+    driver.block("a", new("d")._replace(payload=b'"both other"'), sleep("s"))
+
+    started = driver.act("delete", **wanted)
+
+    is_alone = wanted == {"text": "other"}
+    assert driver.left_after(0, "abcdg") == ("abcg" if is_alone else "")
+    assert driver.machine.answer(GetOperation(started.operation_id)).skipped == 0
+
+
+def test_a_child_that_has_gone_since_the_search_is_left_out(driver):
+    driver.block("a", new("b"), new("c"))
+    driver.succeed("b")
+    driver.left_after(2_000)
+    driver.put("other")
+    driver.succeed("c")
+    driver.entry(DeleteTask("a", descendants_in=("*",)))
+    commands = planned(driver.machine)
+
+    driver.entry(DeleteTask("c"), *commands)
+
+    assert driver.left_after(0) == ""
+    assert driver.machine.answer(PlanOrphans()) is None
+
+
+def test_the_log_shows_how_many_children_a_command_has_found():
+    command = DeleteOrphans((("a", 1, 2),), ("b", "c"))
+
+    assert COMMANDS[DeleteOrphans].describe(command) == {"parents": 1, "found": 2}
+
+
+def test_the_invariants_notice_a_wrong_child(driver):
+    driver.block("a", new("b"))
+    state = driver.machine.state
+    state.workflows.doomed[0] = Deletion(("*",), None, None)
+    state.namespace("default").listing.children.clear()
+
+    assert len(list(ORPHANS.check(state))) == 2
+
+
+def test_a_replaced_state_frees_its_children(driver):
+    driver.block("a", new("b"))
+    listing = driver.machine.state.namespace("default").listing
+
+    list(driver.machine.become(StateMachine()))
+
+    assert listing.children == {}
 
 
 def test_it_goes_on_in_maintenance_mode(driver):

@@ -6,8 +6,10 @@ from dataclasses import replace
 import pytest
 
 from quorate.cluster.state_machine.archiving.part import SetArchive
+from quorate.cluster.state_machine.handlers import QUERIES
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
+from quorate.cluster.state_machine.scope import UsesQueue
 from quorate.cluster.state_machine.searches import reach
 from quorate.cluster.state_machine.tasks.commands import Cancel
 from tests.cluster.state_machine.archive.archiving import TINY
@@ -73,12 +75,19 @@ def test_a_retry_reaches_the_children_that_have_not_completed(driver):
     figures = counted(driver, "retry", ids=("a", "plain"))
 
     assert figures == {"named": 1, "workflows": 1, "children": 5}
+    assert counted(driver, "retry", TaskFilter(type="plain")) == {}
 
 
 def test_a_token_learns_only_how_many_children_it_does_not_see(driver):
     figures = counted(driver, "delete", ids=("a", "b"), sees="default".__eq__)
 
     assert (figures["named"], figures["children"], figures["hidden"]) == (1, 5, 1)
+
+
+def test_a_token_must_be_valid_for_the_queue_of_a_filter():
+    query = reach.CountReach(OperationKind.DELETE, TaskFilter(queue="shop"))
+
+    assert QUERIES[reach.CountReach].scope(query) == (UsesQueue("shop"),)
 
 
 def test_released_rules_count_no_children():
