@@ -143,6 +143,9 @@ class DescendantPromises:
         is_stop = event.kind in ("cancel_requested", "cancelled", "removed")
         if not is_stop or known.ended_ms is not None or known.is_cancelling or self._has_erasures:
             return
+        deletions = [each for each, _ in self._actions.values() if each.action == "delete"]
+        if event.kind == "removed" and any(each.descendants_in is None for each in deletions):
+            return  # Such a deletion is like one that began before the upgrade.
         line = list(known.lineage())
         if any(each.is_exposed for each in line[:-1]) or not line[1:]:
             return
