@@ -182,8 +182,10 @@ class _Queues:
         """If another task is certainly ahead of this one, return its position and this task's."""
         if task_id not in self._waiting:
             return None
-        heap = self._heaps[self._sub_queues[task_id]]
-        while not self._is_current(heap[0]):
+        sub_queue = self._sub_queues[task_id]
+        heap = self._heaps[sub_queue]
+        # A released task keeps its position, but may have become a workflow during its run.
+        while not self._is_current(heap[0]) or self._sub_queues[heap[0].task_id] != sub_queue:
             heapq.heappop(heap)
         mine = self._earliest[task_id]
         return (heap[0], mine) if _is_before(heap[0], mine) else None
