@@ -50,13 +50,25 @@ def _paths_forgotten(original: Any, *given: Any, **_named: Any) -> None:
     original(*given, has_patch=False)
 
 
-@_around(leases, "grant", "cut-off-code-unknown", "a lease says that other code was cut off")
+@_around(
+    leases,
+    "grant",
+    "cut-off-code-unknown",
+    "a lease says that other code was cut off",
+    profile="sagas",
+)
 def _cut_off_code_unknown(original: Any, state: Any, task: Any, *rest: Any, **named: Any) -> None:
     original(state, task, *rest, **named)
     task.run.other_code_was_cut_off = False
 
 
-@_around(runs, "advance", "cut-off-code-lasts", "a new step ends the doubt about other code")
+@_around(
+    runs,
+    "advance",
+    "cut-off-code-lasts",
+    "a new step ends the doubt about other code",
+    profile="sagas",
+)
 def _cut_off_code_lasts(original: Any, state: Any, task: Any, run: Any) -> None:
     before = run.other_code_was_cut_off
     original(state, task, run)

@@ -53,6 +53,8 @@ class AttemptWorker(StepWorker):
         share = OUTDATED / 3 if self.has_trees else OUTDATED
         newer = SECOND_REPLAY if self._modernity < 2 * share else self.newest_replay
         self.replay = FIRST_REPLAY if self._modernity < share else newer
+        if self.newest_replay >= THIRD_REPLAY:
+            self.code = dice(0, self.name).choice("uvw")
         if self.has_trees:
             self.slots = 8  # Otherwise few trees would end.
         await super().run()

@@ -54,6 +54,7 @@ class Worker(Client):
     runs_steps = False
     takes_large = False
     replay = FIRST_REPLAY
+    code = "v"  # The start of its `code_version`.
     _sessions = 0
     # The runs that go on while the worker does other work, each with the time at which it ends.
     _going: dict[Lease, float]
@@ -64,7 +65,7 @@ class Worker(Client):
             await self._session(f"{self.name}-{self._sessions}", self.pick())
 
     async def _session(self, worker_id: str, home: SimulatedNode) -> None:
-        version = f"v{self._sessions}" if self.knows(3) else None
+        version = f"{self.code}{self._sessions}" if self.knows(3) else None
         register = Register(
             worker_id,
             "",

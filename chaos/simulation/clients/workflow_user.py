@@ -137,7 +137,7 @@ class WorkflowUser(Client):
         """Follow the advice of a stopped retry, or keep the keys."""
         task = (await self.read(GetTask(retry.task_id), kind=RequestKind.STALE)).value
         anew = named_in(task.error) if task is not None and self.dice.random() < 0.7 else []
-        keeps_keys = retry.from_step is None and self.dice.random() < 0.25
+        keeps_keys = retry.from_step is None and self.dice.random() < 0.4
         return replace(retry, anew=tuple(anew), keeps_keys=keeps_keys)
 
     async def _delete(self) -> None:

@@ -157,6 +157,8 @@ class TreePromises:
                 yield "the step of a cancelled child is open until the child ends", what
             if step is None and now.task_id and not change.is_stop:
                 yield from self._check_child(new, now, what)
+            elif step is None and now.task_id in self._anew[self._root(new)]:
+                yield "a child starts anew if the retry says so", what
 
     def _check_child(self, parent: TaskCopy, step: StepView, what: str) -> Iterator[Finding]:
         earlier = self._earlier[parent.id].pop(step.name, None)
@@ -196,11 +198,11 @@ def _check_traces(old: TaskCopy, new: TaskCopy, start: StepView | None) -> Itera
 
 def _check_cut_off(change: Change, old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
     kinds = [event.kind for event in change.events if event.task_id == old.id]
-    if kinds == ["leased"]:
+    if kinds in (["leased"], ["ready", "leased"]) and not old.status.is_final:
         is_other = new.code_version is None or new.code_version != old.code_version
         if new.doubts_code != (old.doubts_code or (old.was_cut_off and is_other)):
             yield _CUT_OFF, f"{old.id} went from {old.code_version} to {new.code_version}"
     elif isinstance(command := change.accepted, AddSteps) and command.task_id == old.id:
-        has_result = any(each.result and each.name not in old.steps for each in command.steps)
+        has_result = any(each.result and not old.has_ended(each.name) for each in command.steps)
         if has_result and new.doubts_code:
             yield _CUT_OFF, f"{old.id} has saved a step since"
