@@ -33,7 +33,7 @@ from quorate.cluster.state_machine.workflows.commands import AddSteps, NewAttemp
 from quorate.cluster.state_machine.workflows.resuming import STOPPED
 
 OUTDATED = 0.25  # The share of workers that have only the first version. As many lack the third.
-CHANGED = 0.08  # The share of runs whose children get other data.
+CHANGED = 0.08  # The share of children that a run gives other data.
 UNCERTAIN = 0.3  # The share of failed attempts whose outcome is unknown.
 ANNOUNCED = 0.7  # The share of ordinary functions whose beginning is saved.
 TIMED = 0.08  # The share of waits before which a timeout fires in the handler's own code.
@@ -176,13 +176,16 @@ class _TreeRun(_AttemptRun):
         return new._replace(is_uncertain=new.error is not None and self._dice.random() < UNCERTAIN)
 
     async def _add(self, news: list[NewStep], *, continues: bool = False) -> None:
+        if self._worker.has_trees and [new.task for new in news] == [0, 1]:  # As in two batches.
+            await self._add(news[:1], continues=continues)
+            news, continues = [news[1]._replace(task=0)], True
         await super()._add(news, continues=continues)
         children = [self._copy.steps.get(new.name) for new in news if new.task is not None]
         if any(each is None or (each.error or "").startswith(STOPPED) for each in children):
             raise RunEnded  # The cluster has taken the lease, because a child cannot go on.
 
     def _seed_of(self, name: str) -> int:
-        is_changed = dice(self._lease.token, "changed").random() < CHANGED
+        is_changed = dice(self._lease.token, name).random() < CHANGED
         return dice(int(is_changed), f"{self._lease.task_id} {name}").getrandbits(32)
 
     def _marked(self, new: NewStep, command: AddSteps) -> NewStep:
