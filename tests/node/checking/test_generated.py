@@ -13,13 +13,13 @@ from quorate.node.checking.local_run import Program
 from quorate.node.checking.saved_tasks import read_task
 from quorate.node.testing import MemoryCluster
 from quorate.node.worker.loading.handlers import by_type
-from tests.node.worker.steps.generated.programs import KINDS, SHUFFLES, TREE_KINDS, generate
+from tests.node.worker.steps.generated.programs import KINDS, SHUFFLES, generate
 from tests.node.worker.steps.generated.trials import Report, Settings, Trials
 from tests.node.worker.steps.generated.user import Plan, User
 from tests.seeds import SEED
 
 # The others behave differently in each run on purpose, which the check rightly reports.
-REPEATABLE = KINDS - {*SHUFFLES, *TREE_KINDS, "own_error", "alert"}
+REPEATABLE = KINDS - {*SHUFFLES, "own_error", "alert"}
 
 
 class Bystander(User):

@@ -14,8 +14,9 @@ from tests.node.worker.steps.generated.trees import ASYNC_ONLY, OF_TREES, TreeWr
 
 SHUFFLES = ("shuffle", "shuffle_by_inputs")  # Each is a whole program.
 BY_FILTER = "by_filter"  # No statement: the user also selects the workflow by its tenant.
-TREE_KINDS = frozenset({*OF_TREES, *ASYNC_ONLY, "restart", "lost_answer", BY_FILTER})
-KINDS = frozenset({*SIMPLE, *NESTED, *CONCURRENT, *SHUFFLES, *TREE_KINDS})
+KINDS = frozenset(
+    {*SIMPLE, *NESTED, *CONCURRENT, *OF_TREES, *ASYNC_ONLY, *SHUFFLES, "restart", BY_FILTER}
+)
 # Without these, timing has no influence on which effects a program has.
 _RACING = frozenset({*CONCURRENT, "exit_stack", "outlasted", "race", "first", "deadline"})
 _UNSTEADY = _RACING | {"choice", "own_error"}

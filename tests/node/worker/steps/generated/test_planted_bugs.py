@@ -1,15 +1,20 @@
-"""The judge notices when one rule of the worker's replay is switched off."""
+"""The judge notices when one rule of the worker or the cluster is switched off."""
 
 from __future__ import annotations
 
 import pytest
 
+from quorate.cluster.state_machine.operations import ancestors
+from quorate.cluster.state_machine.workflows import resuming
 from quorate.node.worker import handler
-from quorate.node.worker.steps import replay
+from quorate.node.worker.steps import attempts, replay, versions
 from quorate.node.worker.steps.attempts import Attempts
+from quorate.node.worker.steps.cancels import Cancels
+from quorate.node.worker.steps.generators import Generators
 from quorate.node.worker.steps.matching import Matching
 from quorate.node.worker.steps.order import Order
 from quorate.node.worker.steps.ordered import OrderedWorkflow
+from quorate.node.worker.steps.patches import Guesses, Patches
 from quorate.node.worker.steps.replay import Replay
 from tests.node.worker.steps.generated.trials import Settings, run_trials
 from tests.seeds import SEED
@@ -42,8 +47,8 @@ def cancel_compensations_too(real, replay):
     return real(replay)
 
 
-def use_attempt_of_task(_real, attempts, _step):
-    return attempts._context.attempt
+def use_attempt_of_task(_real, own, _step):
+    return own._context.attempt
 
 
 def fire_unsaved(_real, workflow, timer):
@@ -53,6 +58,11 @@ def fire_unsaved(_real, workflow, timer):
 
 def leave_unsorted(_real, value):
     return value
+
+
+def without(rule):
+    """The patch that switches one of the `Rules` of the third version off."""
+    return versions, "_THIRD", versions._THIRD._replace(**{rule: False})
 
 
 # For each rule: the patch that switches it off, the statements that need it, and what goes wrong.
@@ -79,7 +89,7 @@ RULES = {
         (Replay, "request_cancel", cancel_compensations_too), "saga failing", "half compensated",
     ),
     "a cancelled branch finishes its compensation": (
-        (OrderedWorkflow, "_spares", returning(False)), "saga failing task_group",
+        (Cancels, "_spares", returning(False)), "saga failing task_group",
         "half compensated",
     ),
     "own attempts": (
@@ -91,6 +101,47 @@ RULES = {
     "saved timeouts": (
         (OrderedWorkflow, "on_timer", fire_unsaved), "timeout wait_for", "diverged",
     ),
+    "a cleanup finishes": (
+        without("protects_cleanup"), "cleanup manager", "half compensated",
+    ),
+    "abandoned generators are closed": (
+        without("closes_generators"), "generator failing", "not cleaned up",
+    ),
+    "steps wait for an abandoned generator": (
+        (Generators, "held", returning(set())), "generator saga piece failing", "overtaken",
+    ),
+    "a failure cancels the branches": (
+        without("cancels_branches"), "gather saga failing sleep", "not compensated",
+    ),
+    "a compensation waits for children": (
+        without("awaits_children"), "saga race failing", "overtaken",
+    ),
+    "a timeout keeps a cancel": (
+        without("keeps_cancel"), "outlasted", "lost cancel",
+    ),
+    "one path of a patch": (
+        without("keeps_one_path"), "patch gather sleep signal", "both paths",
+    ),
+    "a note that code has not asked": (
+        (Patches, "take_notes", returning([])), "patch signal sleep", "both paths",
+    ),
+    "a second answer after a removed patch": (
+        (Guesses, "objection", returning(None)), "patch sleep", "both paths",
+    ),
+    "no timer is named after a patch": (
+        (OrderedWorkflow, "_end_early_patch", returning(False)), "patch timeout flaky sleep",
+        "stopped",
+    ),
+    "children resume in place": (
+        (resuming, "plan", returning(resuming.NO_PLAN)), "piece failing", "unlike its twin",
+    ),
+    "an unknown outcome keeps its key": (
+        (attempts, "is_uncertain", returning(False)), "lost_answer", "changed key",
+    ),
+    "a cancel by filter skips compensations": (
+        (ancestors, "is_in_compensation", returning(False)), "by_filter saga piece failing",
+        "half compensated",
+    ),
 }  # fmt: skip
 
 
@@ -98,7 +149,8 @@ RULES = {
 def test_the_judge_notices_a_missing_rule(monkeypatch, rule):
     (owner, name, patch), statements, expected = RULES[rule]
     real = getattr(owner, name)
-    monkeypatch.setattr(owner, name, lambda *arguments: patch(real, *arguments))
+    planted = (lambda *arguments: patch(real, *arguments)) if callable(patch) else patch
+    monkeypatch.setattr(owner, name, planted)
     used = frozenset(statements.split())
 
     report = run_trials(

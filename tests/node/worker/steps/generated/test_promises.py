@@ -4,18 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from tests.node.worker.steps.generated.programs import KINDS, TREE_KINDS
 from tests.node.worker.steps.generated.trials import Settings, run_trials
 from tests.seeds import SEED
 
 
 @pytest.mark.slow
 def test_workflows_that_are_interrupted_at_one_point_have_the_right_effects():
-    report = run_trials(Settings(seed=SEED, programs=25, points=1, kinds=KINDS - TREE_KINDS))
+    report = run_trials(Settings(seed=SEED, programs=18, points=1))
 
-    assert report.violations.keys() <= {"not compensated", "overtaken", "lost cancel"}, (
-        report.text()
-    )
+    assert not report.failures, report.text()
 
 
 @pytest.mark.search
