@@ -246,6 +246,13 @@ class Writer:
         fails = "failing" in self.kinds and self.dice.random() < 0.4
         return [*self.block(scope), *(self.failing(scope) if fails else ())]
 
+    def _part(self, scope):
+        """The body of a branch or a child. Much can go wrong only if that is a saga."""
+        draw = self.dice.random()
+        if draw < 0.25 and "saga" in self.kinds and scope.depth < DEPTH_MAX:
+            return self.saga(scope)
+        return self._risky(scope) if draw < 0.6 else self.block(scope)
+
     def saga(self, scope):
         _, saga = self._place(scope, "saga")
         inner = scope.in_block(saga)
@@ -288,7 +295,7 @@ class Writer:
         has_semaphore = self.dice.random() < 0.25
         lines = ["ended = []", *[f"gate = asyncio.Semaphore({len(names) - 1})"] * has_semaphore]
         for name in names:
-            body = self._risky(inner) if self.dice.random() < 0.3 else self.block(inner)
+            body = self._part(inner)
             body = under("async with gate:", body) if has_semaphore else body
             lines += under(f"async def {name}():", [*body, f'ended.append("{name}")'])
         lines += [f"branches = [{', '.join(names)}]", *join]

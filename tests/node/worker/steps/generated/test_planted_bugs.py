@@ -108,7 +108,7 @@ RULES = {
         without("closes_generators"), "generator failing", "not cleaned up",
     ),
     "steps wait for an abandoned generator": (
-        (Generators, "held", returning(set())), "generator saga piece failing", "overtaken",
+        (Generators, "held", returning(set())), "generator saga failing", "overtaken",
     ),
     "a failure cancels the branches": (
         without("cancels_branches"), "gather saga failing sleep", "not compensated",

@@ -52,12 +52,12 @@ def _is_ordinary(call):
 
 
 def _overtaking(calls):
-    """Once a compensation has begun, no child does anything more for the block that it undoes."""
+    """Once a compensation has begun, no child or cleanup works for the block that it undoes."""
     begun = {}
     for call in calls:
         for saga in call.work.inside:
             undo = begun.get(saga)
-            is_other = undo and undo.run.task_id != call.run.task_id
+            is_other = undo and (call.work.undoes or undo.run.task_id != call.run.task_id)
             if is_other and not call.run.is_cut_off and not undo.run.is_cut_off:
                 yield "overtaken", f"{call.work.label} began after {undo.work.label}"
         if call.work.undoes:

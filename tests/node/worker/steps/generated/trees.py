@@ -48,7 +48,7 @@ class TreeWriter(Writer):
         return label, ", ".join([name, label, f'"{function}"', *scope.variables])
 
     def _piece_as_child(self, scope):
-        label, arguments = self._piece(scope, self._risky)
+        label, arguments = self._piece(scope, self._part)
         return label, f"run.child({arguments})"
 
     def _call(self, scope, write, word="piece"):
