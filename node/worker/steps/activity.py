@@ -197,10 +197,13 @@ class _Wrapper:
 
     def _call_soon(
         self, callback: Any, *args: Any, context: contextvars.Context | None = None
-    ) -> asyncio.Handle:
+    ) -> object:
         if context is None:
             if (run := self._current()) is not None:
                 run.callbacks += 1
+                is_timeout = type(getattr(callback, "__self__", None)) is asyncio.Timeout
+                if is_timeout and run.rules.saves_past_timeouts:
+                    return self._call_timer(self._loop.time() if self._is_absolute else 0, callback)
         elif (
             current_run in context
             and running_step not in context

@@ -15,6 +15,7 @@ class Rules(NamedTuple):
     cancels_branches: bool  # A handler that fails for good cancels them (`ordered.py`).
     awaits_children: bool  # A compensation waits for the cancelled ones to stop (`replay.py`).
     keeps_cancel: bool  # No timeout turns a cancel into `TimeoutError` (`cancels.py`).
+    saves_past_timeouts: bool  # Also one that is over when its block begins (`activity.py`).
     keeps_one_path: bool  # Of a patch, whichever code gets the workflow (`patches.py`).
 
 

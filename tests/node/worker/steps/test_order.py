@@ -198,6 +198,24 @@ def test_a_timeout_of_asyncio_outlasts_a_suspension(quorate_cluster, limited, se
     assert handle.result(timeout=30) == expected
 
 
+def test_a_timeout_that_is_over_when_its_block_begins_is_saved_too(quorate_cluster):
+    @task("flow")
+    async def flow(context):
+        try:
+            async with asyncio.timeout(0 if context.deliveries == 1 else 300):  # As after a pause.
+                answer = await context.signal("answer")
+        except TimeoutError:
+            answer = "late"
+        await context.sleep("rest", 10)
+        return answer
+
+    handle = started(quorate_cluster, flow)
+    handle.signal("answer", "sent")
+    quorate_cluster.advance(11)
+
+    assert handle.result(timeout=30) == "late"
+
+
 @LIMITS
 def test_a_function_that_asyncio_has_timed_out_does_not_run_again(quorate_cluster, limited):
     @task("flow")
