@@ -114,6 +114,8 @@ async def read_rest(client: Client, task: Object, first: types.StepPage | None) 
         if not _belong_together(task, page):  # It is running, so what it waited for is past.
             task = {**task, "status": "processing", "blocked_on": []}
     whole = {key: value for key, value in task.items() if key != "data_bytes"}
+    if page is not None and page["restarts"] and "progress" in page:
+        whole["progress"] = page["progress"]  # It may have restarted since *task* was read.
     if "data_bytes" in task or "content_hidden" in task:
         whole["data"] = await client.data(task["id"])
     return SavedTask(whole, page)
