@@ -60,6 +60,10 @@ def leave_unsorted(_real, value):
     return value
 
 
+def cancel_each_match(_real, line, *_others):
+    return ancestors.Target(line[-1])
+
+
 def without(rule):
     """The patch that switches one of the `Rules` of the third version off."""
     return versions, "_THIRD", versions._THIRD._replace(**{rule: False})
@@ -138,8 +142,8 @@ RULES = {
     "an unknown outcome keeps its key": (
         (attempts, "is_uncertain", returning(False)), "lost_answer", "changed key",
     ),
-    "a cancel by filter skips compensations": (
-        (ancestors, "is_in_compensation", returning(False)), "by_filter saga piece failing",
+    "a cancel by filter goes through the ancestors": (
+        (ancestors, "_of_cancel", cancel_each_match), "by_filter saga piece failing",
         "half compensated",
     ),
 }  # fmt: skip

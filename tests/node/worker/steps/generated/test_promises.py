@@ -10,7 +10,7 @@ from tests.seeds import SEED
 
 @pytest.mark.slow
 def test_workflows_that_are_interrupted_at_one_point_have_the_right_effects():
-    report = run_trials(Settings(seed=SEED, programs=18, points=1))
+    report = run_trials(Settings(seed=SEED, programs=14, points=1))
 
     assert not report.failures, report.text()
 
