@@ -5,7 +5,7 @@ from quorate.node.checking.saved_tasks import read_rest
 
 
 async def test_a_restart_between_the_task_and_its_steps_brings_its_checkpoint(quorate_cluster):
-    async with Client() as client:
+    async with Client(quorate_cluster.url) as client:
         handle = await client.submit("flow")
         worker_id = (await client.register(steps=True))["worker_id"]
 
