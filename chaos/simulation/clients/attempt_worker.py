@@ -33,7 +33,7 @@ from quorate.cluster.state_machine.workflows.commands import AddSteps, NewAttemp
 from quorate.cluster.state_machine.workflows.resuming import STOPPED
 
 OUTDATED = 0.25  # The share of workers that have only the first version. As many lack the third.
-CHANGED = 0.08  # The share of children that a run gives other data.
+CHANGED = 0.08  # The share of first children that a run gives other data.
 UNCERTAIN = 0.3  # The share of failed attempts whose outcome is unknown.
 ANNOUNCED = 0.7  # The share of ordinary functions whose beginning is saved.
 TIMED = 0.08  # The share of waits before which a timeout fires in the handler's own code.
@@ -185,7 +185,9 @@ class _TreeRun(_AttemptRun):
             raise RunEnded  # The cluster has taken the lease, because a child cannot go on.
 
     def _seed_of(self, name: str) -> int:
-        is_changed = dice(self._lease.token, name).random() < CHANGED
+        # A stop at a later child must wait for the earlier ones, which have been resumed.
+        share = CHANGED * (1 if name.endswith("#1") else 4)
+        is_changed = dice(self._lease.token, name).random() < share
         return dice(int(is_changed), f"{self._lease.task_id} {name}").getrandbits(32)
 
     def _marked(self, new: NewStep, command: AddSteps) -> NewStep:

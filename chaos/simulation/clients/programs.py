@@ -38,7 +38,7 @@ _OF_SAGAS = (
 )
 _OF_TREES = (
     Wait(("child",)),
-    Wait(("child", "child")),
+    *[Wait(("child", "child"))] * 3,
     Wait(("child", "function")),
     Wait(("child", "sleep"), is_race=True),
 )
