@@ -112,20 +112,24 @@ class Upgrade:
         await self.finish()
 
 
-@pytest.mark.parametrize(
-    "release",
-    ["0.3.0", *(pytest.param(each, marks=pytest.mark.integration) for each in since("0.4.0"))],
-    indirect=True,
-)
+def cases():
+    """Each release, with the trees that it can run. The gate has one case, without trees."""
+    yield pytest.param("0.3.0", {}, id="0.3.0")
+    for each in since("0.3.0"):
+        lacking = WITH_PATCHES if each == "0.3.0" else ()
+        trees = {name: outcome for name, outcome in TREES.items() if name not in lacking}
+        yield pytest.param(each, trees, id=f"{each} with trees", marks=pytest.mark.integration)
+
+
+@pytest.mark.parametrize(("release", "trees"), [*cases()], indirect=["release"])
 async def test_earlier_workflows_end_as_on_the_release_and_later_ones_have_each_effect_once(
-    start_cluster, release, released_root, tmp_path, monkeypatch
+    start_cluster, released_root, trees, tmp_path, monkeypatch
 ):
     monkeypatch.setenv("PYTHONHASHSEED", workflows.HASH_SEED)
     monkeypatch.setenv(workflows.EFFECTS_VARIABLE, str(tmp_path / "effects"))
     released = program(released_root)
     modules = (workflows.__name__, workflow_trees.__name__)
     cluster = await start_cluster(workers=0, node_program=released, modules=modules)
-    trees = {name: e for name, e in TREES.items() if release != "0.3.0" or name not in WITH_PATCHES}
     cluster.programs["old"] = released
     async with Client(cluster.urls) as client:
         upgrade = Upgrade(cluster, client, trees)
