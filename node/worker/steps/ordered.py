@@ -140,7 +140,14 @@ class OrderedWorkflow(LeasedWorkflow):
             self._timeouts.forget(timer)
 
     def _must_poll(self) -> bool:
-        return super()._must_poll() or (bool(self._order.timeouts) and self._timeouts.needs_cluster)
+        return super()._must_poll() or (self._saves_timeouts and self._timeouts.needs_cluster)
+
+    @property
+    def _saves_timeouts(self) -> bool:
+        """A run that may be on the wrong path of a patch must leave nothing behind."""
+        if not self._order.timeouts:
+            return False
+        return not (self.replay.rules.keeps_one_path and self.replay.matching.other_path())
 
     def _until(self) -> Until:
         replay, until = self.replay, super()._until()
@@ -187,7 +194,7 @@ class OrderedWorkflow(LeasedWorkflow):
         if self._end_next():
             return True
         replay.start_all()
-        if self._order.timeouts:
+        if self._saves_timeouts:
             self._timeouts.save_due()
         return False
 

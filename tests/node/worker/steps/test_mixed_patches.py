@@ -274,3 +274,26 @@ def test_a_timeout_around_a_patch_lasts_although_the_steps_must_be_read_first(qu
     quorate_cluster.advance(101)
 
     assert handle.status() == "completed"
+
+
+def test_a_run_on_the_other_path_saves_none_of_its_timeouts(quorate_cluster):
+    def version(name):
+        @task("flow")
+        async def flow(context):
+            if await is_new(context, name):
+                await context.step("new bank", int)
+            else:
+                with contextlib.suppress(TimeoutError):
+                    await asyncio.wait_for(context.signal("never"), 1e-6)
+            await context.signal("go")
+
+        return flow
+
+    handle = started(quorate_cluster, version("both"))
+
+    deployed(quorate_cluster, version("old"))
+    handle.wake()
+    quorate_cluster.advance(2)
+
+    assert list(statuses(handle)) == ["patch:bank", "new bank#1"]
+    assert "on the new path" in handle.task()["error"]
