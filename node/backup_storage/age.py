@@ -66,6 +66,11 @@ def read_identities(path: Path) -> list[Identity]:
         ) from None
 
 
+def has_suffix(name: str) -> bool:
+    """Whether *name* is that of an encrypted file."""
+    return name.lower().endswith(SUFFIX)
+
+
 def is_encrypted(start: bytes) -> bool:
     """Whether a file that begins with *start* has the age format."""
     return start.startswith(_STARTS)

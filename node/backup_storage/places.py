@@ -6,6 +6,7 @@ All functions block.
 from __future__ import annotations
 
 import itertools
+import logging
 import re
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager, nullcontext
@@ -24,6 +25,7 @@ Place = Path | S3Path
 
 _URL = re.compile(r"([a-z][a-z\d+]+)://", re.IGNORECASE)
 _DRAFT = re.compile(r"\.(.+)\.\w+\.tmp")
+_log = logging.getLogger(__name__)
 
 
 class Folder(Protocol):
@@ -71,11 +73,15 @@ def read_backup(
     identities: Sequence[age.Identity],
     *,
     spool: Callable[[], IO[bytes]] | None = None,
+    is_strict: bool = False,
 ) -> restore.Backup:
     """As `restore.read_backup`, but also from S3, and with decryption.
 
     Only a plain local file can be read again. The bodies of other sources are copied to the file
     that *spool* opens, or else to a temporary one.
+
+    A plain backup that should be encrypted, going by its name or by *identities*, causes a warning.
+    With *is_strict*, it causes a `StorageError`.
     """
     name = name_of(source)
     with closing(_parts(source)) as rest:
@@ -83,9 +89,16 @@ def read_backup(
         parts: Iterator[bytes] = itertools.chain([start], rest)
         if age.is_encrypted(start):
             parts = age.decrypted(parts, identities, name)
-        elif isinstance(source, Path) and source.is_file():
-            return restore.read_backup(source)
-        return restore.read_parts(parts, name, BackupBodies(None, spool and spool()))
+        if isinstance(source, Path) and source.is_file() and not age.is_encrypted(start):
+            backup = restore.read_backup(source)
+        else:
+            backup = restore.read_parts(parts, name, BackupBodies(None, spool and spool()))
+    if not age.is_encrypted(start) and (identities or age.has_suffix(name)):
+        problem = f"{name} is not encrypted: it can be restored and read without a key"
+        if is_strict:
+            raise StorageError(problem)
+        _log.warning("%s", problem)
+    return backup
 
 
 def _parts(source: Place | BinaryIO) -> Generator[bytes, None, None]:

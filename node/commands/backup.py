@@ -70,6 +70,11 @@ def backup(
     """
     if until is not None and data is None:
         raise click.UsageError("--until requires --data")
+    if age.has_suffix(str(file)) and not recipients:
+        raise click.UsageError(
+            f"{file} would not be encrypted, although its name says so: give --encrypt-to or"
+            " QUORATE_BACKUP_ENCRYPT_TO"
+        )
     target = _target(file)
     is_piped = isinstance(target, io.IOBase)
     stored = None if data is None else read_directory(data, until or THE_END)
@@ -124,7 +129,9 @@ def restore(
     if data is not None:
         check_empty(data)
     source = file or io.BufferedReader(_standard(0, "rb", "standard input"))
-    content = places.read_backup(source, identities or (), spool=partial(_spool, data))
+    content = places.read_backup(
+        source, identities or (), spool=partial(_spool, data), is_strict=is_check
+    )
     verdict = "can be restored" if content.missing_bodies else "is complete"
     echo(f"{places.name_of(source)} {verdict}: {_summary(content)}")
     if data is not None:

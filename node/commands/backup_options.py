@@ -13,7 +13,14 @@ from quorate.cluster.errors import ConfigurationError
 from quorate.node.backup_storage import age, places
 from quorate.node.backup_storage.s3 import S3Path
 from quorate.node.backups import BackupSettings
-from quorate.node.commands.options import DIRECTORY, SECONDS_MAX, F, Number, option
+from quorate.node.commands.options import (
+    DIRECTORY,
+    SECONDS_MAX,
+    F,
+    Number,
+    option,
+    protection_option,
+)
 
 
 class _Parsed(click.ParamType):  # type: ignore[type-arg]  # In Click 8.1, it is not generic.
@@ -60,7 +67,7 @@ identity_option = option(
 
 def encryption_option(name: str) -> Callable[[F], F]:
     """The option `recipients`."""
-    return option(
+    return protection_option(
         name,
         "recipients",
         variable="QUORATE_BACKUP_ENCRYPT_TO",
@@ -77,7 +84,7 @@ def backup_options(command: Callable[..., int]) -> Callable[..., int]:
     given.
     """
 
-    @option(
+    @protection_option(
         "--backup-dir",
         variable="QUORATE_BACKUP_DIR",
         type=_Parsed("directory", _directory),

@@ -12,6 +12,7 @@ from quorate.node.commands.options import (
     http_tls_options,
     log_level_option,
     option,
+    protection_option,
 )
 from quorate.node.config import (
     parse_address,
@@ -41,7 +42,7 @@ from quorate.node.runtime import run
     show_default=True,
     help="Address to listen on.",
 )
-@option(
+@protection_option(
     "--secret-file",
     variable="QUORATE_SECRET_FILE",
     type=FILE,

@@ -36,6 +36,7 @@ from quorate.node.commands.options import (
     log_level_option,
     memory_option,
     option,
+    protection_option,
 )
 from quorate.node.config import (
     parse_address,
@@ -90,7 +91,7 @@ YEAR_SECONDS = 365 * 86_400
     variable="QUORATE_RAFT_BIND",
     help="Raft address to listen on; by default this node's address in --cluster.",
 )
-@option(
+@protection_option(
     "--secret-file",
     variable="QUORATE_SECRET_FILE",
     type=FILE,
@@ -102,13 +103,15 @@ YEAR_SECONDS = 365 * 86_400
     type=FILE,
     help="File with a secret that is accepted too, while the secret is replaced; it may be absent.",
 )
-@option(
+@protection_option(
     "--tls-cert",
     variable="QUORATE_TLS_CERT",
     help="Certificate for mutual TLS between nodes (PEM); it must name this node's id.",
 )
-@option("--tls-key", variable="QUORATE_TLS_KEY", help="Private key of the certificate (PEM).")
-@option(
+@protection_option(
+    "--tls-key", variable="QUORATE_TLS_KEY", help="Private key of the certificate (PEM)."
+)
+@protection_option(
     "--tls-ca",
     variable="QUORATE_TLS_CA",
     help="CA that signed the certificates of all nodes (PEM).",
@@ -168,7 +171,7 @@ YEAR_SECONDS = 365 * 86_400
     help="Directory with reports from `quorate chaos` to show in the dashboard.",
 )
 @backup_options
-@option(
+@protection_option(
     "--tokens-file",
     variable="QUORATE_TOKENS_FILE",
     type=FILE,

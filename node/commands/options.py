@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import math
+import os
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, TypeVar
@@ -54,6 +55,8 @@ class FileName(click.Path):
     """The path of a file or directory. It rejects `-`, which users expect to mean a stream."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        if value == "":
+            self.fail("the value is empty", param, ctx)
         if value == "-":
             self.fail(
                 f"it must be a {self.name}, not standard input or output."
@@ -108,6 +111,25 @@ def json_value(data: str | None) -> Any:
 def option(*names: str, variable: str, **settings: Any) -> Callable[[F], F]:
     """Make an option that can also be set by an environment variable, which its help shows."""
     return click.option(*names, envvar=variable, show_envvar=True, **settings)
+
+
+def protection_option(*names: str, variable: str, **settings: Any) -> Callable[[F], F]:
+    """Make an `option` without which a protection is off. It rejects an empty value.
+
+    Click takes an empty variable for one that is not set, but a failed script may have left it.
+    """
+
+    def check(context: click.Context, _option: click.Parameter, value: object) -> object:
+        if value in {None, ()} and variable in os.environ and not context.resilient_parsing:
+            raise click.UsageError(
+                f"{variable} is set but empty. Give it a value, or unset it to run without"
+                f" {names[0]}"
+            )
+        if value == "":
+            raise click.BadParameter("the value is empty")
+        return value
+
+    return option(*names, variable=variable, callback=check, **settings)
 
 
 def _url_or_local(context: click.Context, _option: click.Parameter, url: str) -> str:
@@ -186,19 +208,19 @@ log_level_option = option(
 )
 
 _HTTP_TLS_OPTIONS = (
-    option(
+    protection_option(
         "--http-tls-cert",
         variable="QUORATE_HTTP_TLS_CERT",
         type=FILE,
         help="Certificate for HTTPS (PEM); reloaded when it changes.",
     ),
-    option(
+    protection_option(
         "--http-tls-key",
         variable="QUORATE_HTTP_TLS_KEY",
         type=FILE,
         help="Private key of the certificate for HTTPS (PEM).",
     ),
-    option(
+    protection_option(
         "--http-tls-client-ca",
         variable="QUORATE_HTTP_TLS_CLIENT_CA",
         type=FILE,

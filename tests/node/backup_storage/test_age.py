@@ -183,3 +183,27 @@ async def test_a_stream_with_archived_tasks_is_checked_and_restored(cluster, com
 
     assert checked.stdout.startswith(f"b is complete: {len(DATA)} tasks")
     assert data_in(read_directory(command_line.directory / "new")) == DATA
+
+
+@pytest.mark.parametrize("name", ["b.age", "b.AGE", "s3://backups/b.age"])
+def test_a_backup_with_the_name_of_an_encrypted_one_needs_a_key(command_line, free_port, name):
+    done = command_line.run("backup", name, f"--url=http://127.0.0.1:{free_port}", "--patience=0")
+
+    assert (done.returncode, "give --encrypt-to" in done.stderr) == (2, True), done.stderr
+
+
+@pytest.mark.parametrize("arguments", ["b.age", "b --identity key"])
+@pytest.mark.usefixtures("key")
+@pytest.mark.slow
+def test_a_backup_that_only_seems_encrypted_fails_the_check_but_is_restored(
+    command_line, arguments
+):
+    name = arguments.split()[0]
+    (command_line.directory / name).write_bytes(OLD.read_bytes())
+
+    checked = command_line.run("restore", "--check", *arguments.split())
+    restored = command_line.run("restore", "--data", "data", *arguments.split())
+
+    assert (checked.returncode, checked.stdout, restored.returncode) == (1, "", 0)
+    assert f"{name} is not encrypted" in checked.stderr
+    assert f"{name} is not encrypted" in restored.stderr
