@@ -1,4 +1,4 @@
-"""A real S3 server on loopback: SeaweedFS, which `scripts/install-programs` installs."""
+"""Real S3 servers on loopback: SeaweedFS and MinIO, which `scripts/install-programs` installs."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ import subprocess
 import sys
 import time
 from pathlib import Path
+from typing import ClassVar
 
 import boto3
 from botocore.config import Config
@@ -35,6 +36,7 @@ def variables_for(endpoint):
         "AWS_ACCESS_KEY_ID": ACCESS_KEY,
         "AWS_SECRET_ACCESS_KEY": SECRET_KEY,
         "AWS_SESSION_TOKEN": "",
+        "AWS_REGION": "us-east-1",
         "AWS_DEFAULT_REGION": "us-east-1",
         "AWS_EC2_METADATA_DISABLED": "true",
         "AWS_CONFIG_FILE": os.devnull,
@@ -44,7 +46,10 @@ def variables_for(endpoint):
 
 
 class S3Server:
-    """Runs during the `with` block, and has the bucket `BUCKET`."""
+    """SeaweedFS. It runs during the `with` block, and has the bucket `BUCKET`."""
+
+    PROGRAM = "weed"
+    SETTINGS: ClassVar = {}
 
     def __init__(self, directory, ports):
         self._directory = directory
@@ -76,19 +81,13 @@ class S3Server:
 
     def start(self):
         """Start the server, or start it again, and wait until it stores objects."""
-        parts = ("s3", "master", "volume", "filer")
-        names = [f"{part}.{port}" for part in parts for port in ("port", "port.grpc")]
-        options = [f"-{name}={port}" for name, port in zip(names, self._ports, strict=True)]
-        options += [
-            "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.telemetry=false", "-dir=.",
-            "-s3", "-s3.config=users.json", "-s3.port.iceberg=0",
-            "-s3.localSocket=s3.sock", "-filer.localSocket=filer.sock",
-            "-volume.max=100", "-master.volumeSizeLimitMB=1024",
-            "-master.raftHashicorp", "-master.electionTimeout=1s",  # It then starts sooner.
-        ]  # fmt: skip
         with (self._directory / "log").open("a") as log:
             self._process = subprocess.Popen(
-                [program("weed"), "server", *options], cwd=self._directory, stdout=log, stderr=log
+                [program(self.PROGRAM), "server", *self._options()],
+                cwd=self._directory,
+                env=os.environ | self.SETTINGS,
+                stdout=log,
+                stderr=log,
             )
         deadline = time.monotonic() + START_SECONDS
         while not self._stores():
@@ -112,14 +111,29 @@ class S3Server:
 
     def uploads(self, folder):
         """How many parts each unfinished upload in *folder* has, by its name."""
-        listed = self.client.list_multipart_uploads(Bucket=BUCKET, Prefix=f"{folder}/")
+        listed = self.client.list_multipart_uploads(Bucket=BUCKET)  # MinIO takes no prefix.
         found = {}
         for upload in listed.get("Uploads", ()):
+            if not upload["Key"].startswith(f"{folder}/"):
+                continue
             address = {"Bucket": BUCKET, "Key": upload["Key"], "UploadId": upload["UploadId"]}
             with contextlib.suppress(ClientError):  # It has ended meanwhile.
                 parts = self.client.list_parts(**address).get("Parts", ())
                 found[upload["Key"].removeprefix(f"{folder}/")] = len(parts)
         return found
+
+    def _options(self):
+        parts = ("s3", "master", "volume", "filer")
+        names = [f"{part}.{port}" for part in parts for port in ("port", "port.grpc")]
+        options = [f"-{name}={port}" for name, port in zip(names, self._ports, strict=True)]
+        options += [
+            "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.telemetry=false", "-dir=.",
+            "-s3", "-s3.config=users.json", "-s3.port.iceberg=0",
+            "-s3.localSocket=s3.sock", "-filer.localSocket=filer.sock",
+            "-volume.max=100", "-master.volumeSizeLimitMB=1024",
+            "-master.raftHashicorp", "-master.electionTimeout=1s",  # It then starts sooner.
+        ]  # fmt: skip
+        return options
 
     def _stores(self):
         try:
@@ -129,3 +143,18 @@ class S3Server:
         except (BotoCoreError, ClientError):
             return False
         return True
+
+
+class MinioServer(S3Server):
+    """MinIO, with the same interface."""
+
+    PROGRAM = "minio"
+    SETTINGS: ClassVar = {
+        "MINIO_ROOT_USER": ACCESS_KEY,
+        "MINIO_ROOT_PASSWORD": SECRET_KEY,
+        "MINIO_BROWSER": "off",
+        "MINIO_UPDATE": "off",  # Otherwise it asks its maker for a newer version.
+    }
+
+    def _options(self):
+        return [f"--address=127.0.0.1:{self._ports[0]}", "--certs-dir=certs", "data"]

@@ -119,6 +119,7 @@ SEAMS_OF_TIME = {
     "node/worker/retry.py": "turns the time that a handler has chosen into a delay",
     "node/worker/builtin_tasks.py": "the built-in types put a timestamp into their results",
     "node/logs.py": "log lines say when",
+    "node/backup_storage/s3.py": "a thread repeats failed requests for a limited time",
     "gateway/tracing/deferred.py": "the times of spans",
     "gateway/tracing/spans.py": "spans of the past need the time when they ended",
     "node/worker/session/session_driver.py": "measures runs shorter than a tick of the loop",

@@ -20,7 +20,8 @@ from quorate.gateway.server import streams
 from quorate.gateway.server.service import Service
 
 MEDIA = "application/octet-stream"
-STALLED_SECONDS = 120.0  # A client reads nothing while it uploads a part of the backup to S3.
+# A client reads nothing while it uploads a part of the backup to S3, with all its retries.
+STALLED_SECONDS = 300.0
 _HEADERS = {
     "Content-Type": MEDIA,
     "Content-Disposition": 'attachment; filename="quorate.backup"',

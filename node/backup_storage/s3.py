@@ -9,16 +9,20 @@ from __future__ import annotations
 import base64
 import hashlib
 import importlib.util
+import itertools
 import logging
 import re
+import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
-from typing import Any
+from functools import partial
+from typing import Any, TypeVar
 
 from quorate.cluster.errors import ConfigurationError, StorageError
 from quorate.cluster.snapshots.file import READ_BYTES
 from quorate.cluster.snapshots.targets import Target, Writing
+from quorate.gateway.wire.ids import new_id
 
 SCHEME = "s3://"
 # An upload may have 10,000 parts, and its size is not known in advance. So the parts grow: they
@@ -28,6 +32,11 @@ PARTS_OF_ONE_SIZE = 2_000
 CONNECT_SECONDS = 5.0
 SILENCE_SECONDS = 60.0
 ATTEMPTS = 3  # For each request.
+# In the middle of a transfer there is more to lose, so a request is also repeated for this long.
+PATIENCE_SECONDS = 120.0
+PAUSE_SECONDS = 0.25  # Before the second attempt. It doubles four times.
+_MARK = "quorate-upload"  # The metadata by which an upload recognizes its object.
+_TRANSIENT_CODES = {"RequestTimeout", "IncompleteBody", "BadDigest", "OperationAborted"}
 _BUCKET = re.compile(r"[\w.-]{1,255}", re.ASCII)
 _LOGIN = re.compile(r"(?<=://)\S*@")
 _CREDENTIALS = "Check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
@@ -37,7 +46,10 @@ _REASONS = {
     "InvalidAccessKeyId": f"the store does not know the access key. {_CREDENTIALS}",
     "SignatureDoesNotMatch": f"the secret key is wrong. {_CREDENTIALS}",
     "AccessDenied": "access is denied. Check the credentials and their permissions",
+    "PreconditionFailed": "it was replaced while it was read",
 }
+
+T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,9 +97,8 @@ class S3Object(Target):
 
     def is_taken(self) -> bool:
         with _explained(f"cannot look for {self.name}"), closing(_client()) as client:
-            found = client.list_objects_v2(
-                Bucket=self._path.bucket, Prefix=self._path.key, MaxKeys=1
-            )
+            start = {"Bucket": self._path.bucket, "Prefix": self._path.key}
+            found = _retried(partial(client.list_objects_v2, **start, MaxKeys=1))
         return any(each["Key"] == self._path.key for each in found.get("Contents", ()))
 
 
@@ -109,14 +120,13 @@ class S3Folder:
     def remove(self, names: Iterable[str]) -> None:
         with _explained(f"cannot delete in {self._path}"), closing(_client()) as client:
             for name in names:
-                client.delete_object(**self._child(name).address)
+                _retried(partial(client.delete_object, **self._child(name).address))
 
     def remove_drafts(self, is_own: Callable[[str], bool]) -> None:
         with _explained(f"cannot abort uploads in {self._path}"), closing(_client()) as client:
             for name, upload in self._list(client, "list_multipart_uploads", "Uploads"):
                 if is_own(name):
-                    address = self._child(name).address
-                    client.abort_multipart_upload(**address, UploadId=upload["UploadId"])
+                    _abort(client, self._child(name).address | {"UploadId": upload["UploadId"]})
 
     def _child(self, name: str) -> S3Path:
         return S3Path(self._path.bucket, self._prefix + name)
@@ -125,18 +135,53 @@ class S3Folder:
         pages = client.get_paginator(operation).paginate(
             Bucket=self._path.bucket, Prefix=self._prefix, Delimiter="/"
         )
-        found = (each for page in pages for each in page.get(field, ()))
+        found = _retried(lambda: [each for page in pages for each in page.get(field, ())])
         return [(each["Key"].removeprefix(self._prefix), each) for each in found]
 
 
 def download(path: S3Path) -> Iterator[bytes]:
-    """Yield the bytes of an object."""
-    with (
-        _explained(f"cannot read {path}"),
-        closing(_client()) as client,
-        closing(client.get_object(**path.address)["Body"]) as body,
-    ):
-        yield from body.iter_chunks(READ_BYTES)
+    """Yield the bytes of an object. After a failure, it goes on where it was."""
+    with _explained(f"cannot read {path}"), closing(_Download(path)) as reading:
+        while part := _retried(reading.read, is_patient=reading.offset > 0):
+            yield part
+
+
+class _Download:
+    """Reads one version of an object, with as many requests as that takes."""
+
+    def __init__(self, path: S3Path) -> None:
+        self._client = _client()
+        self._address = path.address
+        self._body: Any = None
+        self._etag = ""
+        self.offset = 0
+
+    def read(self) -> bytes:
+        """Return the next bytes, or none at the end. It may be called again after an error."""
+        if self._body is None:
+            self._body = self._request()["Body"]
+        try:
+            part: bytes = self._body.read(READ_BYTES)
+        except Exception:
+            self._body.close()
+            self._body = None
+            raise
+        self.offset += len(part)
+        return part
+
+    def close(self) -> None:
+        if self._body is not None:
+            self._body.close()
+        self._client.close()
+
+    def _request(self) -> Any:
+        if not self.offset:
+            answer = self._client.get_object(**self._address)
+            self._etag = answer.get("ETag", "*")
+            return answer
+        # If a store ignores one of these, the backup's own checksums show it.
+        rest = {"Range": f"bytes={self.offset}-", "IfMatch": self._etag}
+        return self._client.get_object(**self._address, **rest)
 
 
 class _Upload:
@@ -144,9 +189,13 @@ class _Upload:
 
     def __init__(self, path: S3Path) -> None:
         self._failure = f"cannot write {path}"
-        with _explained(self._failure):
-            self._client = _client()
-            begun = self._client.create_multipart_upload(**path.address)
+        self._path = path
+        self._mark = new_id()
+        with _explained(self._failure), closing(_client()) as client:
+            marked = {"Metadata": {_MARK: self._mark}}
+            begun = _retried(partial(client.create_multipart_upload, **path.address, **marked))
+            # The time limit for connecting is also the one for sending.
+            self._client = _client(connect_seconds=SILENCE_SECONDS)
         self._address = path.address | {"UploadId": begun["UploadId"]}
         self._parts: list[dict[str, object]] = []
         self._rest = bytearray()
@@ -162,8 +211,7 @@ class _Upload:
     def commit(self) -> int:
         self._send(len(self._rest))
         with _explained(self._failure):
-            parts = {"Parts": self._parts}
-            self._client.complete_multipart_upload(**self._address, MultipartUpload=parts)
+            _retried(self._complete, is_patient=True)
         self._is_committed = True
         return self._size
 
@@ -171,21 +219,74 @@ class _Upload:
         # The error that ended the upload is the one to report.
         with suppress(StorageError), _explained(self._failure), closing(self._client):
             if not self._is_committed:
-                self._client.abort_multipart_upload(**self._address)
+                _abort(self._client, self._address)
+
+    def _complete(self) -> None:
+        parts = {"Parts": self._parts}
+        try:
+            self._client.complete_multipart_upload(**self._address, MultipartUpload=parts)
+        except self._client.exceptions.NoSuchUpload:
+            # An earlier attempt may have succeeded, although its answer was lost.
+            if not self._has_appeared():
+                raise
+
+    def _has_appeared(self) -> bool:
+        try:
+            found = self._client.head_object(**self._path.address)["Metadata"]
+        except self._client.exceptions.ClientError as error:
+            if _is_transient(error):
+                raise
+            return False
+        return any(name.lower() == _MARK and found[name] == self._mark for name in found)
 
     def _send(self, size: int) -> None:
         content, number = bytes(memoryview(self._rest)[:size]), len(self._parts) + 1
         del self._rest[:size]
         digest = base64.b64encode(hashlib.md5(content, usedforsecurity=False).digest()).decode()
+        part = {"PartNumber": number, "Body": content, "ContentMD5": digest}
         with _explained(self._failure):
-            sent = self._client.upload_part(
-                **self._address, PartNumber=number, Body=content, ContentMD5=digest
-            )
+            send = partial(self._client.upload_part, **self._address, **part)
+            sent = _retried(send, is_patient=True)
         self._parts.append({"PartNumber": number, "ETag": sent["ETag"]})
         self._size += size
 
 
-def _client() -> Any:
+def _abort(client: Any, upload: dict[str, str]) -> None:
+    with suppress(client.exceptions.NoSuchUpload):  # The answer to an earlier attempt was lost.
+        _retried(partial(client.abort_multipart_upload, **upload))
+
+
+def _retried(request: Callable[[], T], *, is_patient: bool = False) -> T:
+    """Repeat *request* after failures that may pass.
+
+    boto3's own retries count no time, and do not cover the body of a download.
+    """
+    until = time.monotonic() + (PATIENCE_SECONDS if is_patient else 0)
+    for attempt in itertools.count(1):
+        try:
+            return request()
+        except Exception as error:
+            if not _is_transient(error) or (attempt >= ATTEMPTS and time.monotonic() >= until):
+                raise
+        time.sleep(PAUSE_SECONDS * 2 ** min(attempt - 1, 4))
+    raise AssertionError("unreachable: the loop is endless")
+
+
+def _is_transient(error: Exception) -> bool:
+    from botocore import exceptions, parsers  # noqa: PLC0415 - It is optional, and slow to import.
+    from urllib3.exceptions import HTTPError  # noqa: PLC0415
+
+    if isinstance(error, exceptions.ClientError):
+        status = error.response.get("ResponseMetadata", {}).get("HTTPStatusCode", 0)
+        code = error.response.get("Error", {}).get("Code")
+        return status >= 500 or status in {408, 429} or code in _TRANSIENT_CODES
+    cut_short = exceptions.IncompleteReadError, parsers.ResponseParserError
+    return isinstance(
+        error, (exceptions.ConnectionError, exceptions.HTTPClientError, HTTPError, *cut_short)
+    )
+
+
+def _client(*, connect_seconds: float | None = None) -> Any:
     """A new client, so that changed files with credentials take effect without a restart."""
     import boto3  # noqa: PLC0415 - It is optional, and slow to import.
     from botocore.config import Config  # noqa: PLC0415
@@ -193,9 +294,9 @@ def _client() -> Any:
     for name in ("boto3", "botocore"):  # Their other records contain tokens and signatures.
         logging.getLogger(name).setLevel(logging.ERROR)
     config = Config(
-        connect_timeout=CONNECT_SECONDS,
+        connect_timeout=connect_seconds or CONNECT_SECONDS,
         read_timeout=SILENCE_SECONDS,
-        retries={"mode": "standard", "total_max_attempts": ATTEMPTS},
+        retries={"mode": "standard", "total_max_attempts": 1},
         # Many stores lack Amazon's newer checksums. All of them check Content-MD5.
         request_checksum_calculation="when_required",
         response_checksum_validation="when_required",
@@ -212,7 +313,12 @@ def _explained(failure: str) -> Iterator[None]:
     except exceptions.ClientError as error:
         code, message = (error.response.get("Error", {}).get(key) for key in ("Code", "Message"))
         raise StorageError(f"{failure}: {_REASONS.get(code) or f'{message} ({code})'}") from None
-    except (exceptions.BotoCoreError, ValueError) as error:  # The latter is for a bad endpoint.
+    except Exception as error:
+        # A bad endpoint causes a ValueError.
+        if not isinstance(error, (exceptions.BotoCoreError, ValueError)) and not _is_transient(
+            error
+        ):
+            raise
         reason = _LOGIN.sub("", " ".join(str(error).split()))
         if "Invalid header value" in reason:  # The rest of the message has the value.
             reason = "the credentials contain a line break or another invalid character"
