@@ -119,7 +119,7 @@ def _summary(tasks: int, figures: Counter[Figure], *, is_deletion: bool, is_whol
     one, many = stays if is_deletion else reached
     parts = (
         (figures["compensating"], "is compensating", "are compensating"),
-        (figures["unfinished"] * is_deletion, "goes once it has ended", "go once they have ended"),
+        (figures["unfinished"] * is_deletion, "is cancelled first", "are cancelled first"),
         (figures["hidden"], f"more child {one}", f"more children {many}"),
         (figures["skipped"], "matching child is skipped", "matching children are skipped"),
     )

@@ -182,23 +182,14 @@ class MemoryCluster:
         if raise_failures and failure is not None:
             raise failure
 
-    def advance(
-        self,
-        seconds: Duration,
-        *,
-        timeout: Duration | None = IDLE_SECONDS,
-        skip_long_runs: bool = False,
-    ) -> None:
+    def advance(self, seconds: Duration) -> None:
         """Let time pass for the cluster, so that delays, sleeps, retries and schedules become due.
 
-        The clock stops at each deadline until the served handlers have run what is due. No lease
-        expires, and no run times out. The schedules of served handlers begin with the first call.
+        The clock stops at each deadline until the served handlers have run what is due. It waits
+        half a minute for a run of a workflow or of a child, and five seconds for any other. Then it
+        goes on without that run, and logs a warning. No lease expires, and no run times out.
 
-        Args:
-            seconds: how much time passes.
-            timeout: how long to wait for the handlers at each deadline.
-            skip_long_runs: go on without the runs that have taken five seconds. What follows them
-                then happens after all the time has passed.
+        The schedules of served handlers begin with the first call.
 
         Raises:
             RuntimeError, TimeoutError: as in `run_until_idle`, at one deadline.
@@ -206,18 +197,13 @@ class MemoryCluster:
         duration = in_seconds(seconds)
         if not isinstance(duration, int | float) or not 0 <= duration < math.inf:
             raise ValueError(f"seconds must be a number or timedelta from 0 up, not {seconds!r}")
-        patience = None if timeout is None else seconds_to_wait("timeout", timeout)
         on_node = self._node_portal.run
         handlers, self._unscheduled = self._unscheduled, []
         on_node(create_schedules(self.url, handlers))
-        try:
-            self._settle(on_node(self._begin_waiting(patience)), skips_long_runs=skip_long_runs)
-            until_ms = on_node(self._clock.tick()) + math.ceil(duration * 1000)
-            while on_node(self._clock.skip_towards(until_ms)):
-                self._settle(on_node(self._begin_waiting(patience)), skips_long_runs=skip_long_runs)
-        except TimeoutError as error:
-            advice = "raise timeout=, or pass skip_long_runs=True if a handler must keep running"
-            raise TimeoutError(f"the clock has stopped short, because {error}; {advice}") from None
+        self._settle(on_node(self._begin_waiting(IDLE_SECONDS)), skips_long_runs=True)
+        until_ms = on_node(self._clock.tick()) + math.ceil(duration * 1000)
+        while on_node(self._clock.skip_towards(until_ms)):
+            self._settle(on_node(self._begin_waiting(IDLE_SECONDS)), skips_long_runs=True)
 
     def _settle(self, until: float, *, skips_long_runs: bool) -> int:
         """Wait until the workers are idle, and no outbox has a task. Returns `History.changes`."""

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 from collections.abc import Collection
 
 from quorate.cluster.errors import NotCaughtUp
@@ -19,8 +20,11 @@ from quorate.node.testing.clock import Clock
 from quorate.node.testing.history import History
 
 RUNS_MAX = 1_000
-LONG_RUN_SECONDS = 5.0  # `advance` can be told not to wait for a run that has taken this long.
+LONG_RUN_SECONDS = 5.0  # `advance` does not wait for a run that has already taken this long.
+LONG_STEP_SECONDS = 30.0  # The same for a workflow or a child, whose end starts further timers.
 _LOOK_SECONDS = 0.1  # How often to look while nothing is written to the log.
+
+log = logging.getLogger(__name__)
 
 
 class Idleness:
@@ -35,6 +39,7 @@ class Idleness:
         self._history = history
         self._names = names
         self._idle_index = 0  # The applied index when the workers were last found idle.
+        self._skipped: set[str] = set()  # The ids of the tasks that it has not waited for.
 
     async def wait(self, until: float, *, skips_long_runs: bool) -> int:
         """Wait until there is no work, and return `History.changes`.
@@ -89,9 +94,15 @@ class Idleness:
 
     def _run_of(self, worker: Worker, *, skips_long_runs: bool) -> str | None:
         tasks = self._machine.state.namespace(worker.namespace).tasks
-        long_ago_ms = self._replica.cluster_now_ms() - LONG_RUN_SECONDS * 1000
+        now_ms = self._replica.cluster_now_ms()
         for task in map(tasks.__getitem__, worker.leases.values()):
             leased_at_ms = 0 if task.run is None else task.run.leased_at_ms or 0
-            if not skips_long_runs or leased_at_ms > long_ago_ms:
-                return f"task {task.id} of type {task.spec.type!r} is running"
+            is_of_workflow = task.spec.has_steps or task.spec.is_child
+            seconds = LONG_STEP_SECONDS if is_of_workflow else LONG_RUN_SECONDS
+            name = f"task {task.id} of type {task.spec.type!r}"
+            if not skips_long_runs or leased_at_ms > now_ms - seconds * 1000:
+                return f"{name} is running"
+            if task.id not in self._skipped:
+                self._skipped.add(task.id)
+                log.warning("the clock goes on without %s, which has run for %g s", name, seconds)
         return None

@@ -59,7 +59,7 @@ NO_ATTEMPTS: Final = Attempts()
 
 # The *stake* of a child that has not completed: what would be lost if a new task replaced it.
 NO_STAKE: Final = 0
-KEYS_AT_STAKE: Final = 1  # Only keys that a retry renews, unless it is told to keep them.
+ID_AT_STAKE: Final = 1  # It has run, and may have used its id as a key for other systems.
 STEPS_AT_STAKE: Final = 2
 
 

@@ -6,7 +6,7 @@ from typing import Final
 
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.steps import (
-    KEYS_AT_STAKE,
+    ID_AT_STAKE,
     NO_STAKE,
     STEPS_AT_STAKE,
     Resumable,
@@ -139,10 +139,10 @@ def stake_of(child: Task) -> int:
     """What would be lost if a new task replaced *child*, which has ended."""
     own = steps_of(child)
     if own is None or not child.spec.has_steps:
-        return NO_STAKE
+        return ID_AT_STAKE if child.run is not None and child.run.deliveries else NO_STAKE
     if own.restarts or own.resumed_at is not None:
         return STEPS_AT_STAKE
-    return max([NO_STAKE, *[_stake_in(child, own, step) for step in own.by_name.values()]])
+    return max([ID_AT_STAKE, *[_stake_in(child, own, step) for step in own.by_name.values()]])
 
 
 def needs_new_key(task: Task, step: Step, *, keeps_keys: bool) -> bool:
@@ -163,7 +163,7 @@ def _stake_in(child: Task, own: Steps, step: Step) -> int:
         return STEPS_AT_STAKE
     if step.kind is not StepKind.FUNCTION:
         return step.stake
-    return KEYS_AT_STAKE if needs_new_key(child, step, keeps_keys=False) else STEPS_AT_STAKE
+    return ID_AT_STAKE if needs_new_key(child, step, keeps_keys=False) else STEPS_AT_STAKE
 
 
 def _review_children(state: State, task: Task, own: Steps, start: Step | None) -> None:
@@ -234,7 +234,7 @@ def _discard(state: State, task: Task, own: Steps, lost: list[Step], start: Step
 
 
 def _warn_of_undone_steps(state: State, task: Task, own: Steps, start: Step) -> None:
-    """Only the user knows whether a compensation has undone a step that the retry keeps."""
+    """Only the user knows what was undone: a step that the retry keeps, or one that it repeats."""
     work = [step for step in own.by_name.values() if step.kind in _WORK and "#" in step.name]
     kept = [step.name for step in work if step.added < start.added and not step.compensates]
     undoing = [step for step in work if step.compensates not in (None, CLEANUP)]
@@ -243,6 +243,15 @@ def _warn_of_undone_steps(state: State, task: Task, own: Steps, start: Step) -> 
         text = (
             f"the retry from {start.name!r} has discarded the compensation {lost[0]!r}, and kept "
             f"the steps up to {kept[-1]!r}: if one of these was undone, it does not run again"
+        )
+        warning_texts.keep(state, task, (text[:WARNING_CHARACTERS_MAX],))
+    later = [step for step in work if step.added >= start.added]
+    if unknown := [
+        step.name for step in later if step.is_uncertain and step.status is not StepStatus.COMPLETED
+    ]:
+        text = (
+            f"the step {unknown[0]!r} may have had its effect, and the retry from {start.name!r} "
+            "runs it again with a new step_key: make sure that the first effect is undone"
         )
         warning_texts.keep(state, task, (text[:WARNING_CHARACTERS_MAX],))
 

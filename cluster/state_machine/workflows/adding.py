@@ -119,6 +119,8 @@ def add_steps(state: State, command: AddSteps) -> Accepted | Refused:
     outcomes.hear_owner(state, task, run)
     if plan.stops:
         resuming.stop(state, task, plan.stops)
+    elif plan.replaced:
+        resuming.warn_of_replaced(state, task, plan.replaced)
     return _new(Accepted, (task.id, task.status, not (news or cancelled or plan.stops)))
 
 

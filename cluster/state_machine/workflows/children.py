@@ -91,8 +91,9 @@ def add(
 def _resume(state: State, child: Task, *, keeps_keys: bool) -> None:
     restoring.restore(state, child)
     retries.begin_anew(state, child, keeps_keys=keeps_keys)
-    own = steps.of(state, child)
-    own.resumed_at = own.ended
+    if child.spec.has_steps:
+        own = steps.of(state, child)
+        own.resumed_at = own.ended
 
 
 def _fail_refused(state: State, parent: Task, step: Step, new: NewTask) -> bool:

@@ -16,7 +16,7 @@ from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import NotLookedUp, Refusal, Refused
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import BLOCKED, COMPLETED, FAILED, PROCESSING
-from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask
+from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask, spec_as_submitted
 from quorate.cluster.state_machine.records import disk_use, sizes
 from quorate.cluster.state_machine.records.steps import (
     STEPS_AT_STAKE,
@@ -68,9 +68,10 @@ class Plan(NamedTuple):
 
     resumed: dict[str, Task]  # By the names of their steps.
     stops: list[Stop]
+    replaced: list[str]  # The steps of children that have run, but have no steps to lose.
 
 
-NO_PLAN: Final = Plan({}, [])
+NO_PLAN: Final = Plan({}, [], [])
 
 
 def plan(
@@ -87,7 +88,6 @@ def plan(
         (new, given[new.task], table[new.name])
         for new in news
         if new.task is not None and new.name in table and table[new.name].task_id not in anew
-        if root.keeps_keys or table[new.name].stake == STEPS_AT_STAKE
     ]
     if len(wanted) > RESUMED_MAX:
         return _too_many("children", len(wanted), RESUMED_MAX)
@@ -95,10 +95,15 @@ def plan(
     if undecided := [each for each in ids if lookups.is_undecided(state, namespace, each)]:
         raise NotLookedUp(tuple(undecided), needs_whole_rows=True)
 
-    found = Plan({}, [])
+    found = Plan({}, [], [])
     for new, submitted, earlier in wanted:
         child = lookups.known_task(state, namespace, earlier.task_id)
-        if child is None or (child.extras or NO_EXTRAS).parent != task.id:
+        if child is not None and (child.extras or NO_EXTRAS).parent != task.id:
+            child = None
+        may_be_replaced = earlier.stake != STEPS_AT_STAKE and not root.keeps_keys
+        if may_be_replaced and (child is None or not _is_alike(child, earlier, new, submitted)):
+            found.replaced.append(new.name)
+        elif child is None:
             found.stops.append(Stop(new, earlier.task_id, "is gone, with its saved steps"))
         elif earlier.stop is not None:
             found.stops.append(Stop(new, earlier.stop[0], earlier.stop[1]))
@@ -130,6 +135,15 @@ def stop(state: State, task: Task, stops: list[Stop]) -> None:
     cancellation.abort(state, task, FAILED, error)
 
 
+def warn_of_replaced(state: State, task: Task, names: list[str]) -> None:
+    """Say that the children of these steps run again under other ids."""
+    text = (
+        f"the child of the step {names[0]!r} is gone, or its data or options have changed, so a "
+        "new task runs in its place: other systems will not recognise its id or its step_key"
+    )
+    warning_texts.keep(state, task, (text,))
+
+
 def child_ended(state: State, parent: Task, step: Step, child: Task) -> None:
     """Note what is at stake in a child whose *step* has just ended. Hide an end that must be."""
     if parent.spec.plain.replay < THIRD_REPLAY:
@@ -151,6 +165,14 @@ def child_ended(state: State, parent: Task, step: Step, child: Task) -> None:
 def named_in(error: str | None) -> list[str]:
     """The ids that the error of a stopped task tells its reader to start anew."""
     return error.split(_OPTION)[1:] if error is not None and error.startswith(STOPPED) else []
+
+
+def _is_alike(child: Task, earlier: Resumable, new: NewStep, submitted: NewTask) -> bool:
+    """Whether *child* is the task that the replay wants. New options may be the cure."""
+    _, _, queue, _, policy, requires, *_ = spec_as_submitted(child.spec.plain)
+    wanted = spec_as_submitted(submitted.spec)
+    has_same_options = (queue, policy, requires) == (wanted[2], wanted[4], wanted[5])
+    return has_same_options and _difference(child, earlier, new, submitted) is None
 
 
 def _difference(child: Task, earlier: Resumable, new: NewStep, submitted: NewTask) -> str | None:

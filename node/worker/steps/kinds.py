@@ -51,6 +51,7 @@ class Wait:
     is_started = False
     is_remote = False  # Whether it includes a step that the cluster ends.
     is_cancelled = False  # Whether the task's cancellation has hit it.
+    is_harmless = False  # Whether the handler says that it undoes nothing, despite a failure.
     is_held = False  # Whether it waits for an abandoned generator to be closed.
     must_finish = False  # Whether the handler has returned, and its functions must still run.
     # Whether saving its steps tells nothing new about how the handler reacted to a failure. If it

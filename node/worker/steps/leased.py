@@ -262,6 +262,8 @@ class LeasedWorkflow(Workflow):
                 self._link.tell("use")
             if waiter.step.is_protected and waiter.step.undoes:
                 self._attempts.warn_of_overtaking(waiter.step)
+            if self.replay.has_shown_failure:
+                waiter.is_harmless = self._is_harmless() and not waiter.step.undoes
             self._admit(waiter)
             if waiter.is_started:
                 self._attempts.start_due()

@@ -164,8 +164,8 @@ def _lacking(step: str, patch: str, answer: bool) -> StepsChanged:
     path, change = "new" if answer else "old", patch.removeprefix(PATCH_PREFIX)
     return StepsChanged(
         step,
-        f"was saved on the {path} path of the patch {change!r}, which this code lacks. If you have"
-        " removed the patch, put the call of context.patched back",
+        f"was saved on the {path} path of the patch {change!r}, which this code lacks. Newer"
+        " workers can go on. If you have removed the patch, put the call of context.patched back",
     )
 
 

@@ -27,10 +27,14 @@ from quorate.node.worker.steps.errors import SavedError
 from quorate.node.worker.steps.journal import Journal
 from quorate.node.worker.steps.kinds import Part, Patch, Signal, Single, StepsChanged, Until, Wait
 from quorate.node.worker.steps.matching import Matching, base_of
+from quorate.node.worker.steps.patches import OtherPath
 from quorate.node.worker.steps.unsaved import Backlog, Unsaved
 from quorate.node.worker.steps.versions import rules_of
 
 AT_ONCE: Until = [[]]
+# Code without a patch may be older or newer than it. If such a run was cut off at the patch, code
+# that has it refuses this many starts, in 15 s, so that the other code can go on if it still runs.
+CUT_OFF_STARTS_MAX = 4
 
 
 class Replay:
@@ -209,7 +213,8 @@ class Replay:
             note.value = self.matching.guess(note, self.shown, self._failed_starts)
         else:
             note.value = not (has_steps or self._may_have_passed(note.name))
-            self._save_answer(note)
+            if self.failure is None:
+                self._save_answer(note)
         return bool(note.value)
 
     def save_guesses(self) -> None:
@@ -230,10 +235,16 @@ class Replay:
             return True
         if self._is_live or not (self._other_code_was_cut_off and self.rules.keeps_one_path):
             return False
-        self.backlog.warn(
-            f"the patch {patch.removeprefix(PATCH_PREFIX)!r} is false, because a run that was cut"
-            " off may have begun its old path. With --code-version, the same code is not suspected"
-        )
+        change = patch.removeprefix(PATCH_PREFIX)
+        if self._failed_starts < CUT_OFF_STARTS_MAX:
+            how = "has no answer yet, and a run that may have had other code was cut off there"
+            self.fail(OtherPath(patch, how))
+            self.is_frozen = True
+        else:
+            self.backlog.warn(
+                f"the patch {change!r} is false, because a run with other code, or without a"
+                " --code-version, was cut off there, and may have begun the old path"
+            )
         return True
 
     # Waits.
@@ -241,7 +252,7 @@ class Replay:
     def begin(self, wait: Wait) -> None:
         """Add a wait. It starts nothing yet."""
         self.waits[wait] = None
-        wait.continues = not self.has_shown_failure
+        wait.continues = not self.has_shown_failure or wait.is_harmless
 
     def abandon(self, wait: Wait) -> None:
         """Remove a wait whose asyncio task was cancelled, and interrupt its functions."""

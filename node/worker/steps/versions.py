@@ -16,6 +16,7 @@ class Rules(NamedTuple):
     awaits_children: bool  # A compensation waits for the cancelled ones to stop (`replay.py`).
     keeps_cancel: bool  # No timeout turns a cancel into `TimeoutError` (`cancels.py`).
     saves_past_timeouts: bool  # Also one that is over when its block begins (`activity.py`).
+    passes_alerts: bool  # A retry discards a failure that only `compensating(False)` has followed.
     keeps_one_path: bool  # Of a patch, whichever code gets the workflow (`patches.py`).
 
 

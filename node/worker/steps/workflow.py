@@ -225,7 +225,7 @@ class Workflow(ABC):
         if running_step.get() is not None:
             self._check_caller(name)
         with self._lock:
-            if self.replay.unhandled and not prefix:
+            if self.replay.unhandled and not prefix and not self._is_harmless():
                 self.replay.keep_failures()
             try:
                 numbered = self._branches.number(name, self._branches.current(), prefix)
@@ -261,6 +261,12 @@ class Workflow(ABC):
         return (
             AFTER_FAILURE if scope.error is not None and is_saved(scope.error) else AFTER_EXCEPTION
         )
+
+    def _is_harmless(self) -> bool:
+        """Whether the caller handles an exception inside `compensating(False)`."""
+        scope = compensation.current()
+        is_declared = scope.error is not None and not scope.compensates
+        return is_declared and self.replay.rules.passes_alerts
 
     def _check_caller(self, name: str) -> None:
         if (outer := self.calling_step) is not None:

@@ -95,7 +95,9 @@ def test_a_dry_run_and_a_deletion_count_the_children(run, client, order):
 
     assert dry.stdout == "1 workflow and its 2 children would be cancelled; 1 is compensating\n"
     assert (done.returncode, done.stdout) == (0, f"{order}  removed\n")
-    assert "deleted 1 workflow and its 3 children; 1 is compensating; 2 go once" in done.stderr
+    assert (
+        "deleted 1 workflow and its 3 children; 1 is compensating; 2 are cancelled" in done.stderr
+    )
     assert statuses(client) == {}
 
 

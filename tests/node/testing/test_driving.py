@@ -216,7 +216,7 @@ def test_advance_lets_a_rate_limit_start_more_tasks(quorate_cluster, per):
     assert (at_first, statuses(quorate_cluster, note).count("completed")) == (1, 3)
 
 
-def test_a_running_task_keeps_its_lease(quorate_cluster, monkeypatch):
+def test_a_running_task_keeps_its_lease(quorate_cluster, monkeypatch, caplog):
     monkeypatch.setattr(idleness, "LONG_RUN_SECONDS", 0)
     started, may_end = threading.Event(), threading.Event()
 
@@ -229,9 +229,8 @@ def test_a_running_task_keeps_its_lease(quorate_cluster, monkeypatch):
     handle = waiting.submit()
     assert started.wait(60)
 
-    with pytest.raises(TimeoutError, match=r"'waiting' is running.*skip_long_runs=True"):
-        quorate_cluster.advance(48 * HOUR, timeout=0)
-    quorate_cluster.advance(48 * HOUR, skip_long_runs=True)
+    quorate_cluster.advance(48 * HOUR)
+    assert f"the clock goes on without task {handle.id}" in caplog.text
     with pytest.raises(TimeoutError, match="of type 'waiting' is running"):
         quorate_cluster.run_until_idle(timeout=0)
     may_end.set()

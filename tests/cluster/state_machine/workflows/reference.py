@@ -20,6 +20,7 @@ class Step:
     is_handled: bool = False  # Whether the handler has added a step since this one ended.
     is_hidden: bool = False  # Whether the next run loses it, unless it completes.
     has_stake: bool = False  # Whether its child had steps to lose when it ended.
+    has_run: bool = False  # Whether its child had run by then.
 
     @property
     def is_at_stake(self):
@@ -47,6 +48,8 @@ class Task:
     is_asked_to_stop: bool = False
     is_deleted: bool = False
     has_restarted: bool = False
+    has_run: bool = False
+    may_be_replaced: bool = False  # Whether it waits to be resumed only for the sake of its id.
 
     def open_steps(self):
         return {name: step for name, step in self.steps.items() if step.status == "open"}
@@ -101,12 +104,14 @@ class Reference:
             if child := task.earlier.pop(name, None):
                 step.task = child
                 self._retry(child, None)
-                child.resumed_with = set(child.steps.values())
+                child.resumed_with = set(child.steps.values()) if child.has_steps else None
         self.tasks |= {step.task.id: step.task for step in steps.values() if step.task}
 
     def stop_at(self, task, names):
         """Stop a task if a child of these new steps cannot go on. Return whether one cannot."""
         earlier = {name: task.earlier[name] for name in names if name in task.earlier}
+        for name in [name for name, e in earlier.items() if e.is_deleted and e.may_be_replaced]:
+            del earlier[name], task.earlier[name]
         stuck = {name: each for name, each in earlier.items() if each.is_stuck or each.is_deleted}
         waiting = tuple(name for name, step in task.open_steps().items() if step.kind == "child")
         if stuck and waiting:
@@ -121,7 +126,7 @@ class Reference:
         return bool(stuck)
 
     def lease(self, task):
-        task.status = "processing"
+        task.status, task.has_run = "processing", True
         self._hide(task)
 
     def abandon(self, task, names):
@@ -222,8 +227,8 @@ class Reference:
         for name, step in hidden.items():
             del task.steps[name]
             self._note_children(task)
-            if step.has_stake:
-                task.earlier[name] = step.task
+            if step.has_stake or step.has_run:
+                task.earlier[name], step.task.may_be_replaced = step.task, not step.has_stake
         return [step.task for step in hidden.values()]
 
     def _note_children(self, task):
@@ -249,7 +254,7 @@ class Reference:
             if step.task and step.task.status in ENDED:
                 step.status, step.result = step.task.status, step.task.result
                 if self.is_third and step.kind == "child" and step.status != "completed":
-                    step.has_stake = step.task.has_steps_to_lose()
+                    step.has_stake, step.has_run = step.task.has_steps_to_lose(), step.task.has_run
                     step.is_hidden |= step.task.is_stuck
                     if step.is_hidden and task.status == "processing":
                         task.status = "pending"

@@ -84,21 +84,30 @@ def test_a_child_and_its_own_child_go_on_with_their_steps(driver, block_rows):
 
 
 @pytest.mark.parametrize(
-    ("step", "keeps_keys", "is_resumed"),
+    ("step", "keeps_keys", "discarded"),
     [
-        (RAISED, False, False),
-        (RAISED, True, True),
-        (RAISED._replace(is_uncertain=True), False, True),
-        (sleep("nap"), False, False),
+        (RAISED, False, ((RAISED.name, 1),)),
+        (RAISED, True, ()),
+        (RAISED._replace(is_uncertain=True), False, ()),
+        (sleep("nap"), False, ()),
     ],
 )
-def test_a_child_is_resumed_only_if_it_has_something_to_lose(driver, step, keeps_keys, is_resumed):
+def test_a_child_that_has_run_keeps_its_id(driver, step, keeps_keys, discarded):
     driver.fail_both(step)
 
     driver.do(Retry("a", keeps_keys=keeps_keys))
 
-    assert (driver.replay_child() == "b") == is_resumed
-    assert driver.page("b").discarded == ()
+    assert (driver.replay_child(), driver.page("b").discarded) == ("b", discarded)
+
+
+@pytest.mark.parametrize("change", [{"type": "other"}, {"queue": "other"}])
+def test_a_changed_child_without_steps_to_lose_is_replaced_with_a_warning(driver, change):
+    driver.fail_both(RAISED)
+
+    driver.do(Retry("a"))
+
+    assert driver.replay_child(**change) != "b"
+    assert ["runs in its place" in each for each in driver.page("a").warnings] == [True]
 
 
 def test_a_child_that_has_restarted_keeps_its_checkpoint(driver):
@@ -286,7 +295,7 @@ def test_the_stop_of_a_discarded_child_does_not_concern_its_parent(driver):
     assert (driver.status("b"), driver.status(driver.replay_child())) == ("failed", "pending")
 
 
-def test_a_child_without_steps_that_was_still_running_is_replaced(driver):
+def test_a_child_without_steps_that_was_still_running_keeps_its_id(driver):
     driver.start("a")
     driver.add("a", new("b"))
     driver.start("b")
@@ -298,7 +307,7 @@ def test_a_child_without_steps_that_was_still_running_is_replaced(driver):
 
     driver.do(Retry("a"))
 
-    assert driver.replay_child() != "b"
+    assert driver.replay_child() == "b"
 
 
 @pytest.mark.parametrize("retries", [0, 1])

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from quorate.cluster.state_machine.tasks.commands import Cancel, Fail, Retry
+from quorate.cluster.state_machine.workflows.commands import NewStep
 from tests.cluster.state_machine.workflows.conftest import saved
 from tests.cluster.state_machine.workflows.functions import FunctionDriver, undoing
 
@@ -27,6 +28,15 @@ def test_a_forced_cancel_says_that_nothing_was_compensated(rules, count):
     driver.do(Cancel("a", force=True))
 
     assert ["no chance to compensate" in each for each in warnings(driver)] == [True] * count
+
+
+def test_a_retry_from_a_step_whose_outcome_is_unknown_says_so(driver):
+    driver.run(NewStep("charge#1", error="timed out", is_uncertain=True))
+    driver.do(Fail("a", driver.token("a"), "timed out", retry=False))
+
+    driver.do(Retry("a", from_step="charge#1"))
+
+    assert ["'charge#1' may have had its effect" in each for each in warnings(driver)] == [True]
 
 
 @pytest.mark.parametrize(("start", "count"), [("charge#1", 1), ("reserve#1", 0), (None, 0)])

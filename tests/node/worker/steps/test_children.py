@@ -169,3 +169,26 @@ def test_a_result_of_the_wrong_type_fails_the_child_as_it_does_in_a_test(quorate
     assert caught == flow(Context())
     assert "must be int" in caught[1]
     assert child.submit().ended(timeout=30)["status"] == "completed"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_new_timeout", [False, True])
+def test_a_child_without_steps_keeps_its_id_in_a_retry(quorate_cluster, has_new_timeout):
+    keys = []
+
+    @task("charge", max_attempts=1)
+    def charge(context):
+        keys.append(context.task_id)
+        if len(keys) == 1:
+            raise TimeoutError
+
+    @task("flow")
+    async def flow(context):
+        await context.step("charge", charge.using(timeout=60 if keys and has_new_timeout else 30))
+
+    handle = started(quorate_cluster, flow, charge)
+    handle.retry()
+    ended = handle.ended(timeout=30)
+
+    assert (ended["status"], len(set(keys))) == ("completed", 1 + has_new_timeout)
+    assert ["runs in its place" in each for each in ended["warnings"]] == [True] * has_new_timeout

@@ -339,3 +339,29 @@ def test_a_generator_that_fails_while_it_is_closed_gives_a_warning(quorate_clust
     (warning,) = started(quorate_cluster, flow).task()["warnings"]
 
     assert "pages() raised StepFailed while it was closed" in warning
+
+
+@pytest.mark.parametrize("as_child", [False, True])
+def test_a_retry_goes_on_past_a_logout_that_is_no_compensation(quorate_cluster, as_child):
+    calls = []
+
+    async def pay(context):
+        try:
+            await context.step("charge", calls.append, "charge")
+            await context.step("receipt", lambda: "logout" in calls or refuse())
+        finally:
+            with context.compensating(False):
+                await context.step("logout", calls.append, "logout")
+
+    child = task("pay")(pay)
+
+    @task("flow")
+    async def flow(context):
+        await (context.step("pay", child) if as_child else pay(context))
+
+    handle = started(quorate_cluster, flow, child)
+    error = handle.task()["error"]
+    handle.retry()
+
+    assert (handle.ended(timeout=30)["status"], calls) == ("completed", ["charge", "logout"])
+    assert "would fail again" not in error

@@ -223,13 +223,30 @@ def test_a_function_without_a_result_fixes_the_path(quorate_cluster, first, then
         BlockingClient().resume_queue("default")
         if handle.status() == "failed":
             handle.retry()
-        quorate_cluster.advance(10)
+        quorate_cluster.advance(20)
 
     assert (handle.status(), len(calls), len(set(calls))) == ("completed", 2, 1)
 
 
+def test_code_that_has_lost_its_patch_can_go_on_after_its_crash(quorate_cluster):
+    calls = []
+    handle = started(quorate_cluster, charging(calls, "new", crash))
+    deployed(quorate_cluster, charging(calls, "both", crash))
+    BlockingClient().resume_queue("default")
+    quorate_cluster.advance(10)
+
+    deployed(quorate_cluster, charging(calls, "new", crash))
+    quorate_cluster.advance(10)
+
+    assert (handle.status(), calls) == ("completed", ["new bank"] * 2)
+
+
 @pytest.mark.parametrize("version", [None, "1"])
-async def test_a_crash_makes_a_patch_false_unless_the_code_is_the_same(quorate_cluster, version):
+async def test_a_crash_makes_a_patch_false_unless_the_code_is_the_same(
+    quorate_cluster, version, monkeypatch
+):
+    monkeypatch.setattr("quorate.node.worker.steps.replay.CUT_OFF_STARTS_MAX", 1)
+
     @task("flow", backoff={"initial": 0.01})
     def flow(context):
         context.step("begin", int).result()
