@@ -39,15 +39,15 @@ def _losers_overtaken(original: Any, state: Any, task: Any, names: list[str]) ->
 
 
 @_around(step_retries, "_keep_beginning", "cleanups-block-retries", "a cleanup undoes nothing")
-def _cleanups_block_retries(original: Any, *given: Any, has_patch: bool) -> None:
+def _cleanups_block_retries(original: Any, *given: Any) -> None:
     if given[-1].compensates == CLEANUP:
         given[-1].compensates = AFTER_FAILURE
-    original(*given, has_patch=has_patch)
+    original(*given)
 
 
-@_around(step_retries, "_keep_beginning", "paths-forgotten", "a patch keeps traces of its steps")
-def _paths_forgotten(original: Any, *given: Any, **_named: Any) -> None:
-    original(*given, has_patch=False)
+@_around(step_retries, "_on_a_path", "paths-forgotten", "a patch keeps traces of its steps")
+def _paths_forgotten(_original: Any, *_given: Any) -> set[str]:
+    return set()
 
 
 @_around(

@@ -37,6 +37,7 @@ from quorate.cluster.state_machine.step_values import (
 from quorate.cluster.state_machine.tasks import step_output, steps, transitions, warning_texts
 
 _DISCARDED_NAMES_MAX: Final = 2 * STEPS_MAX
+_TRACES_MAX: Final = 100  # Without a patch. One for each child could fill the steps.
 _WORK: Final = (StepKind.FUNCTION, StepKind.TASK)
 
 
@@ -226,11 +227,32 @@ def _discard(state: State, task: Task, own: Steps, lost: list[Step], start: Step
     if start is not None and task.spec.plain.replay != FIRST_REPLAY:
         names.append(RETRIES_FROM)  # Also a function that was never saved may have been undone.
     _remember(state, task, own, names)
-    has_patch = task.spec.plain.replay >= THIRD_REPLAY and any(
-        name.startswith(PATCH_PREFIX) for name in own.by_name
-    )
-    for step in earlier if has_patch else [each for each in earlier if each.compensates]:
-        _keep_beginning(state, task, own, step, has_patch=has_patch)
+    on_path = _on_a_path(task, own, earlier)
+    for step in [each for each in earlier if each.name in on_path or _undoes(each)]:
+        _keep_beginning(state, task, own, step)
+
+
+def _on_a_path(task: Task, own: Steps, lost: list[Step]) -> set[str]:
+    """The *lost* steps that show which path of a patch was taken.
+
+    Code that has had a patch removed saves none, and code that still has it may run next.
+    """
+    if task.spec.plain.replay < THIRD_REPLAY:
+        return set()
+    work = [step for step in lost if step.kind in _WORK and not step.is_dependency]
+    if not any(name.startswith(PATCH_PREFIX) for name in own.by_name):
+        work = [step for step in work if _may_have_had_effect(task, step)][:_TRACES_MAX]
+    return {step.name for step in work}
+
+
+def _may_have_had_effect(task: Task, step: Step) -> bool:
+    if step.kind is StepKind.FUNCTION:
+        return not needs_new_key(task, step, keeps_keys=False)
+    return step.stake == STEPS_AT_STAKE or step.status is StepStatus.CANCELLED
+
+
+def _undoes(step: Step) -> bool:
+    return step.compensates not in (None, CLEANUP) and step.kind is not StepKind.SLEEP
 
 
 def _warn_of_undone_steps(state: State, task: Task, own: Steps, start: Step) -> None:
@@ -271,18 +293,12 @@ def _last_position(own: Steps, *, before: int) -> int:
     return max([0, *[step.position for step in own.by_name.values() if step.added < before]])
 
 
-def _keep_beginning(state: State, task: Task, own: Steps, lost: Step, *, has_patch: bool) -> None:
-    """Keep runs from passing by a step that has not completed, and may have had its effect.
-
-    That matters for a compensation, and for a step that may lie on one path of a patch.
-    """
+def _keep_beginning(state: State, task: Task, own: Steps, lost: Step) -> None:
+    """Keep runs from passing by a step that has not completed, and may have had its effect."""
     name = BEGUN_PREFIX + lost.name
-    compensates = None if lost.compensates == CLEANUP else lost.compensates
-    is_work = lost.kind in _WORK and not lost.is_dependency
-    is_marked = compensates is not None and lost.kind is not StepKind.SLEEP
-    if (is_marked or (has_patch and is_work)) and name not in own.by_name:
+    if name not in own.by_name:
         step = Step(name, StepKind.FUNCTION, state.now.wall_ms)
-        step.compensates = compensates
+        step.compensates = None if lost.compensates == CLEANUP else lost.compensates
         steps.add_ended(state, task, step, StepStatus.COMPLETED, None)
 
 

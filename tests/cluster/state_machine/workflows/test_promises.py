@@ -233,7 +233,11 @@ class History:
             page = self.driver.page(task.id, cursor)
             known = (known if page.after else {}) | {step.name: step for step in page.steps}
             self.read[task.id] = page.next, known
-            found = {name: (step.status, step.result, step.task_id) for name, step in known.items()}
+            found = {
+                name: (step.status, step.result, step.task_id)
+                for name, step in known.items()
+                if not name.startswith("begun:")  # The simulation judges these traces.
+            }
             expected = {
                 name: (step.status, step.result, step.task and step.task.id)
                 for name, step in task.steps.items()

@@ -147,7 +147,8 @@ def test_only_a_function_that_has_raised_gets_a_new_key(driver):
 
     retry(driver)
 
-    assert (driver.ends("a"), dict(driver.page("a").discarded)) == ({}, {"raised": 1})
+    assert dict(driver.page("a").discarded) == {"raised": 1}
+    assert set(driver.steps("a")) == {"begun:timed out", "begun:cancelled", "begun:plain"}
 
 
 def test_a_retry_from_a_step_changes_the_keys_of_unsaved_functions_too(driver):
@@ -266,7 +267,7 @@ def test_a_cleanup_outlasts_a_cancellation_and_a_retry_goes_on_past_it(driver):
     assert driver.ends("a")["unlock"] == "open"
     retry(driver)
 
-    assert driver.ends("a") == {}
+    assert {step.compensates for step in driver.steps("a").values()} == {None}
 
 
 @pytest.mark.parametrize(("replay", "traces"), [(2, []), (3, ["begun:f", "begun:b"])])

@@ -54,7 +54,12 @@ class Family(Leader):
     def replay_child(self, parent="a", name="b", inputs=None, **changes):
         """Add the step *name* again, with a new id for its child. Return the id that it has."""
         token = self.token(parent) if self.status(parent) == "processing" else None
-        child = new(f"{name}{self.index}", type=changes.pop("type", name))._replace(**changes)
+        child = new(
+            f"{name}{self.index}",
+            type=changes.pop("type", name),
+            queue=changes.pop("queue", "default"),
+        )
+        child = child._replace(**changes)
         step = NewStep(name, task=0, inputs=inputs)
         self.do(AddSteps(parent, token or self.start(parent).token, (step,), (child,), replay=3))
         return getattr(self.steps(parent).get(name), "task_id", None)
@@ -182,7 +187,7 @@ def test_a_child_that_is_gone_stops_the_retry_and_finished_work_is_saved(driver)
 
     driver.add("a", saved("f"), sleep("nap"), new("b2", type="b"), new("c"))
 
-    assert driver.ends("a") == {"f": "completed", "b": "failed"}
+    assert driver.ends("a") == {"f": "completed", "begun:b": "completed", "b": "failed"}
     assert "is gone" in driver.task("a").error
 
 
@@ -209,7 +214,7 @@ def test_a_stop_below_reaches_the_root_unseen_and_lets_siblings_finish(driver):
     driver.add("a", new("c"))
 
     driver.replay_child("b", "g", type="other")
-    assert (driver.status("a"), list(driver.steps("a"))) == ("pending", ["c"])
+    assert (driver.status("a"), list(driver.steps("a"))) == ("pending", ["begun:b", "c"])
     driver.replay_child()
     assert (driver.status("a"), len(driver.task("a").warnings)) == ("blocked", 1)
     driver.succeed("c")
@@ -230,7 +235,7 @@ def test_a_child_that_has_compensated_and_comes_no_further_is_not_shown(driver, 
 
     driver.break_down("b", *again)
 
-    assert bool(driver.start("a").steps.steps) == is_shown
+    assert any(step.name == "b" for step in driver.start("a").steps.steps) == is_shown
 
 
 @pytest.mark.parametrize("has_compensated", [False, True])
@@ -248,7 +253,7 @@ def test_a_cancelled_child_is_resumed_and_only_a_new_cancel_is_shown(driver, has
 
     driver.do(Cancel("b", force=True))
 
-    assert list(driver.steps("a")) == ([] if has_compensated else ["b"])
+    assert ("b" in driver.steps("a")) != has_compensated
 
 
 @pytest.mark.parametrize("completes", [False, True])

@@ -314,3 +314,36 @@ def test_a_run_on_the_other_path_saves_none_of_its_timeouts(quorate_cluster):
 
     assert list(statuses(handle)) == ["patch:bank", "new bank#1"]
     assert "on the new path" in handle.task()["error"]
+
+
+@pytest.mark.parametrize("as_child", [False, True])
+def test_a_retry_keeps_the_path_that_code_without_the_patch_has_begun(quorate_cluster, as_child):
+    calls = []
+
+    def version(name):
+        async def pay(bank: str):
+            calls.append(bank)
+            if name == "new":
+                await asyncio.Event().wait()
+
+        charge = task("charge")(pay)
+
+        @task("flow")
+        async def flow(context):
+            bank = "new bank" if await is_new(context, name) else "old bank"
+            await context.step(bank, charge if as_child else pay, bank)
+
+        return flow, charge
+
+    flow, charge = version("new")
+    quorate_cluster.serve(flow, charge)
+    handle = flow.submit()
+    until(lambda: calls)
+    handle.cancel()
+    handle.ended(timeout=30)
+
+    deployed(quorate_cluster, *version("both"))
+    handle.retry()
+    quorate_cluster.advance(60)
+
+    assert (handle.status(), calls) == ("completed", ["new bank", "new bank"])

@@ -236,7 +236,7 @@ def _after_ending(ledger, handlers, ending):
     if _may_stop_retry(runs) and any("retry_stopped" in e.error for e in ending.with_descendants):
         yield from _unfinished(calls)
         return
-    has_alerted = any(each.run.has_own_error and "alert" in each.work.label for each in calls)
+    has_alerted = any("alert" in each.work.label for each in calls)
     if ledger.replays and has_alerted and "did not reach the saved step" in ending.error:
         return  # In a test, each run must come to all saved steps.
     for task_id, last in {each.task_id: each for each in runs}.items():
@@ -269,10 +269,9 @@ def _status(ledger, last, ending, runs, calls):
 
 def _warnings(ledger, ending):
     """A task has only the warnings that its program has given cause for."""
-    has_own_error = any(each.has_own_error for each in ledger.runs)
     has_crashed = any(each.has_crashed for each in ledger.runs)
     for text in ending.warnings:
-        is_of_alert = has_own_error and "no branch came to the saved step 'alert" in text
+        is_of_alert = "no branch came to the saved step 'alert" in text
         is_of_patch = has_crashed and "patch" in text
         is_of_retry = text.startswith("retry_stopped") and _may_stop_retry(ledger.runs)
         is_of_timeout = "of a cancelled branch was unfinished" in text
