@@ -35,6 +35,7 @@ def page(monkeypatch):
 
     names = ("reserve", "release", "ship", "ask_manager", "remind", "alert", "print_label")
     service = SimpleNamespace(charge=charge, stream=stream, **{n: recording(n) for n in names})
+    service.refund = lambda _order_id: None
     service.overdue = lambda: ["bob", "ann"]
     travel = SimpleNamespace(
         **{name: recording(name) for name in ("log_in", "log_out", "reserve")},
