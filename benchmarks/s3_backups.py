@@ -90,11 +90,11 @@ class S3Run(Run):
         await self._processes.start_node(NODES[-1], NODES, *options)
 
     async def _until_uploading(self) -> None:
-        """Wait until a new upload has some parts."""
+        """Wait until a new upload has a part."""
         before = self._server.uploads(FOLDER)
         await self._until(
             lambda: any(
-                parts > 1 and name not in before
+                parts > 0 and name not in before
                 for name, parts in self._server.uploads(FOLDER).items()
             )
         )

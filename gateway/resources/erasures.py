@@ -41,7 +41,7 @@ resource = Resource(
 
 TENANT = Field("tenant", check_tenant, "The tenant to erase.", is_required=True)
 NOT_REACHED = (
-    "older backups, and the disks of former members",
+    "older backups, also deleted ones in a versioned bucket, and the disks of former members",
     "rows in your outbox tables",
     "values in the store, such as Celery's results",
     "results that a parent or a dependant outside the tenant has received",

@@ -9,8 +9,10 @@ from __future__ import annotations
 import base64
 import hashlib
 import importlib.util
+import io
 import itertools
 import logging
+import os
 import re
 import time
 from collections.abc import Callable, Iterable, Iterator
@@ -25,10 +27,10 @@ from quorate.cluster.snapshots.targets import Target, Writing
 from quorate.gateway.wire.ids import new_id
 
 SCHEME = "s3://"
-# An upload may have 10,000 parts, and its size is not known in advance. So the parts grow: they
-# have 8 MiB for the first 15 GiB, and 128 MiB at the end, which is at 484 GiB.
-PART_BYTES = 8 * 1024 * 1024
-PARTS_OF_ONE_SIZE = 2_000
+# The size of a backup is not known in advance, and Cloudflare R2 demands that all parts but the
+# last have the same size. So each part is as large as the largest backup needs, which has 488 GiB.
+PART_BYTES = 50 * 1024 * 1024
+PARTS_MAX = 10_000
 CONNECT_SECONDS = 5.0
 SILENCE_SECONDS = 60.0
 ATTEMPTS = 3  # For each request.
@@ -40,7 +42,9 @@ _TRANSIENT_CODES = {"RequestTimeout", "IncompleteBody", "BadDigest", "OperationA
 _BUCKET = re.compile(r"[\w.-]{1,255}", re.ASCII)
 _LOGIN = re.compile(r"(?<=://)\S*@")
 _CREDENTIALS = "Check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
+_EXPIRED = "the credentials have expired. Renew them"
 _REASONS = {
+    "ExpiredToken": _EXPIRED,
     "NoSuchBucket": "the bucket does not exist",
     "NoSuchKey": "it does not exist",
     "InvalidAccessKeyId": f"the store does not know the access key. {_CREDENTIALS}",
@@ -48,6 +52,8 @@ _REASONS = {
     "AccessDenied": "access is denied. Check the credentials and their permissions",
     "PreconditionFailed": "it was replaced while it was read",
 }
+
+_log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
@@ -108,11 +114,11 @@ class S3Folder:
     def __init__(self, path: S3Path) -> None:
         self._path = path
         self._prefix = path.key and f"{path.key.removesuffix('/')}/"
+        self._has_warned = False
 
     def names(self) -> list[str]:
         with _explained(f"cannot list {self._path}"), closing(_client()) as client:
-            objects = self._list(client, "list_objects_v2", "Contents")
-            return [name for name, _ in objects]
+            return list(dict(self._list(client, "list_objects_v2", "Contents")))
 
     def target(self, name: str) -> Target:
         return S3Object(self._child(name))
@@ -120,23 +126,39 @@ class S3Folder:
     def remove(self, names: Iterable[str]) -> None:
         with _explained(f"cannot delete in {self._path}"), closing(_client()) as client:
             for name in names:
-                _retried(partial(client.delete_object, **self._child(name).address))
+                answer = _retried(partial(client.delete_object, **self._child(name).address))
+                if answer.get("DeleteMarker") and not self._has_warned:
+                    self._has_warned = True
+                    _log.warning(
+                        "the bucket %s has versioning, so it keeps deleted backups, with the data"
+                        " of erased tenants. Give it a lifecycle rule that expires noncurrent"
+                        " versions",
+                        self._path.bucket,
+                    )
 
     def remove_drafts(self, is_own: Callable[[str], bool]) -> None:
         with _explained(f"cannot abort uploads in {self._path}"), closing(_client()) as client:
-            for name, upload in self._list(client, "list_multipart_uploads", "Uploads"):
+            find = partial(self._list, client, "list_multipart_uploads", "Uploads")
+            if not (uploads := find()):
+                # MinIO finds none by a prefix (minio#20989). Others may allow only the prefix.
+                with suppress(client.exceptions.ClientError):
+                    uploads = find(in_whole_bucket=True)
+            for name, upload in uploads:
                 if is_own(name):
                     _abort(client, self._child(name).address | {"UploadId": upload["UploadId"]})
 
     def _child(self, name: str) -> S3Path:
         return S3Path(self._path.bucket, self._prefix + name)
 
-    def _list(self, client: Any, operation: str, field: str) -> list[tuple[str, Any]]:
-        pages = client.get_paginator(operation).paginate(
-            Bucket=self._path.bucket, Prefix=self._prefix, Delimiter="/"
-        )
+    def _list(
+        self, client: Any, operation: str, field: str, *, in_whole_bucket: bool = False
+    ) -> list[tuple[str, Any]]:
+        narrowing = {} if in_whole_bucket else {"Prefix": self._prefix, "Delimiter": "/"}
+        pages = client.get_paginator(operation).paginate(Bucket=self._path.bucket, **narrowing)
         found = _retried(lambda: [each for page in pages for each in page.get(field, ())])
-        return [(each["Key"].removeprefix(self._prefix), each) for each in found]
+        below = (each for each in found if each["Key"].startswith(self._prefix))
+        named = ((each["Key"].removeprefix(self._prefix), each) for each in below)
+        return [(name, each) for name, each in named if "/" not in name]
 
 
 def download(path: S3Path) -> Iterator[bytes]:
@@ -198,18 +220,25 @@ class _Upload:
             self._client = _client(connect_seconds=SILENCE_SECONDS)
         self._address = path.address | {"UploadId": begun["UploadId"]}
         self._parts: list[dict[str, object]] = []
-        self._rest = bytearray()
+        self._part = io.BytesIO()
         self._size = 0
         self._is_committed = False
 
     def add(self, part: bytes) -> None:
-        self._rest += part
-        # Some stores demand that all parts but the last have exactly the same size.
-        while len(self._rest) > (size := PART_BYTES << len(self._parts) // PARTS_OF_ONE_SIZE):
-            self._send(size)
+        rest = memoryview(part)
+        while len(rest) > (room := PART_BYTES - self._part.tell()):
+            if len(self._parts) + 1 == PARTS_MAX:
+                raise StorageError(
+                    f"{self._failure}: a backup in S3 may have at most"
+                    f" {PART_BYTES * PARTS_MAX:,} bytes"
+                )
+            self._part.write(rest[:room])
+            rest = rest[room:]
+            self._send()
+        self._part.write(rest)
 
     def commit(self) -> int:
-        self._send(len(self._rest))
+        self._send()
         with _explained(self._failure):
             _retried(self._complete, is_patient=True)
         self._is_committed = True
@@ -239,16 +268,16 @@ class _Upload:
             return False
         return any(name.lower() == _MARK and found[name] == self._mark for name in found)
 
-    def _send(self, size: int) -> None:
-        content, number = bytes(memoryview(self._rest)[:size]), len(self._parts) + 1
-        del self._rest[:size]
+    def _send(self) -> None:
+        content, number = self._part.getvalue(), len(self._parts) + 1  # This makes no copy.
+        self._part = io.BytesIO()
         digest = base64.b64encode(hashlib.md5(content, usedforsecurity=False).digest()).decode()
         part = {"PartNumber": number, "Body": content, "ContentMD5": digest}
         with _explained(self._failure):
             send = partial(self._client.upload_part, **self._address, **part)
             sent = _retried(send, is_patient=True)
         self._parts.append({"PartNumber": number, "ETag": sent["ETag"]})
-        self._size += size
+        self._size += len(content)
 
 
 def _abort(client: Any, upload: dict[str, str]) -> None:
@@ -301,7 +330,8 @@ def _client(*, connect_seconds: float | None = None) -> Any:
         request_checksum_calculation="when_required",
         response_checksum_validation="when_required",
     )
-    return boto3.Session().client("s3", config=config)
+    region = os.environ.get("AWS_REGION") or None  # The `aws` command reads it; boto3 does not.
+    return boto3.Session(region_name=region).client("s3", config=config)
 
 
 @contextmanager
@@ -313,13 +343,10 @@ def _explained(failure: str) -> Iterator[None]:
     except exceptions.ClientError as error:
         code, message = (error.response.get("Error", {}).get(key) for key in ("Code", "Message"))
         raise StorageError(f"{failure}: {_REASONS.get(code) or f'{message} ({code})'}") from None
-    except Exception as error:
-        # A bad endpoint causes a ValueError.
-        if not isinstance(error, (exceptions.BotoCoreError, ValueError)) and not _is_transient(
-            error
-        ):
-            raise
+    except Exception as error:  # noqa: BLE001 - boto3 also raises built-in errors and urllib3's.
         reason = _LOGIN.sub("", " ".join(str(error).split()))
+        if not isinstance(error, exceptions.BotoCoreError | ValueError):
+            reason = _EXPIRED if "still expired" in reason else f"{type(error).__name__}: {reason}"
         if "Invalid header value" in reason:  # The rest of the message has the value.
             reason = "the credentials contain a line break or another invalid character"
         raise StorageError(f"{failure}: {reason}") from None

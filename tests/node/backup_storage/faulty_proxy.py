@@ -28,7 +28,6 @@ class FaultyProxy(ThreadingHTTPServer):
         self.endpoint = f"http://{HOST}:{self.server_port}"
         self.faults = {}
         self.pause_seconds = 0
-        self.part_sizes = []
         self.authorization = ""
         self.closed = threading.Event()
 
@@ -58,8 +57,6 @@ class _Handler(BaseHTTPRequestHandler):
         elif point == "request":
             self.rfile.read(size // 8)
             return self._fail(way)
-        if kind == "part":
-            self.server.part_sizes.append(size)
         head, body = self._ask_store(self.rfile.read(size))
         if point == "answer":
             return self._fail(way)

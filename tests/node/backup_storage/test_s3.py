@@ -23,6 +23,8 @@ from tests.ports import next_base
 
 pytestmark = pytest.mark.integration
 
+EXPIRED = {"AWS_SESSION_TOKEN": "hush", "AWS_CREDENTIAL_EXPIRATION": "2020-01-01T00:00:00Z"}
+
 
 @pytest.fixture(scope="module")
 def server(tmp_path_factory):
@@ -116,8 +118,8 @@ def test_a_node_deletes_only_its_own_old_backups_and_uploads(
     assert "Signature" not in log
 
 
-async def test_a_large_backup_is_uploaded_in_parts_that_grow(server, folder, monkeypatch):
-    monkeypatch.setattr(s3, "PARTS_OF_ONE_SIZE", 1)
+async def test_a_large_backup_is_uploaded_in_parts(server, folder, monkeypatch):
+    monkeypatch.setattr(s3, "PART_BYTES", 10 << 20)
     content = b"".join(frames(random.randbytes(1 << 20) for _ in range(26)))
     path = s3.S3Path(BUCKET, f"{folder}/b")
 
@@ -164,6 +166,8 @@ async def test_an_incomplete_backup_is_saved_under_a_new_name(server, folder):
         (f"backup s3://{BUCKET}/b", {"AWS_ACCESS_KEY_ID": "x"}, "does not know the access key"),
         (f"backup s3://{BUCKET}/b", {"AWS_SECRET_ACCESS_KEY": "hush"}, "the secret key is wrong"),
         (f"backup s3://{BUCKET}/b", {"AWS_SESSION_TOKEN": "hush\nhush"}, "contain a line break"),
+        (f"backup s3://{BUCKET}/b", EXPIRED, "the credentials have expired"),
+        (f"restore --check s3://{BUCKET}/b", EXPIRED, "the credentials have expired"),
     ],
 )
 @pytest.mark.usefixtures("folder")
@@ -176,6 +180,7 @@ def test_a_command_explains_what_the_store_refuses(
 
     assert (done.returncode, message in done.stderr) == (1, True), done.stderr
     assert "hush" not in done.stderr
+    assert "Traceback" not in done.stderr
 
 
 def test_a_node_with_wrong_credentials_serves_and_reports_them(command_line, folder, free_port):

@@ -1,4 +1,4 @@
-"""Any one request of a transfer may fail at any point, with each store."""
+"""What differs between stores, and that any one request of a transfer may fail at any point."""
 
 import random
 
@@ -72,9 +72,8 @@ def test_each_kind_of_request_may_fail_once(server, proxy, monkeypatch, point, w
     folder.remove_drafts(lambda _: True)
 
     assert not server.objects(name)
-    if server.PROGRAM == "weed":
-        assert not server.uploads(name)
-        assert not any(proxy.faults.values())
+    assert not server.uploads(name)
+    assert not any(proxy.faults.values())
 
 
 def test_a_store_may_pause_for_longer_than_a_connection_may_take(proxy, path, monkeypatch):
@@ -142,3 +141,41 @@ def test_an_older_object_is_not_taken_for_an_upload_that_was_aborted(server, pat
     with pytest.raises(StorageError, match="NoSuchUpload"):
         writing.commit()
     writing.discard()
+
+
+@pytest.mark.usefixtures("proxy")
+def test_only_own_uploads_in_the_folder_are_aborted(server):
+    name = new_id()
+    for key in (f"{name}/own", f"{name}/other", f"{name}/in/own", f"{name}2/own", "own"):
+        server.client.create_multipart_upload(Bucket=BUCKET, Key=key)
+
+    s3.S3Folder(s3.S3Path(BUCKET, name)).remove_drafts(lambda each: each.endswith("own"))
+
+    assert server.uploads(name).keys() == {"other", "in/own"}
+    left = server.client.list_multipart_uploads(Bucket=BUCKET)["Uploads"]
+    assert {f"{name}2/own", "own"} <= {each["Key"] for each in left}
+
+
+@pytest.mark.parametrize("is_versioned", [False, True])
+@pytest.mark.usefixtures("proxy")
+def test_a_bucket_that_keeps_deleted_backups_causes_one_warning(server, caplog, is_versioned):
+    bucket = new_id()
+    server.client.create_bucket(Bucket=bucket)
+    if is_versioned:
+        enabled = {"Status": "Enabled"}
+        server.client.put_bucket_versioning(Bucket=bucket, VersioningConfiguration=enabled)
+    folder = s3.S3Folder(s3.S3Path(bucket, "f"))
+
+    for name in "ab":
+        upload(s3.S3Path(bucket, f"f/{name}"), b"old")
+        folder.remove([name])
+
+    assert caplog.text.count("keeps deleted backups") == is_versioned
+
+
+def test_the_region_is_chosen_as_by_the_aws_command(proxy, path, monkeypatch):
+    monkeypatch.setenv("AWS_REGION", "eu-west-3")
+
+    s3.S3Object(path).is_taken()
+
+    assert "/eu-west-3/s3/" in proxy.authorization
