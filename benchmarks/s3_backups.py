@@ -66,6 +66,7 @@ class S3Run(Run):
         await self._until_uploading()
         server.kill()
         log = processes.data / f"{NODES[-1]}.log"
+        # The node tries for two minutes before it gives up.
         await self._until(lambda: "backup failed" in log.read_text())
         await processes.kill(*NODES)
         await asyncio.to_thread(server.start)

@@ -17,11 +17,13 @@ from tests.runbooks.installation import Installation, Node
 
 DISK_KIBIBYTES = 96 * 1024
 FOUNDERS = (1, 2, 3)
+USER = 65534  # `nobody` stands for the user and the group `quorate`.
 
+_AS_USER = f"setpriv --reuid={USER} --regid={USER} --clear-groups"
 _PROGRAMS = {
     "systemctl": 'exec curl -fsS -X POST "$SITE/$SITE_HOST/$1"',
     "ssh": 'export SITE_HOST="${1##*.}"; shift; exec "$@"',
-    "sudo": '[ "$1" = -u ] && shift 2; exec "$@"',
+    "sudo": f'[ "$1" = -u ] && shift 2 && set -- {_AS_USER} "$@"; exec "$@"',
     "upgrade-quorate": "systemctl stop quorate-node && systemctl start quorate-node",
 }
 
@@ -60,6 +62,11 @@ class Host(Node):
         self.node = await Child.start(
             self.id, ["node"], log=self.log, program=self.program, variables=settings, **ignore
         )
+
+    def check_owner(self):
+        """The node runs as root here, so check that its real user would own all its data."""
+        assert {each.stat().st_uid for each in (self.data, *self.data.rglob("*"))} == {USER}
+        assert self.data.stat().st_mode & 0o777 == 0o700
 
     async def stop(self):
         if self.is_running:
@@ -146,8 +153,7 @@ class Site(Installation):
             "/tmp/": f"{self.folder}/",  # noqa: S108 - It is replaced, not used.
             "/opt/quorate/bin/": "",
             "/etc/quorate/": f"{here.etc}/",
-            "-o quorate": f"-o {os.getuid()}",
-            "-g quorate": f"-g {os.getgid()}",
+            "quorate:quorate": f"{USER}:{USER}",
         }
         for number, host in self.hosts.items():
             names |= {f"10.0.0.{number}:5000": host.http, f"10.0.0.{number}:7600": host.raft}

@@ -18,6 +18,7 @@ async def restore(site, runbook):
     book = runbook("backup.md#restore")
     await site.stop_all()
     await book.run("quorate restore", on=1)
+    site.hosts[1].check_owner()
     move = next(each for each in book.unused if each.startswith("mv "))
     book.unused.remove(move)
     for number in (2, 3):
@@ -94,6 +95,7 @@ async def test_a_cluster_is_restored_in_maintenance_mode_and_a_type_deleted(site
         await site.run("mv /var/lib/quorate /var/lib/quorate.old", on=number)
 
     await runbook("maintenance.md#start-a-restored-cluster-in-maintenance-mode").run("restore")
+    site.hosts[1].check_owner()
     await site.start_all()
     await site.run(runbook("maintenance.md#refuse-a-task-type").script("delete") + " --yes")
     await site.run("quorate maintenance off")

@@ -7,6 +7,7 @@ import pytest
 from quorate import Client
 from quorate.node.local.cluster import wait_until
 from tests.runbooks.installation import SECONDS
+from tests.runbooks.site import USER
 from tests.runbooks.test_backup import restore
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
@@ -43,6 +44,7 @@ async def test_all_nodes_halt_and_go_on_from_the_entry_before(site, tasks, runbo
 
     await site.stop_all()
     await site.run(book.script("--until").replace("4711", index), on=1)
+    assert site.hosts[1].data.stat().st_uid == USER
     others = next(each for each in book.unused if each.startswith("mv "))
     book.unused.remove(others)
     for number in (2, 3):

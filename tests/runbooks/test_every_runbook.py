@@ -3,7 +3,7 @@
 import re
 from pathlib import Path
 
-from tests.runbooks.pages import runbooks
+from tests.runbooks.pages import FOLDER, runbooks
 
 # These only name a command, or are meant to delete everything.
 NO_RUNBOOKS = {
@@ -21,3 +21,12 @@ def test_each_runbook_has_a_test():
     run_here = set(re.findall(r'runbook\("(\w+\.md#[\w-]+)"\)', tests))
 
     assert runbooks() - NO_RUNBOOKS == run_here
+
+
+def test_each_secret_is_made_in_the_namespace_of_the_cluster():
+    pages = "".join(page.read_text() for page in FOLDER.glob("*.md"))
+
+    commands = re.findall(r"kubectl .*create secret .*", pages)
+
+    assert commands
+    assert [each for each in commands if " -n quorate " not in each] == []
