@@ -116,6 +116,7 @@ class Replica:
         self.bodies = self._snapshots.bodies
         self.reads = BodyReads(machine, self.bodies.load, lambda: self.bodies.lost, self._check_in)
         self._planners = self._open_planners()
+        self.slow_write_listeners: dict[Callable[[], None], None] = {}  # See `Proposals`.
         self._proposals = self._open_proposals(host)
         self._disk_quotas = DiskQuotas(driver, machine, self._proposals, settings)
         self._leadership: tuple[int, str | None, PeerConnection | None] = (-1, None, None)
@@ -197,7 +198,7 @@ class Replica:
         start = 0
         for group in entry.groups:
             stop = start + len(group.commands)
-            if group.origin == self._proposals.origin:
+            if group.origin.startswith(self._proposals.origin):
                 self._proposals.committed(group.request, applied.replies[start:stop], index, term)
             elif group.origin == NOBODY:
                 self._sequencer.own_applied(group.request)
@@ -590,6 +591,7 @@ class Replica:
             sequencer=self._sequencer,
             origin=f"{self.node_id}/{host.token()}",  # Different after each start.
             look_up=ArchiveLookups(self.reads, propose, self._snapshots.run).start,
+            on_slow=self.slow_write_listeners,
         )
 
     def _open_planners(self) -> tuple[Planner, ...]:

@@ -84,7 +84,17 @@ class ServedConnection:
     async def serve(self) -> None:
         """Read messages and answer their calls until either side closes."""
         with arriving(self._request) as counted, _token_changed() as changed, self._leader_told():
-            await self._serve(counted, changed)
+            listeners = self._service.replica.slow_write_listeners
+            listeners[self._show_progress] = None
+            try:
+                await self._serve(counted, changed)
+            finally:
+                del listeners[self._show_progress]
+
+    def _show_progress(self) -> None:
+        """Keep the peer's calls from timing out while their commands cross a slow link."""
+        if self._request.transport is not None and not self._socket.closed:
+            self._request.transport.write(frames.PACKED_ARRIVING)
 
     @contextmanager
     def _leader_told(self) -> Iterator[None]:

@@ -190,13 +190,32 @@ class Driver:
         connection = self.mesh.connections.get(peer)
         return self._last_seen.get(peer) if connection is None else _seen(connection)
 
-    def tell(self, peer: str, content: Any, *, channel: Channel = Channel.REPLICA) -> bool:
-        """Send *content* to the `peer_message` hook of *peer*; False if it is not connected."""
+    @property
+    def is_link_slow(self) -> bool:
+        """Whether entries or commands that this node waits for are still crossing a slow link."""
+        links = (
+            self.mesh.connections.values() if self.engine.is_leader else [self.leader_connection]
+        )
+        since = self._loop.time() - self._timing.silence
+        return any(each is not None and each.moved_at > since for each in links)
+
+    def tell(
+        self,
+        peer: str,
+        content: Any,
+        *,
+        channel: Channel = Channel.REPLICA,
+        is_urgent: bool = False,
+    ) -> bool:
+        """Send *content* to the `peer_message` hook of *peer*; False if it is not connected.
+
+        An urgent message must be small. It may overtake the others.
+        """
         connection = self.mesh.connections.get(peer)
         if connection is None:
             return False
         frame = pack_frame(channel, content)
-        connection.write(frame)
+        (connection.write_urgent if is_urgent else connection.write)(frame)
         if channel is Channel.SNAPSHOT:
             connection.copied_bytes += len(frame)
         return True
@@ -251,7 +270,7 @@ class Driver:
         if connection is None:
             return
         if is_urgent:
-            connection.write(pack_frame(Channel.RAFT, [message]))
+            connection.write_urgent(pack_frame(Channel.RAFT, [message]))
         else:
             self._outbox.append((connection, message))
             for entry in message.get("entries", ()):
@@ -309,6 +328,9 @@ class Driver:
         if self._is_writing:
             self.engine.mind_the_disk(self.disk_speed.writing_seconds())
         self.disk_speed.look()
+        for connection in self.mesh.connections.values():
+            if connection.is_backed_up:
+                self.engine.mind_the_link(connection.peer)
         self._log.evict(self.engine.applied_index)
         self.turn()
 

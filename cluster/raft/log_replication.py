@@ -87,6 +87,14 @@ class Replicator(Follower):
             if progress.is_linked:
                 self._send_heartbeat(peer)
 
+    def mind_the_link(self, peer: str) -> None:
+        """Show *peer* that this node is alive, because the usual messages wait for a slow link."""
+        if self.is_leader and peer in self._roster.active():
+            self._send_heartbeat(peer)
+        elif peer == self.leader and self._hears_a_leader():
+            # Rounds begin at 1, so this confirms no read.
+            self.dispatch(peer, {"type": "heartbeat_ack", "round": 0}, is_urgent=True)
+
     # Followers that catch up from a snapshot.
 
     def snapshot_begun(self, peer: str, index: int) -> None:

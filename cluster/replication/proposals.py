@@ -16,12 +16,16 @@ duplicate.
 
 A batch contains either only submissions or only other commands, so that an overloaded leader can
 refuse the submissions and accept the rest. Submissions are sent last.
+
+While a slow link carries a large command, the time limits wait, and the heartbeats of workers
+overtake it. Their batches have their own origin, so the leader sees each origin in order.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+import math
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
 
 from quorate.cluster.crash_points import reach
@@ -29,10 +33,11 @@ from quorate.cluster.errors import NoQuorum, OutcomeUnknown, Overloaded, WireErr
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.replication.admission import Backlog
 from quorate.cluster.replication.leader import ForwardedBatch, Sequencer, pack_checked
-from quorate.cluster.results import OUT_OF_SERVICE, Committed
+from quorate.cluster.results import OUT_OF_SERVICE, PROPOSE_TIMEOUT_SECONDS, Committed
 from quorate.cluster.state_machine.commands import Command, NotLookedUp
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.registry import Traffic
+from quorate.cluster.state_machine.scheduling.commands import Heartbeat
 from quorate.cluster.transport.connection import PeerConnection
 
 BATCH_COMMANDS_MAX: Final = 1_000
@@ -40,19 +45,23 @@ BATCH_BYTES_MAX: Final = 1024 * 1024
 # How long to wait before resending refused commands, to give a new leader time to get ready.
 _REFUSED_SECONDS: Final = 0.05
 _EXPIRY_SECONDS: Final = 0.1  # Seconds between two checks for proposals that have timed out.
+SLOW_SECONDS_MAX: Final = 120.0  # How long a slow link can put off a time limit.
+_TELL_SECONDS: Final = 0.5  # How often `on_slow` is called.
+_URGENT: Final = "/urgent"
 
 
 class Proposal:
     """One command, and the future that its caller awaits."""
 
-    __slots__ = ("deadline", "future", "packed")
+    __slots__ = ("deadline", "future", "is_urgent", "packed", "waits_until")
 
     def __init__(
         self, packed: bytes, future: asyncio.Future[Committed[Any]], deadline: float
     ) -> None:
         self.packed = packed
         self.future = future
-        self.deadline = deadline
+        self.deadline = self.waits_until = deadline  # A slow link moves the one up to the other.
+        self.is_urgent = False
 
     def fail(self, error: Exception) -> None:
         """Fail the caller's future with *error*, unless the future is already done."""
@@ -66,14 +75,18 @@ LookUp = Callable[[Proposal, Committed[NotLookedUp]], asyncio.Future[None]]  # `
 class SentBatch:
     """A numbered batch of commands that was sent to the leader of *term*."""
 
-    __slots__ = ("commands", "number", "proposals", "term", "traffic")
+    __slots__ = ("commands", "is_urgent", "number", "proposals", "sent_at", "term", "traffic")
 
-    def __init__(self, number: int, term: int, traffic: Traffic, proposals: list[Proposal]) -> None:
+    def __init__(
+        self, number: int, term: int, traffic: Traffic, proposals: list[Proposal], sent_at: float
+    ) -> None:
+        self.sent_at = sent_at
         self.number = number
         self.term = term
         self.traffic = traffic
         self.proposals = proposals
         self.commands = [proposal.packed for proposal in proposals]
+        self.is_urgent = False
 
 
 class Proposals:
@@ -87,8 +100,12 @@ class Proposals:
         sequencer: Sequencer,
         origin: str,
         look_up: LookUp,
+        on_slow: Iterable[Callable[[], None]],
     ) -> None:
+        """Each of *on_slow* is called regularly while a slow link delays a proposal."""
         self.origin = origin  # Identifies this process in log entries.
+        self._on_slow = on_slow
+        self._told_at = -math.inf
         self._driver = driver
         self._engine = driver.engine
         self._backlog = backlog  # Counts each proposal from `add` until it commits or fails.
@@ -116,6 +133,9 @@ class Proposals:
         self.check_backlog(traffic)
         packed = pack_checked(command)
         proposal = Proposal(packed, self._loop.create_future(), self._loop.time() + timeout_seconds)
+        if timeout_seconds >= PROPOSE_TIMEOUT_SECONDS:  # Otherwise the caller is in a hurry.
+            proposal.waits_until += SLOW_SECONDS_MAX
+        proposal.is_urgent = type(command) is Heartbeat
         self.enqueue(proposal, traffic)
         return proposal.future
 
@@ -173,6 +193,8 @@ class Proposals:
         connection = self._driver.leader_connection
         if connection is not None:
             if self._pause is None:
+                if connection.is_backed_up:
+                    self._forward_heartbeats(connection)
                 for batch in self._take_batches():
                     self._forward(batch, connection)
         elif self._engine.is_serving:
@@ -186,19 +208,34 @@ class Proposals:
         batches = []
         for traffic, waiting in self._waiting.items():
             while waiting:
-                count = _fitting(waiting)
-                self._number += 1
-                batch = SentBatch(self._number, self._engine.term, traffic, waiting[:count])
-                del waiting[:count]
-                self._sent[batch.number] = batch
-                batches.append(batch)
+                batches.append(self._take_batch(traffic, waiting))
         return batches
+
+    def _take_batch(self, traffic: Traffic, waiting: list[Proposal]) -> SentBatch:
+        count = _fitting(waiting)
+        self._number += 1
+        batch = SentBatch(
+            self._number, self._engine.term, traffic, waiting[:count], self._loop.time()
+        )
+        del waiting[:count]
+        self._sent[batch.number] = batch
+        return batch
 
     def _forward(self, batch: SentBatch, connection: PeerConnection) -> None:
         self._forwarded_over = connection
         reach("replica.before_forward")
-        message = ["propose", batch.term, self.origin, batch.number, batch.commands]
-        self._driver.tell(connection.peer, message)
+        origin = self.origin + _URGENT if batch.is_urgent else self.origin
+        message = ["propose", batch.term, origin, batch.number, batch.commands]
+        self._driver.tell(connection.peer, message, is_urgent=batch.is_urgent)
+
+    def _forward_heartbeats(self, connection: PeerConnection) -> None:
+        waiting = self._waiting[Traffic.UPKEEP]
+        urgent = [each for each in waiting if each.is_urgent]
+        waiting[:] = [each for each in waiting if not each.is_urgent]
+        while urgent:
+            batch = self._take_batch(Traffic.UPKEEP, urgent)
+            batch.is_urgent = True
+            self._forward(batch, connection)
 
     def _resume(self) -> None:
         if self._pause is not None:
@@ -236,7 +273,7 @@ class Proposals:
         match content:
             case ["propose", int(term), str(origin), int(number), list(commands)]:
                 self._sequencer.take(ForwardedBatch(peer, term, origin, number, commands))
-            case ["refuse", str(origin), int(), bool()] if origin != self.origin:
+            case ["refuse", str(origin), int(), bool()] if not origin.startswith(self.origin):
                 pass  # The refused commands were sent before this node restarted.
             case ["refuse", str(), int(number), True]:
                 self._shed(number)
@@ -295,8 +332,23 @@ class Proposals:
 
     def _on_expiry_timer(self) -> None:
         self._expiry = None
-        self.expire(self._loop.time())
+        now = self._loop.time()
+        if self._sent and self._driver.is_link_slow:
+            self._wait_for_link(now)
+        self.expire(now)
         self._schedule_expiry()
+
+    def _wait_for_link(self, now: float) -> None:
+        """Giving up would only make the caller send the same bytes again."""
+        for batch in self._sent.values():
+            for each in batch.proposals:
+                later = min(now + PROPOSE_TIMEOUT_SECONDS, each.waits_until)
+                each.deadline = max(each.deadline, later)
+        is_late = now > next(iter(self._sent.values())).sent_at + _TELL_SECONDS
+        if is_late and now >= self._told_at + _TELL_SECONDS:
+            self._told_at = now
+            for listener in self._on_slow:
+                listener()
 
     def _shed(self, number: int) -> None:
         """Fail the commands of a batch that an overloaded leader refused."""

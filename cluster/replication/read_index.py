@@ -225,7 +225,7 @@ class ReadIndex:
     def _tell(self, readers: Iterable[_Reader], index: int) -> None:
         for reader in readers:
             if isinstance(reader, _Peer):
-                self._driver.tell(reader.name, ["read_at", reader.request, index])
+                self._driver.tell(reader.name, ["read_at", reader.request, index], is_urgent=True)
             elif not reader.done():
                 reader.set_result(index)
 
@@ -236,7 +236,7 @@ class ReadIndex:
 
     def _ask(self, leader: str) -> None:
         self._requests += 1
-        if self._driver.tell(leader, ["read", self._requests]):
+        if self._driver.tell(leader, ["read", self._requests], is_urgent=True):
             self._asked[self._requests] = self._take_waiting()
 
 

@@ -16,6 +16,7 @@ from quorate.cluster.crash_points import reach
 from quorate.cluster.errors import QuorateError, WireError
 from quorate.cluster.raft.peer_clock import MEASURED_VERSION, Measured, PeerClock
 from quorate.cluster.transport.auth import Security
+from quorate.cluster.transport.pacing import PACED_VERSION, Pacer
 from quorate.cluster.transport.wire import (
     OVERSIZED_BYTES_MAX,
     Channel,
@@ -30,6 +31,7 @@ logger = logging.getLogger(__name__)
 
 # While more data than this waits to be sent to a peer, the peer gets only heartbeats.
 WRITE_BUFFER_BYTES_MAX = 8 * 1024 * 1024
+_PART, _RECEIPT = Channel.PART, Channel.RECEIPT  # Looking up an enum member is slow in Python 3.11.
 
 
 class Receiver(Protocol):
@@ -111,6 +113,10 @@ class PeerConnection(asyncio.Protocol):
         self._expects = expects  # The peer that this node dialled; None if the peer dialled.
         self._mine = owner.greeting()
         self._reader = FrameReader()
+        self._parts = FrameReader()  # For the frames that come in parts.
+        self._parts.bytes_max = OVERSIZED_BYTES_MAX
+        self._part_at = -math.inf  # When a part of entries or of commands last arrived.
+        self._pacer: Pacer | None = None  # Set once the peer is known to understand parts.
         self._transport: asyncio.Transport | None = None
         self._loop = asyncio.get_running_loop()
         self._closed: asyncio.Future[None] = self._loop.create_future()
@@ -119,6 +125,13 @@ class PeerConnection(asyncio.Protocol):
 
     def write(self, frame: bytes) -> None:
         """Send *frame* after everything written before. Does nothing on a closed connection."""
+        if self._pacer is None:
+            self.write_urgent(frame)
+        else:
+            self._pacer.send(frame)
+
+    def write_urgent(self, frame: bytes) -> None:
+        """Send a small *frame* ahead of those that wait for a slow link."""
         if self._transport is not None and not self._transport.is_closing():
             self._transport.write(frame)
 
@@ -132,7 +145,9 @@ class PeerConnection(asyncio.Protocol):
             is_question=is_question,
             measured=self._owner.measured() if is_understood else None,
         )
-        self.write(pack_frame(Channel.PING, ping))
+        self.write_urgent(pack_frame(Channel.PING, ping))
+        if self._pacer is not None:
+            self._pacer.look(self.clock.delay_ms / 1000)
 
     @property
     def is_dialled(self) -> bool:
@@ -147,11 +162,25 @@ class PeerConnection(asyncio.Protocol):
     @property
     def is_congested(self) -> bool:
         """Whether data is written faster than the peer receives it."""
-        transport = self._transport
-        return transport is None or transport.get_write_buffer_size() > WRITE_BUFFER_BYTES_MAX
+        transport, paced = self._transport, 0 if self._pacer is None else self._pacer.waiting_bytes
+        return (
+            transport is None or paced + transport.get_write_buffer_size() > WRITE_BUFFER_BYTES_MAX
+        )
+
+    @property
+    def is_backed_up(self) -> bool:
+        """Whether a frame that is not urgent would have to wait for the link."""
+        return self._pacer is not None and self._pacer.waiting_bytes > 0
+
+    @property
+    def moved_at(self) -> float:
+        """When entries or commands that wait for the link last moved, in either direction."""
+        return -math.inf if self._pacer is None else max(self._part_at, self._pacer.moved_at)
 
     def close(self) -> None:
         """Close the connection after sending what was written."""
+        if self._pacer is not None:
+            self._pacer.flush()
         if self._transport is not None:
             self._transport.close()
 
@@ -229,12 +258,29 @@ class PeerConnection(asyncio.Protocol):
                 now_ms, uptime_ms = round(self.heard_at * 1000), self._owner.uptime_ms()
                 if self.clock.heard(content, now_ms=now_ms, uptime_ms=uptime_ms):
                     self._owner.pinged(self)
+            elif channel is _PART:
+                self._take_part(content)
+            elif channel is _RECEIPT and self._pacer is not None:
+                self._pacer.confirmed(content)
             else:
                 self._owner.receiver.frame_received(self, channel, content)
         elif self.greeting is None:
             self._take_greeting(channel, content)
         else:
             self._take_proof(channel, content)
+
+    def _take_part(self, content: Any) -> None:
+        match content:
+            case [bytes(part), int(count)]:
+                self.write_urgent(pack_frame(Channel.RECEIPT, count))
+            case _:
+                raise WireError("invalid part of a frame")
+        for channel, whole in self._parts.feed(part):
+            if channel is not Channel.SNAPSHOT:
+                self._part_at = self.heard_at
+            self._owner.receiver.frame_received(self, channel, whole)
+        if part and self._parts.arriving not in (None, Channel.SNAPSHOT):
+            self._part_at = self.heard_at
 
     def _take_greeting(self, channel: Channel, content: Any) -> None:
         if channel is not Channel.GREETING:
@@ -265,6 +311,8 @@ class PeerConnection(asyncio.Protocol):
             return
         self._reader.bytes_max = OVERSIZED_BYTES_MAX
         self.peer = self.greeting.node_id
+        if min(self.greeting.machine_version, self._mine.machine_version) >= PACED_VERSION:
+            self._pacer = Pacer(self.write_urgent, self._loop.time)
         self._owner.greeted(self)
 
     def _prove(self, side: bytes) -> None:

@@ -39,6 +39,9 @@ class Channel(IntEnum):
     DISKS = 6
     TOPICS = 7  # Published messages. They too are sent only to nodes that understand them.
     HASHES = 8  # Reports of a node's hashes. Likewise.
+    # Some bytes of other frames, and a count that the peer returns as a receipt. Likewise.
+    PART = 9
+    RECEIPT = 10
 
 
 _CHANNELS = {int(channel): channel for channel in Channel}  # Faster than calling `Channel`.
@@ -70,6 +73,12 @@ def pack_frame(channel: Channel, content: Any) -> bytes:
     if len(body) > OVERSIZED_BYTES_MAX:
         raise WireError(f"a frame of {len(body)} bytes exceeds the limit of {OVERSIZED_BYTES_MAX}")
     return b"".join((_LENGTH.pack(len(body)), body))
+
+
+def channel_of(start: bytearray | memoryview) -> int | None:
+    """The channel of the frame that begins with *start*; None if that is too short to tell."""
+    at = _LENGTH.size + 1  # One byte says that an array of two follows.
+    return start[at] if len(start) > at else None
 
 
 def pack_greeting(greeting: Greeting) -> bytes:
@@ -110,6 +119,11 @@ class FrameReader:
     def __init__(self) -> None:
         self._buffer = bytearray()
         self.bytes_max = GREETING_BYTES_MAX
+
+    @property
+    def arriving(self) -> int | None:
+        """The channel of the frame that has arrived in part, if any."""
+        return channel_of(self._buffer)
 
     def feed(self, content: bytes) -> Iterator[tuple[Channel, Any]]:
         """Add *content* to the stream, and yield each frame that is now complete.

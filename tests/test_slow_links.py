@@ -1,0 +1,123 @@
+"""A slow link makes a write slow. It does not depose the leader, and no lease expires."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from itertools import permutations
+
+import pytest
+
+from quorate import Client, Submission, Worker, WorkerSettings, task
+from quorate.chaos.lab.observer import Observer
+from quorate.chaos.targets.local import LocalTarget
+from quorate.chaos.targets.target import alone
+from quorate.node.local.cluster import LocalSettings
+
+pytestmark = pytest.mark.faults
+
+FOUR_MBIT = 500_000
+
+
+def text(size):
+    return os.urandom(size // 2).hex()
+
+
+async def narrow(target):
+    await target.throttle(permutations(target.nodes, 2), FOUR_MBIT)
+
+
+async def distant(target):
+    await target.slow(permutations(target.nodes, 2), 0.04)
+    await target.lose(permutations(target.nodes, 2), 0.01)
+
+
+async def one_of_900_kb(client):
+    return [await client.submit("unserved", text(900_000))]
+
+
+async def one_of_4_mb(client):
+    return [await client.submit("unserved", text(4_000_000))]
+
+
+async def batch_of_8_mb(client):
+    return await client.submit_many([Submission("unserved", text(8_000)) for _ in range(1_000)])
+
+
+@pytest.fixture
+async def target(tmp_path, free_port):
+    settings = LocalSettings(data=tmp_path, workers=0, http_port=free_port, raft_port=free_port)
+    target = LocalTarget(settings)
+    try:
+        await target.start()
+        yield target
+    finally:
+        await target.stop()
+
+
+@pytest.fixture
+async def observer(target):
+    async with Observer(target.urls, time.monotonic) as observer:
+        yield observer
+
+
+@pytest.mark.parametrize(
+    ("impair", "submit", "through"),
+    [
+        pytest.param(narrow, one_of_900_kb, "follower", marks=pytest.mark.slow),
+        (narrow, one_of_4_mb, "follower"),
+        (narrow, batch_of_8_mb, "leader"),
+        (narrow, batch_of_8_mb, "follower"),
+        (distant, one_of_900_kb, "leader"),
+        (distant, one_of_4_mb, "leader"),
+        (distant, batch_of_8_mb, "follower"),
+    ],
+)
+async def test_a_large_write_costs_no_election_and_no_lease(
+    target, observer, impair, submit, through
+):
+    leader = await observer.leader()
+    url = target.urls[leader if through == "leader" else min(set(target.nodes) - {leader})]
+    has_begun, may_end = asyncio.Event(), asyncio.Event()
+
+    @task("long")
+    async def long(context):
+        has_begun.set()
+        await may_end.wait()
+        return context.deliveries
+
+    worker = Worker([long], WorkerSettings(urls=url))
+    async with Client(url) as client, asyncio.TaskGroup() as group:
+        group.create_task(worker.run())
+        running = await client.submit(long)
+        await has_begun.wait()
+        term = (await client.cluster())["term"]
+        await impair(target)
+
+        handles = await submit(client)
+
+        may_end.set()
+        assert (await running.result(timeout=60), (await client.cluster())["term"]) == (1, term)
+        assert await handles[-1].status() == "pending"
+        worker.stop()
+
+
+@pytest.mark.parametrize("fault", ["frozen", "cut off"])
+async def test_a_leader_that_stops_in_a_large_message_is_not_kept_alive_by_buffers(
+    target, observer, fault
+):
+    old = await observer.leader()
+    await narrow(target)
+    async with Client(target.urls[old]) as client:
+        writing = asyncio.create_task(batch_of_8_mb(client))
+        while await target.held_back() < 1_000_000:
+            await client.cluster()
+
+        await (target.freeze(old) if fault == "frozen" else target.cut(alone(old, target.nodes)))
+        before = await target.held_back()
+        await observer.leader(among=set(target.nodes) - {old})
+
+        writing.cancel()
+        # Whole buffers of the old leader's bytes would take many seconds to arrive.
+        assert await target.held_back() - before < FOUR_MBIT
