@@ -10,10 +10,13 @@ from __future__ import annotations
 
 import hmac
 import ssl
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, NamedTuple, Self
 
 from quorate.cluster.errors import WireError
+
+_WRONG_PURPOSE = 26  # X509_V_ERR_INVALID_PURPOSE in OpenSSL.
 
 
 class TlsFiles(NamedTuple):
@@ -56,6 +59,36 @@ class Security:
             client_tls=_context(ssl.PROTOCOL_TLS_CLIENT, tls),
         )
 
+    def flaw(self) -> str | None:
+        """Why a node with the same --tls-ca would refuse this node's certificate, if it would."""
+        if self.server_tls is None or self.client_tls is None:
+            return None
+        there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
+        client = self.client_tls.wrap_bio(back, there)
+        server = self.server_tls.wrap_bio(there, back, server_side=True)
+        for side in (client, server, client, server):
+            try:
+                ssl.SSLObject.do_handshake(side)
+            except ssl.SSLWantReadError:
+                continue
+            except ssl.SSLCertVerificationError as error:
+                return reason_of(error)
+        return None
+
+    def report_refusals(self, report: Callable[[str], None]) -> None:
+        """Call *report* when a dialler's certificate is refused. Event loops tell nobody."""
+
+        class Reporting(ssl.SSLObject):
+            def do_handshake(self) -> None:
+                try:
+                    super().do_handshake()
+                except ssl.SSLCertVerificationError as error:
+                    report(reason_of(error))
+                    raise
+
+        if self.server_tls is not None:
+            self.server_tls.sslobject_class = Reporting
+
     def proof(self, side: bytes, dialler: bytes, acceptor: bytes) -> bytes:
         """Return the HMAC proving that *side* ("dialler" or "acceptor") knows the secret."""
         return b"" if self.secret is None else _proof(self.secret, side, dialler, acceptor)
@@ -84,6 +117,14 @@ class Security:
         names = _names(certificate or {})
         if node_id not in names:
             raise WireError(f"the certificate names {', '.join(names) or 'no node'}, not {node_id}")
+
+
+def reason_of(error: ssl.SSLCertVerificationError) -> str:
+    """Why a member's certificate is refused, and the remedy if that is not obvious."""
+    if error.verify_code != _WRONG_PURPOSE:
+        return error.verify_message
+    needed = "each node dials and accepts, so extendedKeyUsage must have serverAuth and clientAuth"
+    return f"{error.verify_message}; {needed}"
 
 
 def _proof(secret: bytes, *parts: bytes) -> bytes:

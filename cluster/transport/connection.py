@@ -6,7 +6,6 @@ It does not interpret the frames. `mesh.py` decides which connections should exi
 from __future__ import annotations
 
 import asyncio
-import logging
 import math
 import socket
 from collections.abc import Callable
@@ -26,8 +25,6 @@ from quorate.cluster.transport.wire import (
     pack_greeting,
     parse_greeting,
 )
-
-logger = logging.getLogger(__name__)
 
 # While more data than this waits to be sent to a peer, the peer gets only heartbeats.
 WRITE_BUFFER_BYTES_MAX = 8 * 1024 * 1024
@@ -61,6 +58,9 @@ class Owner(Protocol):
 
     def greeting(self) -> Greeting:
         """The greeting that this node sends on a new connection."""
+
+    def warn(self, text: str) -> None:
+        """Log why a connection has failed."""
 
     def opened(self, connection: PeerConnection) -> None:
         """The connection is open, but neither side has sent a greeting."""
@@ -108,6 +108,7 @@ class PeerConnection(asyncio.Protocol):
         # Whether this node has refused the connection. If so, it ignores further frames, and the
         # peer must close the connection.
         self._is_refused = False
+        self._has_ended_it = False  # Whether this node has closed or refused it.
         self._asker, self._asked_at = "", -math.inf  # See `ask`.
         self._owner = owner
         self._expects = expects  # The peer that this node dialled; None if the peer dialled.
@@ -181,11 +182,13 @@ class PeerConnection(asyncio.Protocol):
         """Close the connection after sending what was written."""
         if self._pacer is not None:
             self._pacer.flush()
+        self._has_ended_it = True
         if self._transport is not None:
             self._transport.close()
 
     def abort(self) -> None:
         """Close the connection at once."""
+        self._has_ended_it = True
         if self._transport is not None:
             self._transport.abort()
 
@@ -241,14 +244,28 @@ class PeerConnection(asyncio.Protocol):
             self._drop(error)
 
     def _drop(self, error: QuorateError) -> None:
-        logger.warning("closing the connection to %s: %s", self.peer or "an unknown peer", error)
+        name = self.peer or self._expects or (self.greeting and self.greeting.node_id)
+        self._owner.warn(f"closing the connection to {name or 'an unknown peer'}: {error}")
         self.abort()
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's signature
+        if self._transport is not None and not (self.peer or self._has_ended_it):
+            self._explain_refusal()
         self._transport = None
         if not self._closed.done():
             self._closed.set_result(None)
         self._owner.closed(self)
+
+    def _explain_refusal(self) -> None:
+        """The peer has closed the connection during the handshake, and only it knows why."""
+        security = self._owner.security
+        if self.greeting is not None and security.secret is not None:
+            name, hint = self.greeting.node_id, "does it have another secret?"
+        elif self._expects is not None and security.client_tls is not None:
+            name, hint = self._expects, "does it trust this node's certificate?"
+        else:
+            return
+        self._owner.warn(f"{name} has broken off the handshake: {hint} Its log has the reason")
 
     def _take(self, channel: Channel, content: Any) -> None:
         if self._is_refused:
@@ -307,7 +324,7 @@ class PeerConnection(asyncio.Protocol):
             self._prove(b"dialler")
         assert self.greeting is not None
         if not self._owner.is_needed(self):
-            self._is_refused = True
+            self._is_refused = self._has_ended_it = True
             return
         self._reader.bytes_max = OVERSIZED_BYTES_MAX
         self.peer = self.greeting.node_id

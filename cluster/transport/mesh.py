@@ -20,7 +20,7 @@ from collections.abc import Callable, Mapping
 from quorate.cluster.crash_points import reach
 from quorate.cluster.errors import WireError
 from quorate.cluster.raft.peer_clock import Measured
-from quorate.cluster.transport.auth import Security
+from quorate.cluster.transport.auth import Security, reason_of
 from quorate.cluster.transport.connection import PeerConnection, Receiver
 from quorate.cluster.transport.lookups import Lookups
 from quorate.cluster.transport.wire import Channel, Greeting, pack_frame
@@ -38,6 +38,7 @@ GREETING_SECONDS = 5.0
 # within this time.
 ANSWER_SECONDS = 0.5
 ASKED_SECONDS = 5.0  # After a liveness probe, the process is not probed again for this long.
+WARNING_SECONDS = 30.0  # The same warning is logged at most once in this time.
 STRANGERS_MAX = 256  # The limit for unauthenticated connections. Above it, the oldest is closed.
 
 
@@ -78,6 +79,7 @@ class Mesh:
         self._unauthenticated: dict[PeerConnection, None] = {}  # The oldest first.
         self._server: asyncio.Server | None = None
         self._lookups = Lookups()
+        self._warned: dict[str, float] = {}  # When each recent warning was logged.
 
     async def start(self) -> None:
         """Bind, then connect to every peer and keep the connections open.
@@ -87,6 +89,11 @@ class Mesh:
         """
         loop = asyncio.get_running_loop()
         host, port = split_address(self._bind)
+        if flaw := self.security.flaw():
+            logger.error("other nodes will not trust the certificate in --tls-cert: %s", flaw)
+        self.security.report_refusals(
+            lambda reason: self.warn(f"a peer's certificate is not trusted by --tls-ca: {reason}")
+        )
         self._server = await loop.create_server(
             lambda: PeerConnection(self, expects=None),
             host,
@@ -129,6 +136,15 @@ class Mesh:
     def greeting(self) -> Greeting:
         """The greeting that this node sends on a new connection."""
         return self._greeting._replace(cluster_id=self.cluster_id, nonce=self._nonce())
+
+    def warn(self, text: str) -> None:
+        """Log why a connection has failed. Nodes dial ten times a second, so repeat it rarely."""
+        now = asyncio.get_running_loop().time()
+        recent = list(self._warned.items())[-STRANGERS_MAX:]
+        self._warned = {each: at for each, at in recent if now - at < WARNING_SECONDS}
+        if text not in self._warned:
+            self._warned[text] = now
+            logger.warning("%s", text)
 
     def check_stranger(self, greeting: Greeting) -> None:
         """Accept known peers, and unknown nodes that belong to the same cluster.
@@ -251,8 +267,8 @@ class Mesh:
                 connection = await self._dial(peer)
                 await connection.wait_closed()
             except ssl.SSLCertVerificationError as error:
-                reason = error.verify_message
-                logger.warning("the certificate of %s is not trusted by --tls-ca: %s", peer, reason)
+                reason = reason_of(error)
+                self.warn(f"the certificate of {peer} is not trusted by --tls-ca: {reason}")
                 await asyncio.sleep(PATIENCE_SECONDS)
             except (OSError, TimeoutError, ValueError) as error:  # ValueError: invalid host name.
                 logger.debug("cannot reach %s at %s: %s", peer, self._peers[peer], error)

@@ -7,36 +7,65 @@ from __future__ import annotations
 
 import base64
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path
+from typing import NamedTuple
 
 from quorate.gateway.wire import timestamps
 
 _PEM = re.compile(rb"-----BEGIN (?:TRUSTED )?CERTIFICATE-----([^-]+)-----END")
 _VERSION, _UTC_TIME, _LONG_FORM = 0xA0, 0x17, 0x80  # Tags and lengths in DER (X.690).
-_VALIDITY = 3  # Its position in a certificate, after serial number, algorithm and issuer.
+_ISSUER, _VALIDITY, _SUBJECT = 2, 3, 4  # Their positions, after the serial number and algorithm.
+
+
+class _Certificate(NamedTuple):
+    subject: bytes
+    issuer: bytes
+    expiry_ms: int
 
 
 def chain_expiry_ms(path: Path) -> int | None:
     """When a certificate or one of its intermediates expires, in Unix time; None if unknown."""
-    return min(_expiries_ms(path), default=None)
+    return min((each.expiry_ms for each in _read(path)), default=None)
 
 
-def authority_expiry_ms(path: Path) -> int | None:
-    """When the last of a file's authorities expires. While one is replaced, a file has both."""
-    return max(_expiries_ms(path), default=None)
+def authority_expiry_ms(path: Path, *, used_by: Path | None = None) -> int | None:
+    """When the first authority in a chain of this file expires.
+
+    The chain is that of the certificate in the file *used_by*. If that is unknown, each chain
+    counts, but only under the root that lasts longest: while one is replaced, a file has both.
+    """
+    by_name = {each.subject: each for each in sorted(_read(path), key=lambda each: each.expiry_ms)}
+    issuers = [each.issuer for each in _read(used_by)] if used_by else []
+    used = [each for name in issuers for each in _chain(name, by_name)]
+    if used:
+        return min(each.expiry_ms for each in used)
+    by_root: dict[bytes, list[int]] = {}
+    for name, certificate in by_name.items():
+        by_root.setdefault(_chain(name, by_name)[-1].subject, []).append(certificate.expiry_ms)
+    roots = sorted(by_root, key=lambda name: by_name[name].expiry_ms)
+    return min(by_root[roots[-1]]) if roots else None
 
 
-def _expiries_ms(path: Path) -> list[int]:
+def _chain(name: bytes, by_name: Mapping[bytes, _Certificate]) -> list[_Certificate]:
+    """The authority of this name, the one that has issued it, and so on."""
+    chain: list[_Certificate] = []
+    while name in by_name and by_name[name] not in chain:
+        chain.append(by_name[name])
+        name = by_name[name].issuer
+    return chain
+
+
+def _read(path: Path) -> list[_Certificate]:
     try:
-        found = [_expiry_ms(base64.b64decode(each)) for each in _PEM.findall(path.read_bytes())]
+        found = [_parsed(base64.b64decode(each)) for each in _PEM.findall(path.read_bytes())]
     except (OSError, ValueError, IndexError):
         return []  # The file has changed since OpenSSL accepted it.
     return [each for each in found if each is not None]
 
 
-def _expiry_ms(der: bytes) -> int | None:
-    """The field `notAfter` (RFC 5280, §4.1)."""
+def _parsed(der: bytes) -> _Certificate | None:
+    """The fields `subject`, `issuer` and `notAfter` (RFC 5280, §4.1)."""
     (_, certificate), *_ = _elements(der)
     (_, signed), *_ = _elements(certificate)
     fields = [content for tag, content in _elements(signed) if tag != _VERSION]
@@ -45,7 +74,8 @@ def _expiry_ms(der: bytes) -> int | None:
     if tag == _UTC_TIME:
         date = ("19" if date >= "50" else "20") + date
     written = re.sub(r"(\d{4})(..)(..)(..)(..)(..)Z", r"\1-\2-\3T\4:\5:\6Z", date)
-    return timestamps.parse(written)
+    expiry_ms = timestamps.parse(written)
+    return None if expiry_ms is None else _Certificate(fields[_SUBJECT], fields[_ISSUER], expiry_ms)
 
 
 def _elements(der: bytes) -> Iterator[tuple[int, bytes]]:

@@ -7,6 +7,7 @@ environment variables, so that tokens need not be in code or on command lines.
 from __future__ import annotations
 
 import functools
+import logging
 import os
 import ssl
 from dataclasses import dataclass, field
@@ -22,6 +23,9 @@ CLIENT_CERT = "QUORATE_CLIENT_CERT"
 CLIENT_KEY = "QUORATE_CLIENT_KEY"
 
 _CONTEXTS_MAX = 16
+
+_last_good: dict[tuple[str | None, ...], ssl.SSLContext] = {}  # By the names of their files.
+_log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,10 +78,11 @@ class Credentials:
     def tls(self) -> ssl.SSLContext | Literal[True]:
         """The TLS settings for aiohttp; True means that the system's CA certificates are used.
 
-        Files that have changed are read again.
+        Files that have changed are read again. If they cannot be used, as between the renewal of a
+        certificate and that of its key, their earlier contents stay in use.
 
         Raises:
-            ConfigurationError: a file cannot be used.
+            ConfigurationError: a file has never been usable.
         """
         return self.tls_context if self.ca_file or self.client_cert or self.client_key else True
 
@@ -85,7 +90,14 @@ class Credentials:
     def tls_context(self) -> ssl.SSLContext:
         """Like `tls`, but always a context."""
         files = (self.ca_file, self.client_cert, self.client_key)
-        return _context(*files, tuple(_changed_at(path) for path in files if path is not None))
+        try:
+            changed = tuple(_changed_at(path) for path in files if path is not None)
+            _last_good[files] = _context(*files, changed)
+        except ConfigurationError as error:
+            if files not in _last_good:
+                raise
+            _log.warning("%s; going on with the files as they were before", error)
+        return _last_good[files]
 
 
 def _path(given: str | Path | None, variable: str) -> str | None:

@@ -36,7 +36,9 @@ class Installation:
         if settings.tls is not None:
             self._raft_expiries_ms = {
                 "tls-cert": chain_expiry_ms(Path(settings.tls.certificate)),
-                "tls-ca": authority_expiry_ms(Path(settings.tls.authority)),
+                "tls-ca": authority_expiry_ms(
+                    Path(settings.tls.authority), used_by=Path(settings.tls.certificate)
+                ),
             }
 
     def free_bytes(self) -> int | None:

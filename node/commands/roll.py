@@ -31,6 +31,7 @@ from quorate.node.terminal import echo
 PLACES = ("{id}", "{host}")
 NODES_MIN = 3  # With fewer nodes, no majority is left while one restarts.
 LEAD_SECONDS = 30.0  # How long the nodes may take to agree on a new leader.
+TELL_SECONDS = 20.0  # During a longer wait, the command says this often what it waits for.
 
 
 class Stopped(QuorateError):
@@ -212,9 +213,11 @@ class Rolling:
         committed = 0
         behind: dict[str, tuple[int, int]] = {}  # The applied index and disk use of such nodes.
         has_moved = False
+        clock = asyncio.get_running_loop()
+        told_at = clock.time()
 
         async def is_healthy() -> bool:
-            nonlocal problem, committed, has_moved
+            nonlocal problem, committed, has_moved, told_at
             try:
                 nodes = await self._nodes()
             except QuorateError as error:
@@ -225,6 +228,9 @@ class Rolling:
                 has_moved |= mark > behind.setdefault(node_id, mark)
                 behind[node_id] = max(behind[node_id], mark)
             problem = _problem(nodes, committed) or problem_of(nodes)
+            if problem is not None and clock.time() >= told_at + TELL_SECONDS:
+                told_at = clock.time()
+                echo(f"waiting for {what}: {problem}. The node's log may say why", err=True)
             return problem is None
 
         while True:

@@ -33,6 +33,8 @@ ANSWER_SECONDS = 1.0  # After this time without an answer, all slots of the work
 AGAIN_SECONDS = 0.5  # The pause before the next heartbeat if a busy node has rejected one.
 LOOK_SECONDS = 5.0  # The longest time until this process notices that the worker has ended.
 OPEN_SECONDS = 3.0
+_TLS_FILES = ("ca_file", "client_cert", "client_key")
+_last_good: dict[tuple[str | None, ...], ssl.SSLContext] = {}  # By the names of their files.
 TOKEN_FORMAT: Final = "Q"  # noqa: S105 - How the shared memory stores a lease token; 0 means none.
 _CHUNK_BYTES = 64 * 1024
 _ACCEPTED = 200
@@ -245,12 +247,23 @@ def connect(
     parts = urllib.parse.urlsplit(url)
     host = parts.hostname or ""
     if parts.scheme == "https":
-        context = ssl.create_default_context(cafile=credentials.get("ca_file"))
-        if certificate := credentials.get("client_cert"):
-            context.load_cert_chain(certificate, credentials.get("client_key"))
-        port = parts.port or 443
+        port, context = parts.port or 443, _tls_context(credentials)
         return http.client.HTTPSConnection(host, port, timeout=OPEN_SECONDS, context=context)
     return http.client.HTTPConnection(host, parts.port or 80, timeout=OPEN_SECONDS)
+
+
+def _tls_context(credentials: Mapping[str, str | None]) -> ssl.SSLContext:
+    """While the files are being renewed, and do not fit each other, the last good ones count."""
+    files = ca_file, certificate, key = tuple(map(credentials.get, _TLS_FILES))
+    try:
+        context = ssl.create_default_context(cafile=ca_file)
+        if certificate:
+            context.load_cert_chain(certificate, key)
+        _last_good[files] = context
+    except OSError:
+        if files not in _last_good:
+            raise
+    return _last_good[files]
 
 
 def authorization(parts: urllib.parse.SplitResult, token: str | None = None) -> dict[str, str]:

@@ -8,6 +8,8 @@ from typing import Any
 
 import pytest
 import trustme
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
 
 from quorate.cluster.transport.auth import Security, TlsFiles
 
@@ -121,3 +123,45 @@ async def test_a_certificate_of_another_authority_is_refused(
     await members.members["node1"].until(lambda: "is not trusted by --tls-ca" in caplog.text)
 
     assert not members.members["node1"].driver.mesh.connections
+
+
+async def test_a_certificate_for_servers_only_is_explained_on_both_sides(group, tmp_path, caplog):
+    authority = trustme.CA()
+    files = {name: files_for(authority, name, tmp_path) for name in ("node1", "node2")}
+    for each in files.values():
+        for_servers_only(authority, each)
+    security = {name: Security.of(secret=None, tls=each) for name, each in files.items()}
+    members = await group(2, security=security)
+
+    await members.members["node1"].until(
+        lambda: "node2 has broken off the handshake: does it trust" in caplog.text
+    )
+
+    assert "will not trust the certificate in --tls-cert: unsu" in caplog.text
+    assert "a peer's certificate is not trusted by --tls-ca: unsu" in caplog.text
+    assert "must have serverAuth and clientAuth" in caplog.text
+
+
+def for_servers_only(authority, files):
+    """Sign the certificate again, with another `extendedKeyUsage`."""
+    old = x509.load_pem_x509_certificate(Path(files.certificate).read_bytes())
+    kept = [each for each in old.extensions if each.oid != x509.ExtendedKeyUsage.oid]
+    dates = (old.not_valid_before_utc, old.not_valid_after_utc)
+    builder = x509.CertificateBuilder(old.issuer, old.subject, old.public_key(), 1, *dates, kept)
+    usage = x509.ExtendedKeyUsage([x509.ExtendedKeyUsageOID.SERVER_AUTH])
+    key = serialization.load_pem_private_key(authority.private_key_pem.bytes(), None)
+    signed = builder.add_extension(usage, critical=True).sign(key, hashes.SHA256())
+    Path(files.certificate).write_bytes(signed.public_bytes(serialization.Encoding.PEM))
+
+
+@pytest.mark.slow
+async def test_a_wrong_secret_is_named_once_on_each_side(group, caplog):
+    security = {name: Security(secret=name.encode() * 4) for name in ("node1", "node2")}
+    members = await group(2, security=security)
+
+    await members.members["node1"].until(lambda: "node2 has broken off" in caplog.text)
+
+    warnings = [each.getMessage() for each in caplog.records if each.name.endswith(".mesh")]
+    assert len(warnings) == len(set(warnings))
+    assert "node1 has broken off the handshake: does it have another secret?" in caplog.text
+    assert "to node2: the peer does not know this cluster's secret" in caplog.text

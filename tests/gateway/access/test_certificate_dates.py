@@ -4,6 +4,9 @@ import datetime as dt
 
 import pytest
 import trustme
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
 
 from quorate.gateway.access.certificates import authority_expiry_ms, chain_expiry_ms
 
@@ -28,6 +31,42 @@ def test_a_chain_ends_with_its_first_certificate_and_authorities_with_their_last
     path.write_bytes(late + early)
 
     assert (chain_expiry_ms(path), authority_expiry_ms(path)) == (early_ms, late_ms)
+
+
+def pem_of(subject, issuer, year):
+    """Only the names and the date matter here."""
+    names = [x509.Name.from_rfc4514_string(f"CN={each}") for each in (issuer, subject)]
+    key, dates = ec.generate_private_key(ec.SECP256R1()), (at(2000), at(year))
+    signed = x509.CertificateBuilder(*names, key.public_key(), 1, *dates).sign(key, hashes.SHA256())
+    return signed.public_bytes(serialization.Encoding.PEM)
+
+
+def at(year):
+    return dt.datetime(year, 1, 1, tzinfo=dt.UTC)
+
+
+ROOT, ISSUING = ("root", "root", 2040), ("issuing", "root", 2030)
+
+
+@pytest.mark.parametrize(
+    ("authorities", "issuer", "year"),
+    [
+        ([ROOT, ISSUING], None, 2030),
+        ([ROOT, ISSUING], "issuing", 2030),
+        ([ROOT, ISSUING], "root", 2040),
+        ([ROOT, ISSUING, ("issuing", "root", 2035)], None, 2035),
+        ([ROOT, ("issuing", "root", 2045)], "issuing", 2040),
+        ([ROOT, ("former", "former", 2029)], None, 2040),
+        ([ROOT, ("former", "former", 2029)], "former", 2029),
+    ],
+)
+def test_the_first_authority_of_the_chain_in_use_counts(tmp_path, authorities, issuer, year):
+    (tmp_path / "ca.pem").write_bytes(b"".join(pem_of(*each) for each in authorities))
+    (tmp_path / "node.pem").write_bytes(pem_of("node1", issuer or "unknown", 2050))
+
+    found = authority_expiry_ms(tmp_path / "ca.pem", used_by=issuer and tmp_path / "node.pem")
+
+    assert found == at(year).timestamp() * 1000
 
 
 @pytest.mark.parametrize("content", [b"", b"A", b"MA==", b"MAA=", b"MAIwAA=="])

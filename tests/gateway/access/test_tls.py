@@ -169,6 +169,30 @@ async def test_clients_need_a_certificate_if_the_node_asks_for_one(
     await runner.cleanup()
 
 
+async def test_a_half_renewed_client_certificate_leaves_the_last_good_pair_in_use(
+    replica: Replica, tmp_path: Path
+) -> None:
+    server, client, renewed = (write(trustme.CA(), tmp_path, name) for name in "abc")
+    app = create_app(defaults=SubmitDefaults())
+    url, runner = await served(app, ServerTls(TlsFiles(server.cert, server.key, client.ca)))
+    open_app(app, replica)
+    given = {"ca_file": server.ca, "client_cert": client.cert, "client_key": client.key}
+
+    def status_for_heartbeats() -> int:
+        files = {name: str(path) for name, path in given.items()}
+        with contextlib.closing(heartbeat_process.connect(url, files)) as connection:
+            connection.request("GET", "/health")
+            return connection.getresponse().status
+
+    async with Client(url, **given) as known:
+        statuses = [await asyncio.to_thread(status_for_heartbeats)]
+        renewed.cert.replace(client.cert)
+
+        statuses.append(await asyncio.to_thread(status_for_heartbeats))
+        assert ((await known.health())["status"], statuses) == ("healthy", [200, 200])
+    await runner.cleanup()
+
+
 async def test_unusable_files_are_named(tmp_path: Path) -> None:
     one, other = (write(trustme.CA(), tmp_path, name) for name in ("one", "other"))
 
