@@ -120,7 +120,10 @@ def retry(
 def delete(
     *, task_ids: tuple[str, ...], yes: bool, url: str, patience: float, wants_json: bool
 ) -> int:
-    """Delete the dead letters with these IDs permanently, with their descendants."""
+    """Delete the dead letters with these IDs permanently.
+
+    Their descendants are deleted too.
+    """
 
     async def work(client: Client) -> int:
         if not yes:

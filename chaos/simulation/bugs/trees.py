@@ -46,8 +46,8 @@ def _cleanups_block_retries(original: Any, *given: Any) -> None:
 
 
 @_around(step_retries, "_on_a_path", "paths-forgotten", "a patch keeps traces of its steps")
-def _paths_forgotten(_original: Any, *_given: Any) -> set[str]:
-    return set()
+def _paths_forgotten(_original: Any, *_given: Any) -> dict[str, None]:
+    return {}
 
 
 @_around(

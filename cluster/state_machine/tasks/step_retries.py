@@ -232,17 +232,17 @@ def _discard(state: State, task: Task, own: Steps, lost: list[Step], start: Step
         _keep_beginning(state, task, own, step)
 
 
-def _on_a_path(task: Task, own: Steps, lost: list[Step]) -> set[str]:
+def _on_a_path(task: Task, own: Steps, lost: list[Step]) -> dict[str, None]:
     """The *lost* steps that show which path of a patch was taken.
 
     Code that has had a patch removed saves none, and code that still has it may run next.
     """
     if task.spec.plain.replay < THIRD_REPLAY:
-        return set()
+        return {}
     work = [step for step in lost if step.kind in _WORK and not step.is_dependency]
     if not any(name.startswith(PATCH_PREFIX) for name in own.by_name):
         work = [step for step in work if _may_have_had_effect(task, step)][:_TRACES_MAX]
-    return {step.name for step in work}
+    return {step.name: None for step in work}
 
 
 def _may_have_had_effect(task: Task, step: Step) -> bool:
