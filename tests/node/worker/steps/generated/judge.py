@@ -257,6 +257,8 @@ def _may_stop_retry(runs):
 def _status(ledger, last, ending, runs, calls):
     if ending.status == "cancelled":
         is_right = ledger.is_cancelled or bool(last.piece)
+    elif last.has_crashed and ending.error == "crashed":
+        is_right = True  # It was the last attempt.
     else:
         is_right = last.ending == {"completed": "returned"}.get(ending.status, ending.status)
     if not is_right:
@@ -275,7 +277,8 @@ def _warnings(ledger, ending):
         is_of_patch = has_crashed and "patch" in text
         is_of_retry = text.startswith("retry_stopped") and _may_stop_retry(ledger.runs)
         is_of_timeout = "of a cancelled branch was unfinished" in text
-        if not (is_of_alert or is_of_patch or is_of_retry or is_of_timeout):
+        is_of_new_key = ledger.fresh_starts and "runs it again with a new step_key" in text
+        if not (is_of_alert or is_of_patch or is_of_retry or is_of_timeout or is_of_new_key):
             yield "warned", text
 
 
