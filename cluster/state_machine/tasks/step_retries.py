@@ -216,7 +216,10 @@ def _discard(state: State, task: Task, own: Steps, lost: list[Step], start: Step
     if start is not None:
         begun = own.beginning_of(start.name)
         lost += [begun] if begun is not None and begun not in lost else []
-    if task.spec.plain.replay != FIRST_REPLAY:
+    is_third = task.spec.plain.replay >= THIRD_REPLAY
+    if is_third and start is not None and start.name.startswith(PATCH_PREFIX):
+        own.seen = None  # The patch is asked anew. No step may stand before it to retry from.
+    elif task.spec.plain.replay != FIRST_REPLAY:
         own.seen = _seen_after(own, lost, start)
     if lost:
         steps.discard(state, task, lost)

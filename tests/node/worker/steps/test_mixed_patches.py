@@ -347,3 +347,14 @@ def test_a_retry_keeps_the_path_that_code_without_the_patch_has_begun(quorate_cl
     quorate_cluster.advance(60)
 
     assert (handle.status(), calls) == ("completed", ["new bank", "new bank"])
+
+
+def test_a_retry_from_a_patch_takes_its_new_path(quorate_cluster):
+    calls = []
+    handle = started(quorate_cluster, after_a_common_step(calls, "both"))
+    handle.cancel(force=True)
+
+    handle.retry(from_step="patch:bank")
+    settle(quorate_cluster)
+
+    assert calls == ["new bank", "new bank"]
