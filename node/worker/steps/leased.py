@@ -375,8 +375,10 @@ class LeasedWorkflow(Workflow):
     def _own_ending(self, error: BaseException | None) -> BaseException | None:
         if mixed := self.replay.matching.mix_up():
             return mixed
-        if isinstance(other := self.replay.matching.other_path(), OtherPath):
-            return other  # The wrong path may be the cause of *error*.
+        other = self.replay.matching.other_path()
+        is_final = self.replay.has_shown_failure and self.replay.rules.keeps_one_path
+        if other is not None and (is_final or isinstance(other, OtherPath)):
+            return other  # The wrong path may have caused *error*, or skipped a compensation.
         if self.replay.has_shown_cancel and not self.replay.has_failed:
             if isinstance(error, asyncio.CancelledError):
                 self._cancelled.set()

@@ -76,7 +76,8 @@ class ReplayPromises:
     def _added(self, command: AddSteps, change: Change) -> Iterator[Finding]:
         old, new = change.before[command.task_id], change.after[command.task_id]
         expected = tuple(dict.fromkeys((*old.warnings, *command.warnings)))
-        kept = new.warnings[: len(expected)] if change.is_stop else new.warnings
+        is_noted = change.is_stop or any("runs in its place" in e for e in new.warnings[-1:])
+        kept = new.warnings[: len(expected)] if is_noted else new.warnings
         if kept != expected[:WARNINGS_MAX] and not (self._has_quota and kept == old.warnings):
             yield "a task keeps each warning once", f"{old.id} has {new.warnings}"
         for given in (each for each in change.stored if each.name not in old.steps):

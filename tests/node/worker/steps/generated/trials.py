@@ -150,6 +150,9 @@ def _watching_logs(report):
         gc.collect()  # What earlier tests have left does not count.
         stack.callback(ours.setLevel, ours.level)
         ours.setLevel(logging.CRITICAL)
+        of_halts = logging.getLogger("quorate.cluster.agreement")
+        stack.callback(of_halts.setLevel, of_halts.level)
+        of_halts.setLevel(logging.ERROR)
         stack.callback(of_loops.removeFilter, report_error)
         of_loops.addFilter(report_error)
         yield
