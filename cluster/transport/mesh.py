@@ -215,6 +215,7 @@ class Mesh:
     def greeted(self, connection: PeerConnection) -> None:
         """Use *connection* for its peer, and close an older connection to this peer."""
         self._unauthenticated.pop(connection, None)
+        self._warned.clear()  # After a success, the same failure is news.
         older = self.connections.get(connection.peer)
         if older is not None:
             older.abort()

@@ -59,6 +59,8 @@ async def ledger(
 ) -> AsyncIterator[Ledger]:
     """The cluster, which must still serve after the test."""
     shared_ledger.random.seed(f"{seed} {request.node.name}")  # So that task ids differ.
+    async with Impostor(shared_ledger.nodes, ABSENT, victim=VICTIM, secret=SECRET):
+        await serves(shared_ledger)  # A node repeats a warning soon only after a member has come.
     shared_ledger.nodes[VICTIM].lines.clear()
     yield shared_ledger
     await serves(shared_ledger)

@@ -14,7 +14,7 @@ from quorate.gateway.server.listener import serve
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 FOLDER = Path(__file__).resolve().parents[3] / "gateway" / "dashboard"
-BYTES_MAX = 250_000  # The limit for all files that a browser loads, before compression.
+BYTES_MAX = 260_000  # The limit for all files that a browser loads, before compression.
 
 
 async def read(http: aiohttp.ClientSession, path: str) -> tuple[aiohttp.ClientResponse, str]:

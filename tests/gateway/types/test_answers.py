@@ -125,12 +125,22 @@ async def use_lists(client):
         await getattr(client, method)()
 
 
+async def use_deletions(client):
+    for name in ("delete_task", "delete_dead_letter"):
+        handle = await client.client.submit("doomed", queue="doomed")
+        worker = await client.register(queues=["doomed"])
+        (lease,) = await client.lease(worker["worker_id"], wait=10)
+        await client.fail(handle.id, lease["lease_token"], "no", retry=False)
+        await client.preview("delete", handle.id)
+        await getattr(client, name)(handle.id)
+
+
 async def test_every_typed_method_answers_as_it_is_annotated(url):
     typed = {name for name, hint in RETURNED.items() if "gateway.types" in repr(hint)}
 
     async with Client(url) as client:
         checked = Checked(client)
-        for use in (use_settings, use_a_worker, use_maintenance, use_lists):
+        for use in (use_settings, use_a_worker, use_maintenance, use_lists, use_deletions):
             await use(checked)
 
     assert len(typed) > 50

@@ -179,7 +179,8 @@ def test_a_dead_workflow_keeps_its_failed_child(quorate_cluster, client, action)
     getattr(client, action)(handle.id)
     settle(quorate_cluster)
 
-    assert child not in [each["id"] for each in client.tasks()]
+    left = {each["id"] for each in client.tasks()}
+    assert left == ({handle.id, child} if action == "retry" else set())
 
 
 @pytest.fixture
