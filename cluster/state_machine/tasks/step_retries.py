@@ -251,7 +251,7 @@ def _on_a_path(task: Task, own: Steps, lost: list[Step]) -> dict[str, None]:
 def _may_have_had_effect(task: Task, step: Step) -> bool:
     if step.kind is StepKind.FUNCTION:
         return not needs_new_key(task, step, keeps_keys=False)
-    return step.stake == STEPS_AT_STAKE or step.status is StepStatus.CANCELLED
+    return step.stake != NO_STAKE or step.status is StepStatus.CANCELLED
 
 
 def _undoes(step: Step) -> bool:

@@ -191,6 +191,7 @@ def test_a_child_that_is_gone_stops_the_retry_and_finished_work_is_saved(driver)
     assert "is gone" in driver.task("a").error
 
 
+@pytest.mark.slow  # Compiled code would ignore the patched limit.
 def test_a_child_whose_result_did_not_fit_does_not_run_again(driver, monkeypatch):
     monkeypatch.setattr(dependencies, "STEPS_BYTES_MAX", 100)
     driver.block("a", new("b"))
