@@ -110,7 +110,9 @@ async def read_rest(client: Client, task: Object, first: types.StepPage | None) 
     """Add the large values, and the steps after the *first* page."""
     page = None if first is None else await _whole_page(client, task["id"], first)
     if page is not None and not _belong_together(task, page):
-        task = await client.task(task["id"])
+        # A later checkpoint may be that of a restart which the steps do not show.
+        progress = {"progress": task.get("progress")}
+        task = {**await client.task(task["id"]), **progress}
         if not _belong_together(task, page):  # It is running, so what it waited for is past.
             task = {**task, "status": "processing", "blocked_on": []}
     whole = {key: value for key, value in task.items() if key != "data_bytes"}

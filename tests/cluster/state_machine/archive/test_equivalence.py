@@ -102,6 +102,11 @@ def commands(rng, index, plain):
         yield command
 
 
+def without_cursor(command):
+    """A cursor of steps has the index of an entry, and a node that archives has more entries."""
+    return replace(command, cursor=None) if getattr(command, "cursor", None) else command
+
+
 @pytest.mark.parametrize(
     "seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 1 + SEEDS))]
 )
@@ -116,7 +121,7 @@ def test_random_commands_have_the_same_effects(seed):
         driver.do(RaiseVersion(workload.VERSIONS[-1]))
 
     for index in range(400 if seed else 150):
-        for command in commands(rng, index, plain):
+        for command in map(without_cursor, commands(rng, index, plain)):
             expected, reply, _ = (driver.do(command) for driver in drivers)
             if not isinstance(command, Retry) or isinstance(expected, Refused):
                 assert reply == expected, command
