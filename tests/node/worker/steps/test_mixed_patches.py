@@ -358,3 +358,31 @@ def test_a_retry_from_a_patch_takes_its_new_path(quorate_cluster):
     settle(quorate_cluster)
 
     assert calls == ["new bank", "new bank"]
+
+
+def test_old_code_does_not_end_a_workflow_that_compensates_on_the_new_path(quorate_cluster):
+    def version(name):
+        def refuse():
+            raise GiveUp("no")
+
+        @task("flow")
+        async def flow(context):
+            is_new_path = await is_new(context, name)
+            try:
+                await context.step("ship", refuse)
+            finally:
+                if is_new_path:
+                    with context.compensating(False):
+                        await context.step("notify", int)
+                        await context.signal("refunded")
+
+        return flow
+
+    handle = started(quorate_cluster, version("both"))
+
+    deployed(quorate_cluster, version("old"))
+    handle.wake()
+    quorate_cluster.advance(2)
+
+    assert handle.status() != "failed"
+    assert "on the new path" in handle.task()["error"]
