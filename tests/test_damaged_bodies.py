@@ -14,6 +14,7 @@ from quorate.cluster.snapshots import file
 from quorate.cluster.snapshots.restore import read_backup, restore
 from quorate.cluster.state_machine.new_task import Idempotency
 from quorate.cluster.state_machine.records.archive import DEAD, KEYS, ArchiveSettings
+from quorate.cluster.state_machine.scheduling.commands import Leave
 from quorate.gateway.wire.ids import new_id
 from quorate.node.local.cluster import wait_until
 from tests.cluster.state_machine.archive.archiving import Archiving
@@ -41,6 +42,7 @@ def history(rules):
         driver.submit(id_, queue=queue, idempotency=Idempotency(id_, b""), **options)
     for id_ in list(data)[:TASKS]:
         driver.fail(id_, retry=False)
+    driver.do(Leave("w"))  # Or it would lease the resubmitted tasks until its session has expired.
     assert driver.archive.tasks == TASKS
     return driver.machine, data
 
