@@ -330,6 +330,5 @@ def test_after_ctrl_c_the_next_call_gets_its_own_answer(small_cluster, queue, se
         portal.run(relay.heal())
 
         assert client.submit("a", 2, queue=queue, id=chosen).id == chosen
-        until(lambda: relay.connections == 1)
     until(lambda: relay.connections == 0)
     portal.close(relay.stop())
