@@ -1,6 +1,6 @@
 """Judges generated workflows: `python -m tests.node.worker.steps.generated --workflows 10000`.
 
-It prints the shortest failures and its counts. To repeat a failure, give `--seed N --programs 1`.
+It prints each failure, and then its counts. To repeat a failure, give `--seed N --programs 1`.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import sys
 import time
 
 from tests.node.worker.steps.generated.programs import KINDS
-from tests.node.worker.steps.generated.trials import Settings, run_trials
+from tests.node.worker.steps.generated.trials import Report, Settings, run_trials
 
 
 def main():
@@ -23,14 +23,16 @@ def main():
     add("--without", nargs="+", default=(), choices=sorted(KINDS), help="statements to leave out")
     add("--at-once", type=int, default=Settings.at_once, help="how many workflows run at a time")
     add("--patience-seconds", type=float, default=60, help="how long a workflow may stand still")
-    add("--show", type=int, default=3, help="how many failures to print")
     options = vars(parser.parse_args())
-    shown, kinds = options.pop("show"), KINDS.difference(options.pop("without"))
+    kinds = KINDS.difference(options.pop("without"))
 
     began = time.monotonic()
-    report = run_trials(Settings(kinds=kinds, **options))
-    times = f"{time.monotonic() - began:>9.0f} seconds, {time.process_time():.0f} of CPU"
-    sys.stdout.write(f"{report.text(shown)}\n{times}\n")
+    report = Report(on_failure=lambda text: print(text, end="\n\n", flush=True))  # noqa: T201
+    try:
+        run_trials(Settings(kinds=kinds, **options), report)
+    finally:
+        times = f"{time.monotonic() - began:>9.0f} seconds, {time.process_time():.0f} of CPU"
+        sys.stdout.write(f"{report.text(failures=0)}\n{times}\n")
     return 1 if report.failures else 0
 
 

@@ -64,7 +64,7 @@ def _of_shuffle(ledger, *, may_stop):
 def _results(runs, calls):
     """Each result comes from the call or the signal that the handler has asked for."""
     real = {(each.work.label, each.result) for each in calls if each.result}
-    for run in runs:
+    for run in (each for each in runs if not each.is_refused):  # A refused run has no effects.
         results = {label: each.value for label, each in run.seen.items() if each.kind == "result"}
         for label, value in results.items():
             if label.startswith(_WITH_EFFECT) and (label, value) not in real:
@@ -278,7 +278,9 @@ def _warnings(ledger, ending):
         is_of_retry = text.startswith("retry_stopped") and _may_stop_retry(ledger.runs)
         is_of_timeout = "of a cancelled branch was unfinished" in text
         is_of_new_key = ledger.fresh_starts and "runs it again with a new step_key" in text
-        if not (is_of_alert or is_of_patch or is_of_retry or is_of_timeout or is_of_new_key):
+        is_of_other_code = "other inputs" in text and any(e.is_refused for e in ledger.runs)
+        causes = is_of_alert, is_of_patch, is_of_retry, is_of_timeout, is_of_new_key
+        if not (is_of_other_code or any(causes)):
             yield "warned", text
 
 

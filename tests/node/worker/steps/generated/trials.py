@@ -14,6 +14,7 @@ import random
 import uuid
 import warnings
 from collections import Counter
+from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 
 from quorate import Client, Context, StepFailed, middleware, task
@@ -48,6 +49,11 @@ class Report:
     counts: Counter = field(default_factory=Counter)
     violations: Counter = field(default_factory=Counter)  # How many workflows had each kind.
     failures: list[str] = field(default_factory=list)
+    on_failure: Callable[[str], object] = str  # Gets each failure as soon as it is found.
+
+    def fail(self, text):
+        self.failures.append(text)
+        self.on_failure(text)
 
     def add(self, program, user, twin=None):
         """Judge a workflow. Its *twin* is another one that must have had the same effects."""
@@ -77,7 +83,7 @@ class Report:
         self.violations.update({kind for kind, _ in found})
         if found:
             lines = [f"seed {program.seed}, {user.plan}", *map(": ".join, found)]
-            self.failures.append("\n".join([*lines, "", program.source, "", *ledger.lines]))
+            self.fail("\n".join([*lines, "", program.source, "", *ledger.lines]))
 
     def text(self, failures=1):
         """The shortest *failures*, and the counts."""
@@ -86,8 +92,8 @@ class Report:
         return "\n\n".join([*sorted(self.failures, key=len)[:failures], "\n".join(counts)])
 
 
-def run_trials(settings):
-    report = Report()
+def run_trials(settings, report=None):
+    report = report or Report()
     with _watching_logs(report):
         _run_on_cluster(Trials(settings, report))
     return report
@@ -137,22 +143,25 @@ def twins(program, settings):
 
 @contextlib.contextmanager
 def _watching_logs(report):
-    """Drop what planned failures log. Any other error in an event loop is a failure."""
+    """Drop what planned failures log. Any other error in a loop or in the node is a failure."""
 
     def report_error(record):
         if record.levelno >= logging.ERROR and not probe.is_planned(record.exc_info):
-            report.violations["error in a loop"] += 1
-            report.failures.append(logging.Formatter().format(record))
+            report.violations[f"error of {record.name}"] += 1
+            report.fail(logging.Formatter().format(record))
 
     ours, of_loops = logging.getLogger("quorate"), logging.getLogger("asyncio")
+    of_node, handler = logging.getLogger("quorate.cluster"), logging.Handler()
+    handler.addFilter(report_error)
     with contextlib.ExitStack() as stack, warnings.catch_warnings():
         warnings.filterwarnings("ignore", "coroutine 'as_completed.* was never awaited")
         gc.collect()  # What earlier tests have left does not count.
         stack.callback(ours.setLevel, ours.level)
         ours.setLevel(logging.CRITICAL)
-        of_halts = logging.getLogger("quorate.cluster.agreement")
-        stack.callback(of_halts.setLevel, of_halts.level)
-        of_halts.setLevel(logging.ERROR)
+        stack.callback(of_node.setLevel, of_node.level)
+        of_node.setLevel(logging.ERROR)
+        stack.callback(of_node.removeHandler, handler)
+        of_node.addHandler(handler)
         stack.callback(of_loops.removeFilter, report_error)
         of_loops.addFilter(report_error)
         yield
