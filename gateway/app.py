@@ -41,6 +41,7 @@ from quorate.gateway.submitting.http_submissions import HttpSubmissions
 from quorate.gateway.websocket import connect
 from quorate.gateway.websocket_calls import STOPPING
 from quorate.gateway.wire.encoding import Format
+from quorate.gateway.wire.headers import CLUSTER_ID
 
 _log = logging.getLogger(__name__)
 
@@ -103,6 +104,7 @@ def create_app(
     app.router.add_get("/docs", docs.html)
     add_reports(app, reports, state.authenticator)
     add_dashboard(app, lambda: _node_urls(state.service))
+    app.on_response_prepare.append(_name_cluster)
     app.on_cleanup.append(_close)
     return app
 
@@ -224,6 +226,12 @@ async def _measured(request: web.Request, handler: HttpHandler) -> web.StreamRes
         seconds = loop.time() - started
         request.app[_STATE].measures.request(request.method, route, response.status, seconds)
     return response
+
+
+async def _name_cluster(request: web.Request, response: web.StreamResponse) -> None:
+    service = request.app[_STATE].service
+    if service is not None and (cluster_id := service.replica.cluster_id):
+        response.headers[CLUSTER_ID] = cluster_id
 
 
 def _while_closed(request: web.Request, service: Service | None) -> web.Response:

@@ -58,7 +58,9 @@ class ServedNodes:
         )
         replica = self.replicas[id_] = await Replica.start(settings, host)
         stack.push_async_callback(replica.stop)
-        app = create_app(defaults=SubmitDefaults(), authenticator=tokens)
+        app = create_app(
+            defaults=SubmitDefaults(), lease_seconds=settings.lease_seconds, authenticator=tokens
+        )
         stack.push_async_callback((await serve(app, HOST, self.ports[id_], tls=https)).cleanup)
         regular = backups and RegularBackups(replica, backups)
         open_app(app, replica, backups=regular, tls=https)

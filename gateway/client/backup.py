@@ -17,9 +17,11 @@ from quorate.cluster.snapshots.copies import save
 from quorate.cluster.snapshots.targets import Target, opened
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.errors import refusal
+from quorate.gateway.client.known_cluster import KnownCluster, OtherCluster, known_cluster
 from quorate.gateway.client.rotation import Rotation
 from quorate.gateway.client.send_once import SentOnce, why_not
 from quorate.gateway.client.urls import without_password
+from quorate.gateway.wire.headers import CLUSTER_ID
 
 PATH = "/cluster/backup"
 CONNECT_SECONDS = 3.0
@@ -58,7 +60,7 @@ async def save_backup(
         RequestRefused: a node refused the request.
         StorageError: *target* cannot be written, or is a pipe that got only a part of a backup.
     """
-    clock, nodes = asyncio.get_running_loop(), Rotation(urls)
+    clock, nodes, cluster = asyncio.get_running_loop(), Rotation(urls), known_cluster(urls)
     timeout = aiohttp.ClientTimeout(
         total=None, sock_connect=CONNECT_SECONDS, sock_read=SILENCE_SECONDS
     )
@@ -71,12 +73,12 @@ async def save_backup(
             url = nodes.first
             nodes.avoid(url)
             try:
-                return await _Download(session, url, credentials).save(output)
+                return await _Download(session, url, credentials).save(output, cluster)
             except aiohttp.ConnectionTimeoutError as error:
                 reason = why_not(error, seconds=CONNECT_SECONDS)
             except (aiohttp.ClientError, TimeoutError) as error:
                 reason = why_not(error, seconds=SILENCE_SECONDS)
-            except (_NotSent, StorageDamaged) as error:
+            except (_NotSent, OtherCluster, StorageDamaged) as error:
                 reason = str(error)
             node = without_password(url)
             if output.sent_bytes:
@@ -101,9 +103,10 @@ class _Download:
         self._url = url
         self._credentials = credentials
 
-    async def save(self, output: Target) -> int:
+    async def save(self, output: Target, cluster: KnownCluster) -> int:
         """Save what the node sends, and return its size."""
         async with await self._unless_frozen(self._get(PATH)) as answer:
+            cluster.meet(self._url, answer.headers.get(CLUSTER_ID, ""))
             if answer.status >= 400:
                 content = await self._unless_frozen(answer.read())
                 refused = refusal(answer.status, _problem(content))

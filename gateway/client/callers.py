@@ -16,6 +16,7 @@ from quorate.gateway.client import open_connections
 from quorate.gateway.client.before_submit import before_submit
 from quorate.gateway.client.defaults import ClientOptions, ClientSettings, default_settings
 from quorate.gateway.client.failover import PATIENCE_SECONDS, Caller
+from quorate.gateway.client.known_cluster import known_cluster
 from quorate.gateway.client.middleware import Middleware, Outgoing
 from quorate.gateway.client.rotation import Rotation
 from quorate.gateway.client.traces import traced, with_traceparent
@@ -40,6 +41,7 @@ class Callers:
         self.middleware: list[Middleware[Outgoing]] = [before_submit, traced]
         if (traceparent := settings.options.get("traceparent")) is not None:
             self.middleware.insert(1, partial(with_traceparent, traceparent))
+        self._cluster = known_cluster(settings.urls)  # It must outlive the callers.
         self._by_loop: _ByLoop = {}
         weakref.finalize(self, _retire, self._by_loop).atexit = False
         _all.add(self)

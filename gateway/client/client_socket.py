@@ -11,6 +11,8 @@ from typing import Any
 
 import aiohttp
 
+from quorate.gateway.wire.headers import CLUSTER_ID
+
 # Before 3.14, aiohttp notices only whole messages. It closes a connection on which one is slow.
 NOTICES_PARTS = hasattr(aiohttp.ClientWebSocketResponse, "_on_data_received")
 
@@ -38,6 +40,11 @@ class ClientSocket(aiohttp.ClientWebSocketResponse):
         """The server's IP address and port. None if they are unknown, or after a redirect."""
         peer = self.get_extra_info("peername")
         return None if not peer or self._response.history else (peer[0], peer[1])
+
+    @property
+    def cluster_id(self) -> str:
+        """The id that the node has sent in the handshake. It may be empty."""
+        return self._response.headers.get(CLUSTER_ID, "")
 
     def _on_data_received(self) -> None:  # aiohttp calls this to reset its ping timer.
         if NOTICES_PARTS:

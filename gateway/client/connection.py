@@ -21,6 +21,7 @@ from quorate.cluster.errors import NotCommitted, OutcomeUnknown
 from quorate.gateway.client import open_connections
 from quorate.gateway.client.client_socket import ClientSocket
 from quorate.gateway.client.credentials import Credentials
+from quorate.gateway.client.known_cluster import KnownCluster, OtherCluster
 from quorate.gateway.client.older_nodes import UPGRADE_PENDING, for_older_node
 from quorate.gateway.client.send_once import AnswerNotReceived, SentOnce, is_unauthorized, why_not
 from quorate.gateway.client.urls import without_password
@@ -38,6 +39,7 @@ from quorate.gateway.wire.frames import (
     Pushed,
     Replied,
 )
+from quorate.gateway.wire.headers import CLUSTER_ID
 from quorate.gateway.wire.send_buffer import SendBuffer
 
 if TYPE_CHECKING:
@@ -137,8 +139,10 @@ class Connection:
         session: aiohttp.ClientSession,
         socket: ClientSocket,
         on_pushed: OnPushed,
+        cluster: KnownCluster,
     ) -> None:
         self.url = url
+        self._cluster = cluster
         self.closed = asyncio.Event()  # Set once no more calls can be made.
         self.close_reason = ""
         # Old nodes that speak only the first protocol version do not support `Prefer: wait`, and
@@ -181,6 +185,7 @@ class Connection:
         *,
         on_pushed: OnPushed = lambda _pushed: None,
         credentials: Credentials | None = None,
+        cluster: KnownCluster | None = None,
         watches_leader: bool = False,
     ) -> Self:
         """Connect to the node at *url*, `http://host:port`.
@@ -189,10 +194,11 @@ class Connection:
         raise. Without *credentials*, the environment variables are used.
 
         Raises:
-            Unreachable: there was no connection within `OPEN_SECONDS`, or the server does not
-                support the protocol.
+            Unreachable: there was no connection within `OPEN_SECONDS`, the server does not
+                support the protocol, or it does not belong to *cluster*.
         """
         credentials = credentials or Credentials.given()
+        cluster = cluster or KnownCluster()
         watching = {frames.WATCH_LEADER: "true"} if watches_leader else {}
         session = aiohttp.ClientSession(response_class=SentOnce, ws_response_class=ClientSocket)
         try:
@@ -209,19 +215,16 @@ class Connection:
                 )
         except (aiohttp.ClientError, TimeoutError, OSError) as error:
             await session.close()
-            reason = why_not(error, seconds=OPEN_SECONDS)
-            if isinstance(error, AnswerNotReceived):
-                reason = f"{reason} ({_tls_hint(url)})"
-            raise Unreachable(url, reason, needs_token=is_unauthorized(error)) from None
+            raise _unreachable(url, error, cluster) from None
         except BaseException:
             await session.close()
             raise
-        if socket.protocol not in PROTOCOLS:
-            await socket.close()
-            await session.close()
-            raise Unreachable(url, f"the server does not support the protocol {PROTOCOL}")
         assert isinstance(socket, ClientSocket)
-        return cls(url, session, socket, on_pushed)
+        if (objection := _objection(url, socket, cluster)) is not None:
+            async with session:
+                await socket.close()
+            raise Unreachable(url, objection)
+        return cls(url, session, socket, on_pushed, cluster)
 
     async def call(
         self,
@@ -434,6 +437,8 @@ class Connection:
             except Misframed as error:
                 await socket.close(code=error.close_code, message=error.reason)
                 return f"the node sent an invalid message: {error}"
+            except OtherCluster as error:
+                return str(error)
 
     def _receive(self, message: bytes) -> None:
         for received in frames.read_told(message):
@@ -442,7 +447,9 @@ class Connection:
                 if response is not None and not response.done():
                     response.set_result(Answer(received.status, received.value, received.index))
             elif received.kind == "leader":
-                self._set_leadership(frames.read_leadership(received.content))
+                leadership = frames.read_leadership(received.content)
+                self._cluster.meet(self.url, leadership.cluster_id)  # It may have formed just now.
+                self._set_leadership(leadership)
             else:
                 self.on_pushed(received)
                 if received.kind == "leaving":
@@ -495,6 +502,30 @@ class Connection:
 
     def _lost(self) -> AnswerLost:
         return AnswerLost(self.url, f"the connection ended: {self.close_reason}")
+
+
+def _unreachable(url: str, error: Exception, cluster: KnownCluster) -> Unreachable:
+    """Explain a failed handshake. If another cluster refuses the token, the token is not wrong."""
+    if cluster.id and isinstance(error, aiohttp.ClientResponseError) and error.headers:
+        try:
+            cluster.meet(url, error.headers.get(CLUSTER_ID, ""))
+        except OtherCluster as other:
+            return Unreachable(url, str(other))
+    reason = why_not(error, seconds=OPEN_SECONDS)
+    if isinstance(error, AnswerNotReceived):
+        reason = f"{reason} ({_tls_hint(url)})"
+    return Unreachable(url, reason, needs_token=is_unauthorized(error))
+
+
+def _objection(url: str, socket: ClientSocket, cluster: KnownCluster) -> str | None:
+    """Why a socket that has just opened cannot be used."""
+    if socket.protocol not in PROTOCOLS:
+        return f"the server does not support the protocol {PROTOCOL}"
+    try:
+        cluster.meet(url, socket.cluster_id)
+    except OtherCluster as error:
+        return str(error)
+    return None
 
 
 def _tls_hint(url: str) -> str:

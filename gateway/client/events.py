@@ -17,9 +17,11 @@ from quorate.cluster.errors import NoQuorum
 from quorate.gateway import types
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.errors import refusal
+from quorate.gateway.client.known_cluster import OtherCluster, known_cluster
 from quorate.gateway.client.rotation import Rotation
 from quorate.gateway.client.send_once import SentOnce, why_not
 from quorate.gateway.client.urls import without_password
+from quorate.gateway.wire.headers import CLUSTER_ID
 
 Object = dict[str, Any]
 
@@ -75,6 +77,7 @@ class EventSource:
     ) -> None:
         self._credentials = credentials or Credentials.given()
         self._nodes = Rotation(urls)
+        self._cluster = known_cluster(urls)
         self._query: Mapping[str, str] = filters | ({"from": "start"} if from_oldest else {})
         self._patience_seconds = patience_seconds
         self.position = after  # The position of the last event that was read.
@@ -109,7 +112,7 @@ class EventSource:
                     reason = why_not(error, seconds=CONNECT_SECONDS)
                 except aiohttp.SocketTimeoutError as error:
                     reason = why_not(error, seconds=SILENCE_SECONDS)
-                except (aiohttp.ClientError, TimeoutError) as error:
+                except (aiohttp.ClientError, TimeoutError, OtherCluster) as error:
                     reason = why_not(error, seconds=ANSWER_SECONDS)
                 if failures == 0:
                     # The node did send something, so restart the retry period. Count from now,
@@ -133,6 +136,7 @@ class EventSource:
                 f"{url}/events", params=self._query, headers=headers, ssl=self._credentials.tls
             )
         async with answer:
+            self._cluster.meet(url, answer.headers.get(CLUSTER_ID, ""))
             if answer.status >= 500 or answer.status == 429:
                 answer.raise_for_status()
             if answer.status >= 400:

@@ -134,7 +134,7 @@ class Caller:
         self._loop = asyncio.get_running_loop()  # Kept, because each lookup makes a system call.
         self._nodes = nodes
         self._connections = Connections(nodes, credentials)
-        self._route = LeaderRoute(urls, self._connections, credentials)
+        self._route = LeaderRoute(urls, self._connections)
         self._routed = WRITES if len(urls) > 1 else frozenset()
         self._waiting = _Places(WAITING_MAX)
         self._calling = _Places(CALLING_MAX)
@@ -373,8 +373,8 @@ class Caller:
     def _failure(self, url: str, reason: str) -> str:
         if len(self.urls) == 1:
             return f"request to {self._all_nodes()} failed: {reason}"
-        last = without_password(url)
-        return f"request to {self._all_nodes()} failed; last error from {last}: {reason}"
+        last, remark = without_password(url), self._connections.cluster.remark
+        return f"request to {self._all_nodes()} failed; last error from {last}: {reason}{remark}"
 
     def _all_nodes(self) -> str:
         return ", ".join(map(without_password, self.urls))

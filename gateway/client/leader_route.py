@@ -12,7 +12,6 @@ from contextvars import Context
 from functools import partial
 
 from quorate.gateway.client.connection import Connection
-from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.leader_search import (
     UNAWARE_SECONDS,
     LeaderSearch,
@@ -35,11 +34,10 @@ ORDER_SECONDS = 1.0  # How long writes wait for those on the previous connection
 class LeaderRoute:
     """Chooses the connection for each write of one event loop."""
 
-    def __init__(self, urls: tuple[str, ...], pool: Connections, credentials: Credentials) -> None:
+    def __init__(self, urls: tuple[str, ...], pool: Connections) -> None:
         self._loop = asyncio.get_running_loop()
         self._pool = pool
-        connect = partial(Connection.open, credentials=credentials, watches_leader=True)
-        self._search = LeaderSearch(urls, connect)
+        self._search = LeaderSearch(urls, partial(pool.connect, watches_leader=True))
         self._searching: asyncio.Task[None] | None = None
         self._leader: Connection | None = None
         self._witnesses: dict[Connection, Connection] = {}  # By home node.

@@ -9,6 +9,7 @@ from functools import partial
 from quorate.gateway.client import silence
 from quorate.gateway.client.connection import Connection, Unreachable
 from quorate.gateway.client.credentials import Credentials
+from quorate.gateway.client.known_cluster import known_cluster
 from quorate.gateway.client.repeatable_calls import is_repeatable
 from quorate.gateway.client.rotation import Rotation
 from quorate.gateway.wire.frames import Pushed
@@ -19,7 +20,9 @@ class Connections:
 
     def __init__(self, nodes: Rotation[str], credentials: Credentials) -> None:
         self._nodes = nodes
-        self._credentials = credentials
+        self.cluster = known_cluster(nodes)
+        # Opens a connection that is not part of the pool.
+        self.connect = partial(Connection.open, credentials=credentials, cluster=self.cluster)
         self._opened: dict[str, asyncio.Task[Connection]] = {}
         # The established connections: the results of the asyncio tasks in `_opened`.
         self._ready: dict[str, Connection] = {}
@@ -66,13 +69,12 @@ class Connections:
 
     async def _open(self, url: str) -> Connection:
         has_others = len(self._nodes) > 1
-        find_other = partial(silence.first_to_answer, {*self._nodes} - {url}, self._credentials)
+        find_other = partial(silence.first_to_answer, {*self._nodes} - {url}, self.connect)
         try:
             async with silence.unless_frozen(find_other):
-                connection = self._ready[url] = await Connection.open(
+                connection = self._ready[url] = await self.connect(
                     url,
                     on_pushed=lambda pushed: self._on_pushed(url, pushed),
-                    credentials=self._credentials,
                     watches_leader=has_others,
                 )
         except TimeoutError:

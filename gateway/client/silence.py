@@ -11,12 +11,12 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager
 
 from quorate.gateway.client.connection import BYTES_PER_SECOND_MIN, Connection, Unreachable
-from quorate.gateway.client.credentials import Credentials
 
 # After this long without data, a node with open calls gets a ping. It has as long again to answer.
 QUIET_SECONDS = 0.7
 REASON = "it does not respond, and another node does"
 
+Connect = Callable[[str], Awaitable[Connection]]
 FindOther = Callable[[], Awaitable[str | None]]
 
 
@@ -60,9 +60,9 @@ async def unless_frozen(find_other: FindOther) -> AsyncIterator[None]:
             watching.cancel()  # Not awaited: a cancellation then would lose the new connection.
 
 
-async def first_to_answer(urls: Iterable[str], credentials: Credentials) -> str | None:
+async def first_to_answer(urls: Iterable[str], connect: Connect) -> str | None:
     """The first of the nodes that accepts a connection; None if none does."""
-    probes = [asyncio.create_task(_probe(url, credentials)) for url in urls]
+    probes = [asyncio.create_task(_probe(url, connect)) for url in urls]
     try:
         for probe in asyncio.as_completed(probes):
             if url := await probe:
@@ -74,9 +74,9 @@ async def first_to_answer(urls: Iterable[str], credentials: Credentials) -> str 
         await asyncio.gather(*probes, return_exceptions=True)
 
 
-async def _probe(url: str, credentials: Credentials) -> str | None:
+async def _probe(url: str, connect: Connect) -> str | None:
     try:
-        connection = await Connection.open(url, credentials=credentials)
+        connection = await connect(url)
     except Unreachable:
         return None
     await connection.close()

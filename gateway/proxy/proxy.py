@@ -112,6 +112,7 @@ class Proxy:
             response_class=SentOnce,
             ws_response_class=ClientSocket,
         )
+        await self._upstreams.meet(self._session)
         watching = asyncio.create_task(self._upstreams.watch(self._session))
         yield
         watching.cancel()

@@ -20,6 +20,7 @@ from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server.bodies import PONG_SECONDS, Arriving
 from quorate.gateway.server.listener import arriving, can_upgrade, receive
 from quorate.gateway.wire.frames import ARRIVING, MESSAGE_BYTES_MAX, PACKED_ARRIVING, PATH
+from quorate.gateway.wire.headers import CLUSTER_ID
 
 ALIVE_SECONDS = 20.0  # Time between two pings, to the client and to the node.
 _UNAUTHORIZED = 401
@@ -114,6 +115,9 @@ async def _bridge(
         compress=False,
         autoping=False,
     )
+    assert isinstance(node, ClientSocket)
+    if node.cluster_id:
+        client.headers[CLUSTER_ID] = node.cluster_id
     await client.prepare(request)
     with arriving(request) as counted:
         passing = asyncio.create_task(_pass_on(client, node, counted))

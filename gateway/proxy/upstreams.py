@@ -1,7 +1,7 @@
 """The nodes behind a proxy: which are up, and which is tried first.
 
 The proxy regularly requests `/livez` from each node. These probes also detect nodes that still
-accept connections but no longer respond.
+accept connections but no longer respond, and nodes of another cluster.
 """
 
 from __future__ import annotations
@@ -17,9 +17,11 @@ import aiohttp
 from aiohttp import web
 
 from quorate.gateway.client.credentials import Credentials
+from quorate.gateway.client.known_cluster import OtherCluster, known_cluster
 from quorate.gateway.client.rotation import Rotation
 from quorate.gateway.client.urls import without_password
 from quorate.gateway.schema.problems import Problem
+from quorate.gateway.wire.headers import CLUSTER_ID
 
 PROBE_SECONDS = 0.5  # Pause between two probes of a node.
 PROBE_ANSWER_SECONDS = 1.0
@@ -120,6 +122,7 @@ class Upstreams:
     def __init__(self, urls: Mapping[str, str], trust: Credentials | None = None) -> None:
         self._trust = trust or Credentials()
         self._all = Rotation(Upstream(name, url) for name, url in urls.items())
+        self._cluster = known_cluster(urls.values())
 
     @property
     def tls(self) -> ssl.SSLContext | Literal[True]:
@@ -139,30 +142,49 @@ class Upstreams:
         for upstream in self._all:
             upstream.end(streams_only=True)
 
+    async def meet(self, session: aiohttp.ClientSession) -> None:
+        """Probe every node once. The first in the list that responds decides on the cluster."""
+        nodes = list(self._all)
+        probes = (self._probe(upstream, session) for upstream in nodes)
+        answers = await asyncio.gather(*probes, return_exceptions=True)
+        for upstream, cluster_id in zip(nodes, answers, strict=True):
+            if isinstance(cluster_id, str):
+                self._responded(upstream, cluster_id)
+
     async def watch(self, session: aiohttp.ClientSession) -> None:
         """Probe every node until cancelled."""
         async with asyncio.TaskGroup() as group:
             for upstream in self._all:
-                group.create_task(_watch(upstream, session, self._trust))
+                group.create_task(self._watch(upstream, session))
 
     def __str__(self) -> str:
-        return ", ".join(map(str, self._all))
+        return ", ".join(map(str, self._all)) + self._cluster.remark
 
+    async def _watch(self, upstream: Upstream, session: aiohttp.ClientSession) -> None:
+        silences = 0
+        while True:
+            try:
+                cluster_id = await self._probe(upstream, session)
+            except Exception as error:  # noqa: BLE001 - Any error is a failed probe; probing must continue.
+                silences += 1
+                if silences >= SILENCES_MAX or is_refused(error):
+                    upstream.mark(is_up=False, why=str(error) or "no response")
+            else:
+                silences = 0
+                self._responded(upstream, cluster_id)
+            await asyncio.sleep(PROBE_SECONDS)
 
-async def _watch(upstream: Upstream, session: aiohttp.ClientSession, trust: Credentials) -> None:
-    silences = 0
-    timeout = aiohttp.ClientTimeout(total=PROBE_ANSWER_SECONDS)
-    while True:
+    async def _probe(self, upstream: Upstream, session: aiohttp.ClientSession) -> str:
+        """Return the id of the node's cluster, which may be empty."""
+        timeout = aiohttp.ClientTimeout(total=PROBE_ANSWER_SECONDS)
+        async with session.get(f"{upstream.url}/livez", timeout=timeout, ssl=self.tls) as answer:
+            await answer.read()
+            return answer.headers.get(CLUSTER_ID, "")
+
+    def _responded(self, upstream: Upstream, cluster_id: str) -> None:
         try:
-            async with session.get(
-                f"{upstream.url}/livez", timeout=timeout, ssl=trust.tls
-            ) as answer:
-                await answer.read()
-        except Exception as error:  # noqa: BLE001 - Any error is a failed probe; probing must continue.
-            silences += 1
-            if silences >= SILENCES_MAX or is_refused(error):
-                upstream.mark(is_up=False, why=str(error) or "no response")
+            self._cluster.meet(upstream.url, cluster_id)
+        except OtherCluster as error:
+            upstream.mark(is_up=False, why=str(error))
         else:
-            silences = 0
             upstream.mark(is_up=True)
-        await asyncio.sleep(PROBE_SECONDS)

@@ -1,10 +1,11 @@
-"""Request headers whose value is a list, which a client may spread over several lines."""
+"""Headers: the cluster's id, and lists, which a client may spread over several lines."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from typing import Any
 
+CLUSTER_ID = "Quorate-Cluster-Id"
 HEADER_CHARACTERS_MAX = 8_190  # The limit for one line of an HTTP header.
 
 

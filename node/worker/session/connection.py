@@ -16,6 +16,7 @@ from typing import Any, Protocol
 from quorate.cluster.errors import QuorateError
 from quorate.gateway.client.connection import Answer, Connection, Unreachable
 from quorate.gateway.client.credentials import Credentials
+from quorate.gateway.client.known_cluster import known_cluster
 from quorate.gateway.client.leader_search import (
     UNAWARE_SECONDS,
     LeaderSearch,
@@ -78,7 +79,12 @@ class WorkerConnection:
         first = zlib.crc32(name.encode()) % len(urls)
         self._nodes = Rotation((*urls[first:], *urls[:first]))
         self._listener = listener
-        self._open = partial(Connection.open, credentials=credentials, watches_leader=len(urls) > 1)
+        self._open = partial(
+            Connection.open,
+            credentials=credentials,
+            cluster=known_cluster(urls),
+            watches_leader=len(urls) > 1,
+        )
         self._search = LeaderSearch(urls, self._open)
         self._move_seconds = MOVE_SECONDS * (1 + zlib.crc32(name.encode()) % 100 / 50)
         self._connection: Connection | None = None

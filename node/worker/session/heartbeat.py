@@ -25,6 +25,7 @@ from typing import Any, Protocol, Self
 from quorate.cluster.system import process_status
 from quorate.cluster.system.support import IS_POSIX
 from quorate.gateway.client.credentials import Credentials
+from quorate.gateway.client.known_cluster import known_cluster
 from quorate.gateway.client.rotation import Rotation
 from quorate.gateway.client.urls import without_password
 from quorate.gateway.threads import real_popen
@@ -87,6 +88,7 @@ class HeartbeatSender:
         self._credentials = credentials or Credentials.given()
         self.leases = LeaseBoard()  # The leases that heartbeats renew.
         self._nodes = Rotation(urls)
+        self._cluster = known_cluster(urls)
         self._listener = listener
         self._loop = asyncio.get_running_loop()
         self._beat: Beat | None = None
@@ -175,6 +177,7 @@ class HeartbeatSender:
                 answer_seconds=beat.answer_seconds,
                 slots=beat.slots,
                 urls=list(self._nodes),
+                cluster_id=self._cluster.id,
                 credentials=asdict(self._credentials),
             )
 
@@ -213,7 +216,10 @@ class HeartbeatSender:
         elif kind == "orders":
             self._listener.on_orders(*content)
         elif kind == "over":
-            self._listener.on_session_over(*content)
+            worker_id, *refusal = content
+            if refusal:
+                log.error("the nodes have refused all heartbeats for a whole lease: %s", *refusal)
+            self._listener.on_session_over(worker_id)
         else:
             url, why = content
             reason = f"{without_password(url)}: {why}"

@@ -36,8 +36,11 @@ OPEN_SECONDS = 3.0
 _TLS_FILES = ("ca_file", "client_cert", "client_key")
 _last_good: dict[tuple[str | None, ...], ssl.SSLContext] = {}  # By the names of their files.
 TOKEN_FORMAT: Final = "Q"  # noqa: S105 - How the shared memory stores a lease token; 0 means none.
+_BEATS_A_LEASE = 3
+_CLUSTER_ID = "Quorate-Cluster-Id"
 _CHUNK_BYTES = 64 * 1024
 _ACCEPTED = 200
+_REFUSED = (401, 403)
 _INVALID = 422
 _FULL = 429
 _SESSION_OVER = frozenset({"worker_unknown", "worker_lost"})
@@ -67,6 +70,7 @@ class HeartbeatLoop:
         self._is_answer_due = False
         self._blocked_slots = 0  # The number of blocked slots that the worker last reported.
         self._is_reported_stuck = False  # The last heartbeat said that all slots are blocked.
+        self._refused_since = math.inf  # Since when each heartbeat has been refused for its token.
 
     def run(self) -> None:
         """Send heartbeats while the worker runs."""
@@ -104,10 +108,14 @@ class HeartbeatLoop:
             if self._is_reported_stuck:
                 self._beat_at = time.monotonic()
             return
-        self._node.credentials = message["credentials"]
+        self._node.credentials, self._node.cluster_id = (
+            message["credentials"],
+            message["cluster_id"],
+        )
         is_new = self._session is None or self._session["worker_id"] != message["worker_id"]
         self._session = message
         if is_new:
+            self._refused_since = math.inf
             self._plan(message["interval_seconds"])
             self._ask_at = time.monotonic()
 
@@ -135,12 +143,14 @@ class HeartbeatLoop:
 
     def _beat(self, session: Any) -> None:
         """Send a heartbeat to one node after another, until one accepts it."""
+        began, refused_since, self._refused_since = time.monotonic(), self._refused_since, math.inf
         self._plan(session["interval_seconds"])
         if self._worker_pid is not None and self._is_suspended(self._worker_pid):
             return
         self._is_reported_stuck = self._is_answer_due
         blocked = session["slots"] if self._is_answer_due else self._blocked_slots
         tokens = [token for token in self._tokens if token]
+        refusals = {}
         for url in tuple(session["urls"]):
             try:
                 status, answer = self._send(url, session, tokens, blocked)
@@ -151,21 +161,40 @@ class HeartbeatLoop:
                 session["urls"].remove(url)
                 session["urls"].insert(0, url)
                 return
-            self._tell("failed", url, f"HTTP {status}: {answer.get('detail', 'no details')}")
+            reason = f"HTTP {status}: {answer.get('detail', 'no details')}"
+            self._tell("failed", url, reason)
+            if status in _REFUSED:
+                refusals[url] = reason
+        # Leases expire only under a leader. Silence proves nothing: it may be an outage.
+        if refusal := next((why for url, why in refusals.items() if self._is_ready(url)), None):
+            self._refused_since = min(refused_since, began)
+            if began - self._refused_since >= _BEATS_A_LEASE * session["interval_seconds"]:
+                self._end_session(refusal)
+
+    def _is_ready(self, url: str) -> bool:
+        """Whether the node has a leader. It says so without a token."""
+        with contextlib.suppress(OSError, http.client.HTTPException, ValueError):
+            return self._node.request(f"{url}/readyz", None, seconds=OPEN_SECONDS)[0] == _ACCEPTED
+        return False
+
+    def _end_session(self, *refusal: str) -> None:
+        session, self._session = self._session, None
+        self._ask_at = self._beat_at = math.inf
+        self._tell("over", session["worker_id"], *refusal)
 
     def _send(self, url: str, session: Any, tokens: list[int], blocked: int) -> tuple[int, Any]:
         place = f"{url}/workers/{session['worker_id']}/heartbeat"
         body = {"lease_tokens": tokens}
         seconds = session["answer_seconds"]
         if blocked:
-            status, answer = self._node.post(
+            status, answer = self._node.request(
                 place, body | {"blocked_slots": blocked}, seconds=seconds
             )
             # Nodes of version 0.1 reject `blocked_slots`. For them, send the heartbeat again
             # without it.
             if status != _INVALID:
                 return status, answer
-        return self._node.post(place, body, seconds=seconds)
+        return self._node.request(place, body, seconds=seconds)
 
     def _is_settled(self, session: Any, status: int, answer: Any) -> bool:
         """Handle a response. Return False if the heartbeat must be sent to another node."""
@@ -174,9 +203,7 @@ class HeartbeatLoop:
         elif status == _FULL:  # The node is busy but working.
             self._plan(min(AGAIN_SECONDS, session["interval_seconds"]))
         elif answer.get("code") in _SESSION_OVER:
-            self._session = None
-            self._ask_at = self._beat_at = math.inf
-            self._tell("over", session["worker_id"])
+            self._end_session()
         else:
             return False
         return True
@@ -187,10 +214,13 @@ class NodeConnection:
 
     def __init__(self) -> None:
         self.credentials: Mapping[str, str | None] = {}  # As in `gateway/client/credentials.py`.
+        self.cluster_id = ""  # That of the session, if it is known.
         self._url = ""
         self._connection: http.client.HTTPConnection | None = None
 
-    def post(self, url: str, body: Mapping[str, object], *, seconds: float) -> tuple[int, Any]:
+    def request(
+        self, url: str, body: Mapping[str, object] | None, *, seconds: float
+    ) -> tuple[int, Any]:
         """Send a request and return the HTTP status and the response.
 
         Raises:
@@ -202,12 +232,13 @@ class NodeConnection:
             self._url, self._connection = url, connect(url, self.credentials)
         assert self._connection is not None, "a connection is reused or was just created"
         try:
-            return exchange(self._connection, url, body, seconds, self.credentials.get("token"))
+            token = self.credentials.get("token")
+            return exchange(self._connection, url, body, seconds, token, cluster_id=self.cluster_id)
         except (OSError, http.client.HTTPException, ValueError) as error:
             self.close()
             if is_reused and isinstance(error, ConnectionError | http.client.HTTPException):
                 # The node had closed the idle connection.
-                return self.post(url, body, seconds=seconds)
+                return self.request(url, body, seconds=seconds)
             raise
 
     def close(self) -> None:
@@ -220,19 +251,24 @@ class NodeConnection:
 def exchange(
     connection: http.client.HTTPConnection,
     url: str,
-    body: Mapping[str, object],
+    body: Mapping[str, object] | None,
     seconds: float,
     token: str | None = None,
+    *,
+    cluster_id: str = "",
 ) -> tuple[int, Any]:
-    """Send one request, and return the status and the object in the response."""
+    """Send a POST, or a GET without *body*. Return the status and the object in the response."""
     if connection.sock is None:
         connection.connect()
     connection.sock.settimeout(seconds)
     parts = urllib.parse.urlsplit(url)
     headers = {"Content-Type": "application/json", **authorization(parts, token)}
-    connection.request("POST", parts.path, json.dumps(body), headers)
+    method, sent = ("GET", None) if body is None else ("POST", json.dumps(body))
+    connection.request(method, parts.path, sent, headers)
     response = connection.getresponse()
     content = response.read()
+    if cluster_id and (named := response.getheader(_CLUSTER_ID, cluster_id)) != cluster_id:
+        raise ValueError(f"it belongs to the cluster {named}, not to {cluster_id}")
     try:
         answer = json.loads(content)
     except ValueError:  # The response is not JSON, so it came from something else, such as a proxy.
