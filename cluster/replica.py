@@ -29,6 +29,7 @@ from quorate.cluster.replication.idle_heartbeats import IdleHeartbeats
 from quorate.cluster.replication.leader import NOBODY, Planner
 from quorate.cluster.replication.log_reader import ENTRIES_MAX, RawPage, cut_out
 from quorate.cluster.replication.membership_changes import MembershipChanges
+from quorate.cluster.replication.priorities import Priorities
 from quorate.cluster.replication.proposals import Proposal, Proposals
 from quorate.cluster.replication.read_index import AppliedWaiters, ReadIndex
 from quorate.cluster.replication.reading_planner import ReadingPlanner
@@ -91,7 +92,8 @@ class Replica:
         self._clock = MajorityClock(driver, machine, wall_ms=host.wall_ms, uptime_ms=host.uptime_ms)
         self._snapshots = self._open_snapshots(host, recovered)
         self._watchdog = Watchdog(settings, driver, machine, self._snapshots, self._went_out)
-        self._view = View(settings, driver, machine, self._clock, self._watchdog)
+        self._priorities = Priorities(driver, self._clock, settings.leader_priority)
+        self._view = View(settings, driver, machine, self._clock, self._watchdog, self._priorities)
         self._upgrade = open_upgrade(settings, driver, machine)
         self._membership_changes = MembershipChanges(driver, machine=machine, upgrade=self._upgrade)
         self.joining = self._membership_changes.newcomer.progress
@@ -510,6 +512,8 @@ class Replica:
         self._next_checks_at = self._loop.time() + _CHECK_SECONDS
         self._watchdog.look()
         self._snapshots.consider()
+        self._view.look()
+        self._priorities.look(may_transfer=self._membership_changes.newcomer.id is None)
         self.upkeep_failures.attempt("comparing the members' versions", self._upgrade.look)
         self.upkeep_failures.attempt("setting disk quotas", self._disk_quotas.look)
         if self._was_serving:
@@ -537,6 +541,8 @@ class Replica:
                 self._read_index.message(peer, content)
             case ["steer" | "steered", *_]:
                 self._membership_changes.message(peer, content)
+            case ["priority", *_]:
+                self._priorities.message(peer, content)
             case _:
                 raise WireError(f"unknown message from a replica: {content!r:.80}")
 
@@ -556,6 +562,7 @@ class Replica:
         self._read_index.peer_disconnected(peer)
         self._sequencer.peer_disconnected(peer)
         self._membership_changes.peer_disconnected(peer)
+        self._priorities.peer_disconnected(peer)
         self.topics.peer_disconnected(peer)
         self._watchdog.peer_disconnected(peer)
 
@@ -633,5 +640,6 @@ class Replica:
         self._read_index.leader_changed()
         self._proposals.leader_changed()
         self._snapshots.leader_changed()
+        self._priorities.leader_changed()
         for listener in self.leader_listeners:
             listener()

@@ -42,6 +42,7 @@ class ReplicaSettings:
     tls: TlsFiles | None = None  # The certificates with which members prove who they are.
     lease_seconds: float = 15.0
     election_seconds: float = ELECTION_SECONDS  # The other Raft timeouts scale with this value.
+    leader_priority: int = 0  # The leadership passes to a steady member with a higher one.
     # The newest state machine version that this node supports.
     newest_version: int = NEWEST_VERSION
     # How long all members must support a newer state machine version before the cluster uses it.

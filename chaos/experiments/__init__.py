@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from quorate.chaos.experiments import (
+    a_slow_link,
     every_node_has_the_same_bug,
     flip_one_bit,
     interrupt_a_saga,
@@ -46,6 +47,7 @@ SHEETS: dict[str, Sheet] = {
         leader_in_the_minority,
         one_way_cut,
         ring_of_majorities,
+        a_slow_link,
         pull_the_plug,
         flip_one_bit,
         thundering_herd,

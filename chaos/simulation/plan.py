@@ -84,6 +84,7 @@ class Plan:
     maintainers: int = 0  # Operators who hold the cluster, refuse types and cancel operations.
     # The nodes' disk quotas. Nodes begin with different ones, and each start takes the next.
     disk_quotas: tuple[int, ...] = ()
+    priorities: tuple[int, ...] = ()  # Those of the first nodes as leaders.
     schedulers: int = 0  # Administrators of schedules.
     limiters: int = (
         0  # Administrators of limits. If there are any, tasks have keys, tenants and limits.
@@ -141,7 +142,7 @@ class Plan:
         """Rebuild a plan from the output of `as_json`."""
         faults = tuple(Fault(at, kind, tuple(args)) for at, kind, args in content["faults"])
         pairs = {name: tuple(content[name]) for name in ("latency", "sync_seconds")}
-        pairs["disk_quotas"] = tuple(content.get("disk_quotas", ()))
+        pairs |= {name: tuple(content.get(name, ())) for name in ("disk_quotas", "priorities")}
         members: dict[str, Any] = {**content, **pairs, "faults": faults}
         return cls(**members)
 

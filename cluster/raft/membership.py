@@ -24,6 +24,7 @@ import msgpack
 from quorate.cluster.errors import UnsupportedVersion
 
 CONFIGURATION = b"\x04"  # The first byte of a configuration entry; pysyncobj uses 0 to 3.
+LOST_MAJORITY = "docs/operating/lost-majority.md"
 _VERSION = 1
 
 
@@ -123,3 +124,10 @@ def unformed(addresses: Mapping[str, str]) -> Configuration:
     """The initial configuration from the command line, used until all members have connected."""
     members: Iterable[Member] = (Member(id_, raft, "") for id_, raft in sorted(addresses.items()))
     return Configuration(Stage.UNFORMED, "", tuple(members))
+
+
+def majority_is_lost(new_disks: Iterable[str]) -> str:
+    """Explain why there will be no leader, although the members run."""
+    return (
+        f"a majority is lost, because these members have new, empty disks: {', '.join(new_disks)}"
+    )

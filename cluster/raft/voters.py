@@ -10,7 +10,7 @@ from hashlib import blake2b
 
 from quorate.cluster.crash_points import reach
 from quorate.cluster.raft.interfaces import EngineSettings
-from quorate.cluster.raft.membership import Configuration, Stage, unpack
+from quorate.cluster.raft.membership import Configuration, Member, Stage, unpack
 from quorate.cluster.raft.progress import Roster
 from quorate.cluster.raft.pysyncobj_adapter import Peer, SyncObjAdapter
 from quorate.cluster.raft.segments import Entry
@@ -42,6 +42,12 @@ class MemberTracking(SyncObjAdapter):
     def connected_voters(self) -> list[str]:
         """The other members that are connected and whose votes count."""
         return [peer for peer, each in self._roster.items() if each.is_linked and each.is_counted]
+
+    def has_new_disk(self, member: Member) -> bool:
+        """Whether *member* is known to run without the disk whose votes count."""
+        is_self = member.id == self.node_id
+        disk = self.incarnation if is_self else self.incarnation_of(member.id)
+        return disk is not None and not self.configuration.counts(member.id, disk)
 
     @property
     def may_send_ahead(self) -> bool:

@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
+import math
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from enum import StrEnum
@@ -21,13 +23,18 @@ from quorate.cluster.clock import MajorityClock
 from quorate.cluster.raft import segments
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.raft.log import Log
-from quorate.cluster.raft.membership import Member
+from quorate.cluster.raft.membership import LOST_MAJORITY, Member, majority_is_lost
 from quorate.cluster.raft.storage import Storage
+from quorate.cluster.replication.priorities import Priorities
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.snapshots import file, lost_entries
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.memory import disk_quota
 from quorate.cluster.state_machine.memory.quota import unended_bytes_max
+
+logger = logging.getLogger(__name__)
+
+_LOOK_SECONDS = 1.0
 
 
 class Role(StrEnum):
@@ -50,6 +57,9 @@ class MemberStatus(NamedTuple):
     is_reachable: bool
     # If its disk is an older copy: the members without which it does not vote.
     waits_for: tuple[str, ...] = ()
+    has_new_disk: bool = False  # If so, it does not vote until a leader has sent it all data.
+    priority: int | None = None  # None if the member is not connected.
+    round_trip_seconds: float | None = None  # Likewise.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -77,6 +87,9 @@ class ClusterStatus:
     slow_disk_transfers: int = 0  # How often this node began a transfer because of its slow disk.
     trouble: Trouble | None = None
     heals: int = 0  # How often this node's state was replaced by the majority's since it started.
+    # The members with new disks, if the others are too few to ever elect a leader.
+    lost_majority: tuple[str, ...] = ()
+    is_empty: bool = False  # Whether another member has data, and this node has none yet.
 
 
 class View:
@@ -89,7 +102,11 @@ class View:
         machine: StateMachine,
         clock: MajorityClock,
         watchdog: Watchdog,
+        priorities: Priorities,
     ) -> None:
+        self._priorities = priorities
+        self._logged: tuple[str, ...] = ()  # The `lost_majority` at the last look.
+        self._looks_next = 0.0
         self._settings = settings
         self._driver = driver
         self._engine = driver.engine
@@ -104,6 +121,18 @@ class View:
     def entry_applied(self) -> None:
         """Record that cluster time has just changed."""
         self._applied_at = self._loop.time()
+
+    def look(self) -> None:
+        """Log once that a majority is lost. Called often."""
+        if self._loop.time() < self._looks_next:
+            return
+        self._looks_next = self._loop.time() + _LOOK_SECONDS
+        lost = self._lost_majority()
+        if lost and lost != self._logged:
+            logger.error(
+                "%s. Keep this node's data, and see %s", majority_is_lost(lost), LOST_MAJORITY
+            )
+        self._logged = lost
 
     def cluster_now_ms(self) -> int:
         """The current cluster time: the last entry's time, plus the time since it was applied.
@@ -138,6 +167,8 @@ class View:
             slow_disk_transfers=self._driver.disk_speed.times_outpaced,
             trouble=self._watchdog.trouble,
             heals=self._watchdog.heals,
+            lost_majority=self._lost_majority(),
+            is_empty=self._is_empty(),
         )
 
     def staleness_seconds(self) -> float:
@@ -156,27 +187,48 @@ class View:
         limit = timing.leader_fallback if engine.is_leader else timing.election_max
         return engine.is_formed and engine.leader_contact() < limit
 
+    def _lost_majority(self) -> tuple[str, ...]:
+        configuration = self._engine.configuration
+        new = tuple(each.id for each in configuration.members if self._engine.has_new_disk(each))
+        return new if len(configuration.members) - len(new) < configuration.votes_needed else ()
+
+    def _is_empty(self) -> bool:
+        greetings = (each.greeting for each in self._driver.mesh.connections.values())
+        return not self._engine.log.last_index and any(e and e.cluster_id for e in greetings)
+
     def _member(self, member: Member) -> MemberStatus:
         id_, engine = member.id, self._engine
-        raft = self._settings.members.get(id_, member.raft)
-        role = Role.LEADER if id_ == engine.leader else Role.FOLLOWER
-        waits_for = self._driver.disks.waits_for(id_)
-        if id_ == self._settings.node_id:
-            index, http = engine.log.last_index, self._settings.http
-            return MemberStatus(id_, raft, http, self._role(), index, 0.0, True, waits_for)
-        seen = self._driver.seen(id_)
-        is_reachable = id_ in self._driver.mesh.connections
-        return MemberStatus(
+        known = MemberStatus(
             id=id_,
-            raft=raft,
-            http=None if seen is None else seen.http,
-            role=role if is_reachable else None,
+            raft=self._settings.members.get(id_, member.raft),
+            http=None,
+            role=None,
             match_index=engine.match_index(id_),
-            last_contact_seconds=(
-                None if seen is None else max(0.0, self._loop.time() - seen.heard_at)
-            ),
-            is_reachable=is_reachable,
-            waits_for=waits_for,
+            last_contact_seconds=None,
+            is_reachable=False,
+            waits_for=self._driver.disks.waits_for(id_),
+            has_new_disk=engine.has_new_disk(member),
+            priority=self._priorities.of(id_),
+        )
+        if id_ == self._settings.node_id:
+            return known._replace(
+                http=self._settings.http,
+                role=self._role(),
+                match_index=engine.log.last_index,
+                last_contact_seconds=0.0,
+                is_reachable=True,
+                round_trip_seconds=0.0,
+            )
+        if (seen := self._driver.seen(id_)) is not None:
+            silence = max(0.0, self._loop.time() - seen.heard_at)
+            known = known._replace(http=seen.http, last_contact_seconds=silence)
+        if (connection := self._driver.mesh.connections.get(id_)) is None:
+            return known
+        delay_ms = connection.clock.delay_ms
+        return known._replace(
+            role=Role.LEADER if id_ == engine.leader else Role.FOLLOWER,
+            is_reachable=True,
+            round_trip_seconds=None if delay_ms == math.inf else delay_ms / 1000,
         )
 
 

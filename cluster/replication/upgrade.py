@@ -15,10 +15,9 @@ from quorate.cluster.errors import ChangeRefused, UnsupportedVersion
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
+from quorate.cluster.state_machine.rule_versions import FIRST_VERSION, NEWEST_VERSION
 
 _LOOK_SECONDS = 0.1
-FIRST_VERSION = 1  # The state machine version of a new cluster, before the first leader raises it.
 
 
 def check_version(machine: StateMachine, *, newest: int = NEWEST_VERSION) -> None:

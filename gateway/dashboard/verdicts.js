@@ -119,6 +119,11 @@ function ofDamage(listed) {
 
 function ofNoLeader(listed) {
 	const silent = listed.filter((node) => !node.cluster);
+	const left = listed.filter((node) => node.cluster?.majority_lost);
+	if (left.length)
+		return bad(
+			`Most nodes have lost their disks, so there will be no leader. Keep the data of ${names(left)}, and run: quorate doctor`,
+		);
 	const remedy = silent.length
 		? `Start ${silent.map((node) => node.id).join(" or ")} again.`
 		: "If this lasts, check the network between the nodes.";

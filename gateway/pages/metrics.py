@@ -217,6 +217,12 @@ def _member_metrics(status: ClusterStatus) -> Iterator[Metric]:
     yield gauges(
         "member_match_index", "Newest log index that the member has stored.", "member", matched
     )
+    trips = {member.id: member.round_trip_seconds for member in status.members}
+    yield gauges("member_round_trip_seconds", "Round trip to the member.", "member", trips)
+    priorities = {member.id: member.priority for member in status.members}
+    yield gauges("member_priority", "The member's priority as the leader.", "member", priorities)
+    is_lost = bool(status.lost_majority)
+    yield gauge("majority_lost", "Whether too many members have new disks for a leader.", is_lost)
 
 
 async def _state_metrics(service: Service) -> list[Metric]:

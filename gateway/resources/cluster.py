@@ -131,6 +131,7 @@ def _own_view(service: Service) -> types.Cluster:
         "members": [_member(each, usage.disk_quotas.get(each.id)) for each in status.members],
         "joining": _joining(service.replica.joining()),
         "quorum": status.has_quorum,
+        "majority_lost": bool(status.lost_majority),
         "state_hash": status.state_hash,
         "cluster_time": status.cluster_time_ms,
         "version": status.version,
@@ -181,7 +182,10 @@ def _member(member: MemberStatus, disk_bytes_max: int | None) -> types.Member:
         "match_index": member.match_index,
         "last_contact": _seconds(member.last_contact_seconds),
         "reachable": member.is_reachable,
+        "round_trip": _seconds(member.round_trip_seconds),
+        "priority": member.priority,
         "waits_for": list(member.waits_for),
+        "new_disk": member.has_new_disk,
         "disk_bytes_max": disk_bytes_max,
     }
 

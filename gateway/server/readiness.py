@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 
 from quorate.cluster.errors import NoQuorum, NotCaughtUp, Overloaded
+from quorate.cluster.raft.membership import LOST_MAJORITY, majority_is_lost
 from quorate.cluster.replica import Replica
 from quorate.gateway.delivery.notifier import Notifier
 
@@ -43,6 +44,13 @@ class Readiness:
         status = self._replica.status()
         if self._replica.is_out and status.trouble is not None:
             return f"this node has {status.trouble.message}"
+        if status.lost_majority:
+            return f"{majority_is_lost(status.lost_majority)}. See {LOST_MAJORITY}"
+        if status.is_empty and status.leader is None:
+            return (
+                "this node has no data yet, and there is no leader to send it. If most members have"
+                f" lost their disks, see {LOST_MAJORITY}"
+            )
         if not status.has_quorum:
             return "no leader with a quorum is known"
         if status.is_disk_too_slow:

@@ -12,14 +12,18 @@ from typing import Any, Protocol, TypeVar
 
 from quorate.cluster.errors import QuorateError
 from quorate.cluster.replica import Replica
-from quorate.cluster.replication.upgrade import FIRST_VERSION
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Answered, Committed, Consistency
 from quorate.cluster.state_machine.audit.recording import Announce
 from quorate.cluster.state_machine.commands import Command, NoteChange, Refused
 from quorate.cluster.state_machine.event_queries import GetEventSpan
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.queries import Query
-from quorate.cluster.state_machine.rule_versions import AUDIT_FROM, SIGNED_FROM, TREES_FROM
+from quorate.cluster.state_machine.rule_versions import (
+    AUDIT_FROM,
+    FIRST_VERSION,
+    SIGNED_FROM,
+    TREES_FROM,
+)
 from quorate.cluster.state_machine.searches.queries import GetTask, TaskView
 from quorate.cluster.state_machine.tasks.commands import Submit, SubmitEach
 from quorate.gateway import time_slices

@@ -48,7 +48,10 @@ class Member(TypedDict):
     match_index: Count | None
     last_contact: Seconds | None
     reachable: bool
+    round_trip: Annotated[Seconds | None, "From this node, as the last pings have measured it."]
+    priority: Annotated[Count | None, "Its `--leader-priority`. Null while it is not connected."]
     waits_for: list[str]
+    new_disk: Annotated[bool, "Whether it has lost its disk, and does not vote yet."]
     disk_bytes_max: Count | None
 
 
@@ -68,6 +71,7 @@ class Cluster(TypedDict):
     members: list[Member]
     joining: Annotated[JoiningMember | None, "On the leader: the new node that is catching up."]
     quorum: bool
+    majority_lost: Annotated[bool, "Whether too many members have a `new_disk` to elect a leader."]
     state_hash: str
     cluster_time: ClusterTime
     version: str

@@ -10,6 +10,7 @@ import click
 
 from quorate.cluster.agreement.trouble import MANUAL
 from quorate.cluster.errors import NoQuorum, QuorateError
+from quorate.cluster.raft.membership import LOST_MAJORITY, majority_is_lost
 from quorate.gateway import types
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import RequestRefused
@@ -119,6 +120,10 @@ def lead(*, node_id: str | None, url: str, patience: float, wants_json: bool) ->
             _show(view, wants_json=True)
         else:
             echo(f"{view['leader']} is the leader")
+        priorities = {each["id"]: each.get("priority") or 0 for each in view["members"]}
+        preferred = max(priorities, key=priorities.__getitem__)
+        if priorities[preferred] > priorities.get(view["leader"] or "", 0):
+            echo(f"{preferred} has a higher priority, and will take over again", err=True)
         return 0
 
     return with_client(url, patience, work)
@@ -224,6 +229,9 @@ def _exception(view: Object) -> tuple[str, ...]:
 def _findings(view: Object) -> Iterator[str]:
     """What the operator must know about the node whose own view is *view*."""
     node = view["node_id"]
+    if view.get("majority_lost"):
+        new_disks = (each["id"] for each in view["members"] if each["new_disk"])
+        yield f"{node} reports that {majority_is_lost(new_disks)}. See {LOST_MAJORITY}"
     if view.get("lost_backups"):
         yield (
             f"{node} has saved tasks that the cluster has lost. Give the file "
@@ -250,10 +258,12 @@ def _show(view: Row, *, wants_json: bool) -> None:
     apart = ("members", "trouble", "joining")
     print_object({name: value for name, value in view.items() if name not in apart})
     quota = ("disk_bytes_max",) if view.get("disk_bytes_max") else ()
+    priority = ("priority",) if any(each.get("priority") for each in view["members"]) else ()
+    contact = ("match_index", "last_contact", "round_trip")
     print_table(
-        view["members"],
-        ("id", "role", "raft", "http", "reachable", "match_index", "last_contact", *quota),
-        least_first=("last_contact", "match_index", *quota, "raft", "http"),
+        [{"round_trip": None, **each} for each in view["members"]],
+        ("id", "role", *priority, "raft", "http", "reachable", *contact, *quota),
+        least_first=("last_contact", "match_index", *quota, "raft", "http", "round_trip"),
     )
     if view.get("maintenance"):
         echo("The cluster is in maintenance mode. To end it, run: quorate maintenance off")

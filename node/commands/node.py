@@ -11,6 +11,7 @@ import click
 
 from quorate.cluster.crash_points import arm_from_environment
 from quorate.cluster.errors import ConfigurationError
+from quorate.cluster.replication.priorities import PRIORITY_MAX
 from quorate.cluster.settings import (
     COMPARE_SECONDS,
     ELECTION_SECONDS,
@@ -165,6 +166,14 @@ YEAR_SECONDS = 365 * 86_400
     help="Shortest election timeout in seconds; the longest is twice as long.",
 )
 @option(
+    "--leader-priority",
+    variable="QUORATE_LEADER_PRIORITY",
+    type=click.IntRange(0, PRIORITY_MAX),
+    default=0,
+    show_default=True,
+    help="The leadership passes to a healthy node with a higher priority.",
+)
+@option(
     "--reports",
     variable="QUORATE_REPORTS",
     type=DIRECTORY,
@@ -199,6 +208,7 @@ _REPLICA_OPTIONS = (
     "lease_seconds",
     "idempotency_seconds",
     "election_seconds",
+    "leader_priority",
 )
 
 

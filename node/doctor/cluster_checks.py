@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from quorate.cluster.raft.membership import LOST_MAJORITY, majority_is_lost
+from quorate.cluster.state_machine.rule_versions import FIRST_VERSION
 from quorate.node.doctor.findings import Finding, Level, duration, origin
 from quorate.node.doctor.survey import Node, Survey
 
@@ -44,6 +46,8 @@ def _silence(node: Node, survey: Survey) -> Finding:
         advice = "Add its address to --url. If that does not help, read its log."
         return Finding(Level.WARNING, message, advice, (node.id,), detail)
     advice = "Read its log, and start it again. If its disk is lost, replace the node."
+    if not any(each.view["quorum"] for each in survey.answering):
+        advice = f"Read its log, and start it again. If its disk is lost, follow {LOST_MAJORITY}."
     return Finding(Level.ERROR, "does not answer", advice, (node.id,), detail)
 
 
@@ -61,17 +65,43 @@ def _links(node: Node, survey: Survey) -> Iterator[Finding]:
         message = f"has an older copy of its data, and does not vote until {other} is back"
         advice = f"Start {other}, or run `quorate cluster continue-without {other}` if it is lost."
         yield Finding(Level.ERROR, message, advice, (node.id,))
-    behind = max(each.view["commit_index"] for each in survey.answering)
-    if (behind := behind - node.view["applied_index"]) > BEHIND_ENTRIES:
-        advice = "If it does not catch up, look at its processor, disk and network."
+    yield from _lag(node, survey)
+
+
+def _lag(node: Node, survey: Survey) -> Iterator[Finding]:
+    behind = (
+        max(each.view["commit_index"] for each in survey.answering) - node.view["applied_index"]
+    )
+    advice = "If it does not catch up, look at its processor, disk and network."
+    if node.id in _new_disks(survey) or (behind and not node.view["applied_index"]):
+        if not any(each.view["quorum"] for each in survey.answering):
+            advice = "Only a leader can send it the data: see `quorum` below."
+        message = "has a new disk, and does not vote until it has all data"
+        yield Finding(Level.WARNING, message, advice, (node.id,))
+    elif behind > BEHIND_ENTRIES:
         yield Finding(Level.WARNING, f"is {behind:,} log entries behind", advice, (node.id,))
+
+
+def _new_disks(survey: Survey) -> list[str]:
+    """Those that the node with the newest state knows of."""
+    newest = max((node.view for node in survey.answering), key=lambda view: view["applied_index"])
+    views = [newest, *(node.view for node in survey.answering if node.view.get("majority_lost"))]
+    return sorted(
+        {each["id"] for view in views for each in view["members"] if each.get("new_disk")}
+    )
 
 
 def quorum(survey: Survey) -> Iterator[Finding]:
     """There is a leader, and the cluster can lose a node."""
     without = tuple(node.id for node in survey.answering if not node.view["quorum"])
-    if len(without) == len(survey.answering):
-        advice = "Bring a majority of the nodes back into service. Do not delete their data."
+    if left := ", ".join(node.id for node in survey.answering if node.view.get("majority_lost")):
+        advice = f"Waiting does not help. Keep the data of {left}, and follow {LOST_MAJORITY}."
+        yield Finding(Level.ERROR, majority_is_lost(_new_disks(survey)), advice)
+    elif len(without) == len(survey.answering):
+        advice = (
+            "Bring a majority of the nodes back into service. Do not delete their data. If their"
+            f" disks are lost, follow {LOST_MAJORITY}."
+        )
         if any(node.view.get("trouble") for node in survey.answering):
             advice = "The cause is a bug: see `hashes` below."
         yield Finding(Level.ERROR, "there is no leader, so no tasks are accepted", advice)
@@ -89,8 +119,7 @@ def quorum(survey: Survey) -> Iterator[Finding]:
 def versions(survey: Survey) -> Iterator[Finding]:
     """All nodes run the same version, and use its features."""
     found = {
-        node.id: (node.view["version"], bool(node.view.get("upgrade_pending")))
-        for node in survey.answering
+        node.id: (node.view["version"], _has_newer_rules(node, survey)) for node in survey.answering
     }
     if len(set(found.values())) > 1:
         each = ", ".join(
@@ -102,6 +131,16 @@ def versions(survey: Survey) -> Iterator[Finding]:
     elif any(is_pending for _, is_pending in found.values()):
         advice = "Once all nodes run it and you will not roll back, run `quorate cluster upgrade`."
         yield Finding(Level.WARNING, "the features of the new version are not enabled", advice)
+
+
+def _has_newer_rules(node: Node, survey: Survey) -> bool:
+    """A node that has yet to reach the cluster's rules reports them as a pending upgrade."""
+    views = [each.view for each in survey.answering]
+    rules = max(view.get("rules", 0) for view in views)
+    current = [view for view in views if view.get("rules", 0) == rules != FIRST_VERSION]
+    if node.view in current:
+        return bool(node.view.get("upgrade_pending"))
+    return any(e.get("upgrade_pending") for e in current if e["version"] == node.view["version"])
 
 
 def hashes(survey: Survey) -> Iterator[Finding]:

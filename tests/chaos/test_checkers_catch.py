@@ -122,6 +122,11 @@ UNSEEN = {
         for name, bug in bugs().items()
         if bug.profile == "crowded"
     },
+    **{
+        name: "it changes only who leads"
+        for name, bug in bugs().items()
+        if bug.profile in ("preferred-leader", "narrow-links")
+    },
     "acks-of-another-term": _SLOW,
     "cluster-time-jumps": "leases end early, as they may",
     "commit-beyond-vouched": _NOT_YET,

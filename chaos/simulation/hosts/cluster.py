@@ -44,6 +44,9 @@ class Cluster:
         self.nodes = [self._node(name, names) for name in names]
         for node in self.nodes if plan.is_upgraded else ():
             node.install(plan.former_version)
+        for node, priority in zip(self.nodes, plan.priorities, strict=False):
+            node.configure(leader_priority=priority)
+            self.judge.preferred.priorities[node.name] = priority
         self.judge.nodes = self.nodes
         self.operator = Operator(world, self)
         self.retired: set[str] = set()  # Nodes whose hosts were removed permanently.

@@ -181,6 +181,7 @@ class SimulatedNode:
         self.has_exited = False
         self._disk_quotas = disk_quotas
         self.starts = 0
+        self.started_at = 0.0
         self.corruption: str | None = None  # One of `CORRUPTIONS`, which strikes at the next entry.
         self._world = world
         self._network = network
@@ -224,6 +225,7 @@ class SimulatedNode:
             self.is_powered = True
             self._network.power_restored(self.name)
         self.starts += 1
+        self.started_at = self._world.now
         self.host.disk.is_abandoned = False
         self.process = SimulatedLoop(
             self._world,

@@ -23,6 +23,7 @@ from quorate.chaos.simulation.invariants import agreement
 from quorate.chaos.simulation.invariants.cluster_time import HostClocks, Reading
 from quorate.chaos.simulation.invariants.leader_stability import Calm
 from quorate.chaos.simulation.invariants.membership import Members
+from quorate.chaos.simulation.invariants.priorities import PreferredLeaders
 from quorate.chaos.simulation.invariants.slow_disks import SlowLeaders
 from quorate.chaos.simulation.observer import Observer
 from quorate.cluster.errors import StorageError
@@ -153,6 +154,7 @@ class Judge:
         self._world = world
         self._newest = 0  # The highest log index in `self.ledger`.
         self._outvoting = Outvoting()
+        self.preferred = PreferredLeaders(world, self.calm, self.leaders)
         self._slow_leaders = SlowLeaders(world, self.calm, network.usual.latency[1])
         self._committed_in: dict[int, int] = {}  # Index -> the term in which it was first applied.
         self._applied: dict[str, int] = {}  # Last index that each node applied since its start.
@@ -238,8 +240,9 @@ class Judge:
                 self._leads[node.name] = engine.term
                 self._took_over(node, engine)
             self._detect_transfer(node, engine)
-            for rule, what in self._slow_leaders.moved(node, self.nodes):
-                self.broken(rule, what)
+            for checks in (self._slow_leaders, self.preferred):
+                for rule, what in checks.moved(node, self.nodes):
+                    self.broken(rule, what)
         elif leads is not None:
             del self._leads[node.name]
             self._stepped_down(node, engine, leads)

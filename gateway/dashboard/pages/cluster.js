@@ -93,6 +93,8 @@ function column(node, listed) {
 				"dl",
 				row("Leader", view.leader ?? "none", !view.quorum && h("span.bad", " ✕ no majority")),
 				row("Term", number(view.term)),
+				view.members.some((member) => member.priority) &&
+					row("Priority", number(view.members.find((member) => member.id === id)?.priority ?? 0)),
 				listed.length > 1 &&
 					row(
 						"Hears",
@@ -103,6 +105,7 @@ function column(node, listed) {
 									"span",
 									{ class: member.reachable ? "hears" : "hears bad" },
 									`${member.reachable ? "✓" : "✕"} ${member.id}`,
+									member.round_trip >= 0.01 && ` (${duration(member.round_trip)})`,
 								),
 							),
 					),

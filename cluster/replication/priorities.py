@@ -1,0 +1,141 @@
+"""Passes the leadership to a member with a higher priority, once that member has been steady.
+
+Priorities play no part in elections, so a preferred node that is down delays nothing. Each node
+counts how often the others have lost the leadership, and as the leader waits longer for those.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from typing import Any, NamedTuple
+
+from quorate.cluster.clock import MajorityClock
+from quorate.cluster.errors import WireError
+from quorate.cluster.raft.driver import Driver
+
+logger = logging.getLogger(__name__)
+
+PRIORITY_MAX = 100
+PRIORITY_VERSION = 6  # Nodes that support this state machine version understand an offer.
+STEADY_SECONDS = 10.0  # How long a member must have been fit, if it has had at most one setback.
+SETBACK_FACTOR = 4  # Each further setback makes that this much longer.
+SETBACK_SECONDS = 3_600.0  # How long a setback counts.
+_LOOK_SECONDS = 1.0
+_OFFER_SECONDS = 1.5  # After this long without its next offer, a member is not fit.
+
+
+class _Offer(NamedTuple):
+    """What a node with a priority tells the others once a second."""
+
+    priority: int
+    reaches_majority: bool
+    is_disk_slow: bool
+    came_at: float
+
+
+class Priorities:
+    """The members' priorities. While all are 0, it sends nothing."""
+
+    def __init__(self, driver: Driver, clock: MajorityClock, priority: int) -> None:
+        self._driver = driver
+        self._engine = driver.engine
+        self._clock = clock
+        self._own = priority
+        self._loop = asyncio.get_running_loop()
+        self._offers: dict[str, _Offer] = {}
+        self._fit_since: dict[str, float] = {}  # Only while this node leads.
+        self._setbacks: list[tuple[str, float]] = []  # Lost leaderships, and failed transfers.
+        self._latest: str | None = None  # The latest leader, or the heir of this node's transfer.
+        self._goal = 0  # The end of the log at the last look.
+        self._looks_next = 0.0
+
+    def of(self, node_id: str) -> int | None:
+        """The priority of a member; None if it is not connected."""
+        if node_id == self._engine.node_id:
+            return self._own
+        if node_id in self._offers:
+            return self._offers[node_id].priority
+        return 0 if node_id in self._driver.mesh.connections else None
+
+    def message(self, peer: str, content: list[Any]) -> None:
+        """Process an offer. Raises `WireError` if it is invalid."""
+        match content:
+            case ["priority", int(priority), bool(reaches_majority), bool(is_disk_slow), *_]:
+                offer = _Offer(priority, reaches_majority, is_disk_slow, self._loop.time())
+                self._offers[peer] = offer
+            case _:
+                raise WireError(f"invalid priority: {content!r:.80}")
+
+    def peer_disconnected(self, peer: str) -> None:
+        """Forget *peer*, which may return with another priority."""
+        self._offers.pop(peer, None)
+        self._fit_since.pop(peer, None)
+
+    def leader_changed(self) -> None:
+        """Count a setback for the previous leader."""
+        if not self._engine.is_leader:
+            self._fit_since.clear()
+        if self._engine.leader is not None:
+            self._succeed(self._engine.leader)
+
+    def look(self, *, may_transfer: bool) -> None:
+        """Called often, on all nodes."""
+        now = self._loop.time()
+        if now < self._looks_next or not (self._own or self._offers):
+            return
+        self._looks_next = now + _LOOK_SECONDS
+        if self._own:
+            self._offer()
+        if not self._engine.is_serving:
+            return
+        self._succeed(self._engine.node_id)  # A transfer may have failed.
+        fit = [peer for peer in self._offers if self._is_preferred(peer) and self._is_fit(peer)]
+        self._fit_since = {peer: self._fit_since.get(peer, now) for peer in fit}
+        self._goal = self._engine.log.last_index
+        steady = [peer for peer in fit if now - self._fit_since[peer] >= self._patience(peer)]
+        if steady and may_transfer and not self._engine.is_changing:
+            self._transfer(max(steady, key=lambda peer: (self._offers[peer].priority, peer)))
+
+    def _offer(self) -> None:
+        engine = self._engine
+        reaches_majority = len(engine.connected_voters()) + 1 >= engine.configuration.votes_needed
+        offer = ["priority", self._own, reaches_majority, self._driver.disk_speed.is_slow]
+        for peer, connection in self._driver.mesh.connections.items():
+            if connection.greeting and connection.greeting.machine_version >= PRIORITY_VERSION:
+                self._driver.tell(peer, offer, is_urgent=True)
+
+    def _is_preferred(self, peer: str) -> bool:
+        return self._offers[peer].priority > self._own
+
+    def _is_fit(self, peer: str) -> bool:
+        """Whether *peer* could win the election, and would not pass the leadership on again."""
+        engine, offer = self._engine, self._offers[peer]
+        return (
+            self._loop.time() - offer.came_at < _OFFER_SECONDS
+            and offer.reaches_majority
+            and (self._driver.disk_speed.is_slow or not offer.is_disk_slow)
+            and (engine.match_index(peer) or 0) >= self._goal
+            and peer in engine.connected_voters()
+            and peer not in engine.unfit
+            and peer in self._clock.right_peers()
+        )
+
+    def _patience(self, peer: str) -> float:
+        since = self._loop.time() - SETBACK_SECONDS
+        count = sum(node_id == peer and at > since for node_id, at in self._setbacks)
+        return float(STEADY_SECONDS * SETBACK_FACTOR ** min(max(count - 1, 0), 10))
+
+    def _succeed(self, node_id: str) -> None:
+        if self._latest not in (None, node_id):
+            now = self._loop.time()
+            recent = [each for each in self._setbacks if each[1] > now - SETBACK_SECONDS]
+            self._setbacks = [*recent, (str(self._latest), now)]
+        self._latest = node_id
+
+    def _transfer(self, heir: str) -> None:
+        if self._engine.hand_over(heir):
+            logger.info("transferring leadership to %s, which has a higher priority", heir)
+            self._succeed(heir)
+            self._fit_since.clear()
+            self._driver.wake()
