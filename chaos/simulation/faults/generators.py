@@ -36,6 +36,14 @@ def kill(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
     yield Fault(at + a_while(roll), "start_all")
 
 
+def relapse(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+    """Kill the first node again and again, each time soon after it could have become the leader."""
+    for number in range(6):
+        killed_at = at + number * roll.uniform(13.5, 14.0)
+        yield Fault(killed_at, "kill", (names[0],))
+        yield Fault(killed_at + 0.3, "start_all")
+
+
 def kill_many(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
     for name in roll.sample(names, roll.randint(1, len(names))):
         yield Fault(at + roll.choice((0.0, 0.05)) * roll.random(), "kill", (name,))

@@ -260,8 +260,8 @@ PROFILES: dict[str, WorkloadProfile] = {
     ),
     "preferred-leader": WorkloadProfile(
         "nodes have priorities as leaders, and fail again and again",
-        (generators.kill, generators.isolate, generators.pause),
-        (8.0, 16.0),
+        (generators.relapse, generators.kill, generators.isolate, generators.pause),
+        (20.0, 30.0),
         {
             "nodes": (3, 3, 5),
             "seconds": (90.0,),

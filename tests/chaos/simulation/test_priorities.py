@@ -45,6 +45,7 @@ def test_a_node_that_keeps_failing_waits_longer_each_time(stage):
     preferred, waits = led_by_other(stage, 1), []
     stage.wait_leader([preferred], within=15)
     for _ in range(3):
+        stage.run(1)
         preferred.kill()
         stage.wait_leader(stage.others(preferred))
         preferred.start()

@@ -6,11 +6,18 @@ It prints each failure, and then its counts. To repeat a failure, give `--seed N
 from __future__ import annotations
 
 import argparse
+import gc
 import sys
 import time
 
 from tests.node.worker.steps.generated.programs import KINDS
 from tests.node.worker.steps.generated.trials import Report, Settings, run_trials
+
+
+def freeze_survivors(phase, collection):
+    """All ledgers stay. A full collection would soon stop the node for longer than its timeouts."""
+    if phase == "stop" and collection["generation"] == 2:
+        gc.freeze()
 
 
 def main():
@@ -26,6 +33,7 @@ def main():
     options = vars(parser.parse_args())
     kinds = KINDS.difference(options.pop("without"))
 
+    gc.callbacks.append(freeze_survivors)
     began = time.monotonic()
     report = Report(on_failure=lambda text: print(text, end="\n\n", flush=True))  # noqa: T201
     try:

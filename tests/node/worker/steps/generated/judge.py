@@ -13,6 +13,7 @@ from tests.node.worker.steps.generated.ledger import grouped
 
 _WITH_EFFECT = ("do", "child", "undo", "clean", "fallback", "alert")
 _COMPENSATIONS = ("undo", "clean", "fallback")  # These finish even if nobody waits for them.
+_CUT_BY_RESTART = "context.restart has ended a compensation"
 
 
 def violations(ledger, style):
@@ -227,6 +228,10 @@ def _after_ending(ledger, handlers, ending):
     ]
     for each in ending.with_descendants:
         yield from _warnings(ledger, each)
+    if any(_CUT_BY_RESTART in text for text in ending.warnings):
+        # A restart does not wait for a branch that the handler has left behind, and says so.
+        left = {each.work.undoes for each in calls if each.run.turn < latest.turn} - {None}
+        calls = [each for each in calls if left.isdisjoint((each.work.undoes, each.work.opens))]
     has_to_stop = any(each.has_own_error and (each.compensating or each.cleaning) for each in runs)
     if has_to_stop and ending.status == "failed" and "from_step" in ending.error:
         # No replay can finish a compensation for an error that does not come again.
@@ -279,8 +284,11 @@ def _warnings(ledger, ending):
         is_of_timeout = "of a cancelled branch was unfinished" in text
         is_of_new_key = ledger.fresh_starts and "runs it again with a new step_key" in text
         is_of_other_code = "other inputs" in text and any(e.is_refused for e in ledger.runs)
+        is_of_restart = _CUT_BY_RESTART in text and any(
+            each.has_restarted and (each.compensating or each.cleaning) for each in ledger.runs
+        )
         causes = is_of_alert, is_of_patch, is_of_retry, is_of_timeout, is_of_new_key
-        if not (is_of_other_code or any(causes)):
+        if not (is_of_other_code or is_of_restart or any(causes)):
             yield "warned", text
 
 
