@@ -289,7 +289,7 @@ class PeerConnection(asyncio.Protocol):
     def _take_part(self, content: Any) -> None:
         match content:
             case [bytes(part), int(count)]:
-                self.write_urgent(pack_frame(Channel.RECEIPT, count))
+                self.write_urgent(pack_frame(Channel.RECEIPT, (count, float(self.heard_at))))
             case _:
                 raise WireError("invalid part of a frame")
         for channel, whole in self._parts.feed(part):

@@ -36,7 +36,10 @@ class Pacer:
         self._window = WINDOW_BYTES_MIN
         # Counts of bytes: those that were sent, for which a receipt was asked, and that have one.
         self._sent = self._asked = self._confirmed = 0
-        self._receipts: deque[tuple[float, int]] = deque()  # The time and the bytes of recent ones.
+        # When recent parts have arrived, by the peer's clock, and their bytes. The times of their
+        # receipts would mislead: those wait behind the peer's own data, and then come together.
+        self._arrivals: deque[tuple[float, int]] = deque()
+        self._confirmed_at = -math.inf
         self._round_trip_seconds = math.inf
 
     def send(self, frame: bytes) -> None:
@@ -51,16 +54,18 @@ class Pacer:
         if self._sent > self._asked + self._window // _PARTS_A_WINDOW:
             self._send_part(b"")
 
-    def confirmed(self, count: object) -> None:
-        """The peer has received the first *count* bytes.
+    def confirmed(self, receipt: object) -> None:
+        """The peer says how many bytes it has received, and when.
 
         Raises:
-            WireError: no receipt was asked for so many.
+            WireError: no such receipt was asked for.
         """
-        if type(count) is not int or not self._confirmed <= count <= self._asked:
-            raise WireError(f"invalid receipt: {count!r:.40}")
-        self._receipts.append((self._clock(), count - self._confirmed))
-        self._confirmed = count
+        match receipt:
+            case [int(count), float(arrived_at)] if self._confirmed <= count <= self._asked:
+                self._arrivals.append((arrived_at, count - self._confirmed))
+                self._confirmed, self._confirmed_at = count, self._clock()
+            case _:
+                raise WireError(f"invalid receipt: {receipt!r:.40}")
         self._fit_window()
         self._send_parts(self._window)
 
@@ -78,13 +83,14 @@ class Pacer:
 
     def _fit_window(self) -> None:
         """The window is what the link has carried in the time that a byte may be under way."""
-        now, receipts = self._clock(), self._receipts
+        arrivals, idle_seconds = self._arrivals, self._clock() - self._confirmed_at
+        now = arrivals[-1][0] + idle_seconds if arrivals else 0.0
         round_trip = 0 if self._round_trip_seconds == math.inf else self._round_trip_seconds
-        while receipts and receipts[0][0] < now - round_trip - QUEUED_SECONDS:
-            receipts.popleft()
-        carried = sum(size for _, size in receipts)
-        # A busy process or the distance has held up receipts that come together, not the link.
-        together = sum(size for at, size in receipts if at > now - _TOGETHER_SECONDS)
+        while arrivals and arrivals[0][0] < now - round_trip - QUEUED_SECONDS:
+            arrivals.popleft()
+        carried = sum(size for _, size in arrivals)
+        # A busy process or the distance has held up parts that arrive together, not the link.
+        together = sum(size for at, size in arrivals if at > now - _TOGETHER_SECONDS)
         self._window = min(max(WINDOW_BYTES_MIN, carried, 2 * together), WINDOW_BYTES_MAX)
 
     def _send_parts(self, window: int) -> None:

@@ -20,9 +20,13 @@ def reader():
 
 
 class Link:
-    """A link with a buffer of any size, and a peer that reads every *turn* seconds."""
+    """A link with a buffer of any size, and a peer that reads every *turn* seconds.
 
-    def __init__(self, bytes_per_second, round_trip, turn=0.0):
+    The peer's receipts wait behind its own data, and come every *turn_back* seconds.
+    """
+
+    def __init__(self, bytes_per_second, round_trip, turn=0.0, turn_back=0.0):
+        self.turn_back = turn_back
         self.now = self.free_at = self.longest_wait = 0.0
         self.bytes_per_second, self.round_trip, self.turn = bytes_per_second, round_trip, turn
         self.arrived = []
@@ -36,17 +40,18 @@ class Link:
         self.longest_wait = max(self.longest_wait, self.free_at - self.now)
         at = self.free_at + self.round_trip
         at += -at % self.turn if self.turn else 0
-        heapq.heappush(self._events, (round(at, 9), next(self._numbers), frame))
+        back_at = at + (-at % self.turn_back if self.turn_back else 0)
+        heapq.heappush(self._events, (round(back_at, 9), next(self._numbers), at, frame))
 
     def run(self):
         """Deliver all that was sent. Returns how long that took."""
         began = self.now
         while self._events:
-            self.now, _, frame = heapq.heappop(self._events)
+            self.now, _, arrived_at, frame = heapq.heappop(self._events)
             for channel, content in self._outer.feed(frame):
                 if channel is Channel.PART:
                     self.arrived += [whole for _, whole in self._inner.feed(content[0])]
-                    self.pacer.confirmed(content[1])
+                    self.pacer.confirmed([content[1], arrived_at + 1_000])
                 else:
                     self.arrived.append(content)
         return self.now - began
@@ -91,6 +96,15 @@ def test_a_busy_peer_is_not_taken_for_a_slow_link():
     assert link.run() < 10 * link.turn
 
 
+def test_receipts_that_come_together_are_not_taken_for_a_fast_link():
+    link = Link(250_000, 0.0005, turn_back=0.3)
+
+    link.send(4_000_000)
+    link.run()
+
+    assert link.longest_wait < 0.2
+
+
 def test_an_idle_connection_forgets_that_its_link_was_fast():
     link = Link(1e9, 0.0005)
     link.send(8_000_000)
@@ -123,4 +137,4 @@ def test_a_receipt_for_bytes_that_were_not_sent_is_refused(count):
     link.send(900_000)
 
     with pytest.raises(WireError, match="invalid receipt"):
-        link.pacer.confirmed(count)
+        link.pacer.confirmed([count, 0.0])
