@@ -28,6 +28,15 @@ class Span(NamedTuple):
     end: int
 
 
+class Stretch(NamedTuple):
+    """Consecutive values of a stream, which can be moved without a look at each."""
+
+    spans: list[Span]
+    content: bytes  # What follows them.
+    begin: int  # Where it began in the stream, and where each value ended.
+    ends: array[int]
+
+
 class Stream:
     """Values are numbered from 0. The first `dropped` of them are no longer kept."""
 
@@ -84,16 +93,33 @@ class Stream:
     def _buffer_begin(self) -> int:
         return self._span_ends[-1] if self.spans else self._base
 
-    def extend(self, values: Iterable[bytes | Span]) -> None:
-        """Append *values*. A `Span` is one that `read` has returned and `truncate` has removed."""
+    def extend(self, values: Iterable[bytes]) -> None:
+        """Append *values*."""
         begin = self._buffer_begin
         for value in values:
-            if isinstance(value, bytes):
-                self._content += value
-            else:
-                self._add_span(value)
-                begin = self._buffer_begin
+            self._content += value
             self._ends.append(begin + len(self._content))
+
+    def stretch(self, number: int, count: int) -> Stretch:
+        """At least one value from this *number* on, for `put_back` after `truncate`."""
+        at, offset = number - self.dropped, self._buffer_begin
+        ends = self._ends[at : at + count]
+        begin = position = self._ends[at - 1] if at else self._base
+        spans, index = [], bisect_right(self._span_ends, begin)
+        while position < min(ends[-1], offset):
+            end = min(ends[-1], self._span_ends[index])
+            spans.append(self._part(index, position, end))
+            position, index = end, index + 1
+        content = self._content[max(0, begin - offset) : max(0, ends[-1] - offset)]
+        return Stretch(spans, bytes(content), begin, ends)
+
+    def put_back(self, stretch: Stretch) -> None:
+        """Append values that `truncate` has removed."""
+        shift = self._buffer_begin + len(self._content) - stretch.begin
+        for span in stretch.spans:
+            self._add_span(span)
+        self._content += stretch.content
+        self._ends.extend([end + shift for end in stretch.ends])
 
     def store_buffer(self, store: Callable[[bytes], Body]) -> None:
         """Turn the buffer into a body, if that saves memory. *store* is `State.store`."""

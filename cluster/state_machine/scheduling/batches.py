@@ -9,6 +9,8 @@ limit and no part of its timeout. `docs/internals/scheduler.md` has the rule.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from heapq import nsmallest
+from itertools import islice
 from typing import Final
 
 from quorate.cluster.state_machine import payloads
@@ -23,7 +25,7 @@ from quorate.cluster.state_machine.model import (
 from quorate.cluster.state_machine.new_task import Batching
 from quorate.cluster.state_machine.records.items import Item
 from quorate.cluster.state_machine.records.ready.gathering import type_of
-from quorate.cluster.state_machine.records.ready.sub_queues import TaskList
+from quorate.cluster.state_machine.records.ready.sub_queues import QueuePartition, TaskList
 from quorate.cluster.state_machine.records.tasks import Task, item_of
 from quorate.cluster.state_machine.records.workers import Worker, ability_tags
 from quorate.cluster.state_machine.state import State
@@ -184,17 +186,31 @@ def _lists(state: State, first: Task, own: TaskList, batching: Batching) -> Iter
     """The lists that fill the batch of *first*: its *own*, its tenant's, and the others in turn."""
     yield own
     spec, partition = first.spec, state.ready.partitions[first.spec.partition_key]
-    found: list[TaskList] = []
-    if spec.type in partition.sub_queues and (spec.tenant is None or not batching.is_per_tenant):
+    limited = partition.limited.get(spec.type, {}).values()
+    found: list[TaskList] = [
+        each.lanes[spec.tenant] for each in limited if spec.tenant in each.lanes
+    ]
+    if spec.tenant is None and spec.type in partition.sub_queues:
         found.append(partition.sub_queues[spec.type])
-    for sub_queue in partition.limited.get(spec.type, {}).values():
-        if not batching.is_per_tenant:
-            found.extend(sub_queue.lanes.values())
-        elif spec.tenant in sub_queue.lanes:
-            found.append(sub_queue.lanes[spec.tenant])
-    found.sort(key=_order)
-    yield from [each for each in found if each.tenant == spec.tenant]
-    yield from [each for each in found if each.tenant != spec.tenant]
+    yield from sorted(found, key=_order)
+    seen, count = dict.fromkeys(found), batching.size
+    while not batching.is_per_tenant and (found := _next_lists(partition, spec.type, seen, count)):
+        yield from found
+        seen.update(dict.fromkeys(found))
+        count *= 2
+
+
+def _next_lists(
+    partition: QueuePartition, type_: str, seen: dict[TaskList, None], count: int
+) -> list[TaskList]:
+    """The first *count* lists of a type that are not in *seen*. Open lanes are sorted already."""
+    partition.sorted_sub_queues()
+    found: list[TaskList] = [partition.sub_queues[type_]] if type_ in partition.sub_queues else []
+    for sub_queue in partition.limited.get(type_, {}).values():
+        found.extend(islice(sub_queue.in_order, len(seen) + count))
+        found.extend(sub_queue.grouped)
+        found.extend(sub_queue.closed)
+    return nsmallest(count, [each for each in found if each not in seen], key=_order)
 
 
 def _order(task_list: TaskList) -> int:

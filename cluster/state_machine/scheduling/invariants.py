@@ -179,6 +179,8 @@ def _lanes(partition: QueuePartition, sub_queue: LimitedSubQueue, type_: str) ->
         sub_queue.in_order
     ):
         yield f"{name}: its order does not match its lanes"
+    if dict.fromkeys([lane for lane in lanes if lane.sort_key is None]) != sub_queue.closed:
+        yield f"{name}: its closed lanes are not those that it lists"
     first = sub_queue.in_order.first
     position: tuple[int | None, int | None] = (None, None)
     if first is not None and not sub_queue.closed_limiters:

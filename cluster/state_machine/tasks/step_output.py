@@ -6,6 +6,8 @@ run begins. The handler's own values stay too: its lease tells a replay how many
 
 from __future__ import annotations
 
+from itertools import groupby
+
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.sources import CUTS_MAX, Source, Sources
 from quorate.cluster.state_machine.records.steps import Step, Steps
@@ -132,20 +134,27 @@ def _remove(
     cut = min([sources.firsts[number] for number in outdated])
     begin = max(cut, output.dropped)
     numbers = sources.of_values[begin - output.dropped :]
-    values = output.read(begin, len(numbers))
+    # The values go by their sources: each with its first index in `numbers`, and their count.
+    groups, at = [], 0
+    for number, group in groupby(numbers):
+        count = len(list(group))
+        groups.append((number, at, count))
+        at += count
+    moved = [output.stretch(begin + at, n) for each, at, n in groups if each not in outdated]
+    moved.reverse()
     # Readers go back to the cut. They must learn if valid values after it are no longer kept.
     firsts = {number: first for number, first in sources.firsts.items() if number not in outdated}
-    kept = dict.fromkeys(numbers)
+    kept = {number: None for number, _, _ in groups}
     has_gap = any(first < begin and (first > cut or each in kept) for each, first in firsts.items())
     output.truncate(begin if has_gap and state.machine_version >= FORWARDING_FROM else cut)
-    for number, value in zip(numbers, values, strict=True):
+    for number, at, count in groups:
         if number in outdated:
-            sources.emitted -= outdated[number].step is None
+            sources.emitted -= count if outdated[number].step is None else 0
             continue
         if sources.firsts.get(number, 0) > output.end:
             sources.firsts[number] = output.end
-        sources.of_values.append(number)
-        output.extend((value,))
+        sources.of_values.extend(numbers[at : at + count])
+        output.put_back(moved.pop())
     for number in outdated:
         sources.forget(number)
     sources.firsts = {number: min(first, output.end) for number, first in sources.firsts.items()}

@@ -183,7 +183,10 @@ class Ready:
             self.flow.attach(task_list, ())
         if spec.is_limited:
             sub_queue = partition.limited[spec.type][spec.limits]
-            leave_bundle(self.flow, sub_queue.lanes.pop(spec.tenant))
+            lane = sub_queue.lanes.pop(spec.tenant)
+            if lane in sub_queue.closed:
+                del sub_queue.closed[lane]
+            leave_bundle(self.flow, lane)
             if not sub_queue.lanes:
                 if sub_queue.bundle is not None:
                     partition.bundles[spec.type].remove(sub_queue)

@@ -194,6 +194,10 @@ class Lane(TaskList):
             else:
                 self.order = self.order_of(sort_key)
                 sub_queue.in_order.add(self)
+        if sort_key is None and self.tasks.first is not None:
+            sub_queue.closed[self] = None
+        elif self in sub_queue.closed:
+            del sub_queue.closed[self]
         if turn is not None:
             turn.note_sorted(self, sub_queue.partition, sort_key if self.group is None else None)
         if self.bundled_in is not None:
@@ -206,7 +210,7 @@ class LimitedSubQueue(SubQueue):
     It has one task list (`Lane`) for each tenant.
     """
 
-    __slots__ = ("bundle", "grouped", "in_order", "lanes", "limits", "listed_in")
+    __slots__ = ("bundle", "closed", "grouped", "in_order", "lanes", "limits", "listed_in")
 
     def __init__(self, partition: QueuePartition, type_: str, queue: Queue, limits: Limits) -> None:
         super().__init__(partition, type_, queue)
@@ -215,6 +219,7 @@ class LimitedSubQueue(SubQueue):
         # The lanes whose tasks are not blocked by a per-tenant limit, in scheduling order.
         self.in_order: Ordered[Lane] = Ordered(by_order)
         self.grouped: dict[Lane, TenantGroup] = {}  # The open lanes that are in a group instead.
+        self.closed: dict[Lane, None] = {}  # All other lanes.
         self.bundle: Bundle | None = None
         self.listed_in: Ordered[BundleEntry] | None = None  # One of the lists of its bundle.
 

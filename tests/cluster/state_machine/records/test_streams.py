@@ -28,11 +28,14 @@ def change(rng, stream, values):
             values = values[1:]
         return values
     at = rng.randint(0, len(values))
-    newer = zip(stream.read(stream.dropped + at, len(values)), values[at:], strict=True)
-    kept = [pair for pair in newer if rng.random() < 0.7]
+    size = rng.randint(1, 4)
+    kept = [(each, values[each : each + size]) for each in range(at, len(values), size)]
+    kept = [pair for pair in kept if rng.random() < 0.7]
+    stretches = [stream.stretch(stream.dropped + first, len(part)) for first, part in kept]
     stream.truncate(stream.dropped + at)
-    stream.extend(form for form, _ in kept)
-    return values[:at] + [value for _, value in kept]
+    for each in stretches:
+        stream.put_back(each)
+    return values[:at] + [value for _, part in kept for value in part]
 
 
 @pytest.mark.parametrize("seed", range(3))

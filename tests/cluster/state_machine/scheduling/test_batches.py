@@ -4,13 +4,21 @@ import pytest
 
 from quorate.cluster.state_machine import timers
 from quorate.cluster.state_machine.invariants import check
-from quorate.cluster.state_machine.new_task import Backoff, Batching, TypeOptions
+from quorate.cluster.state_machine.new_task import Backoff, Batching, NewTask, TypeOptions
 from quorate.cluster.state_machine.records.settings import Rate
 from quorate.cluster.state_machine.scheduling.commands import Leave, Offer, SetTypeOptions
 from quorate.cluster.state_machine.scheduling.queries import GetTypeOptions
-from quorate.cluster.state_machine.tasks.commands import Cancel, Complete, Fail, Release, Retry
+from quorate.cluster.state_machine.tasks.commands import (
+    Cancel,
+    Complete,
+    Fail,
+    Release,
+    Retry,
+    Submit,
+)
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.flow_control.conftest import FlowDriver
+from tests.steps import counting_steps
 
 
 class BatchDriver(FlowDriver):
@@ -437,3 +445,22 @@ def test_a_wrong_count_of_riders_is_found(driver):
     driver.machine.state.task("default", "a").spec.queue_record.riders = 1
 
     assert "default: the counts of riders do not match the running batches" in check(driver.machine)
+
+
+@pytest.mark.slow
+def test_filling_a_batch_does_not_look_at_every_tenant():
+    def steps(tenants):
+        driver = BatchDriver()
+        driver.register("w", 4)
+        names = [f"tenant{number}" for number in range(tenants)]
+        fields = {"type": "t", "payload": b"", "content_type": "json"}
+        driver.do(Submit(tuple(NewTask.of(id=each, tenant=each, **fields) for each in names)))
+        offer = Offer("w", 1, 4, True, batching=(("t", 10, 0, False),))
+        with counting_steps() as counted:
+            driver.machine.apply_entry(
+                [offer], index=99, term=1, cluster_time_ms=0, wall_time_ms=driver.wall_ms
+            )
+        assert driver.groups()[-1] == [f"tenant{number}" for number in range(30, 40)]
+        return counted.total
+
+    assert steps(1_000) < 1.25 * steps(100)

@@ -13,6 +13,7 @@ from quorate.cluster.state_machine.tasks.commands import Complete, DeleteTask, R
 from quorate.cluster.state_machine.tasks.forwarding import COPIES_MAX
 from tests.cluster.state_machine.output.test_output import THIRD
 from tests.cluster.state_machine.workflows.conftest import new, saved
+from tests.steps import counting_steps
 
 
 class Family:
@@ -207,3 +208,24 @@ def test_a_step_fails_if_too_many_ancestors_would_get_its_output(family, driver)
 
     assert family.page().values == (b"1",)
     assert driver.steps(line[-1])["deep"].error.endswith("9 ancestors, the limit is 8")
+
+
+@pytest.mark.slow
+def test_replacing_a_value_does_not_look_at_each_later_one(family, driver):
+    for parent, child in ("ab", "bc", "bd"):
+        family.child(parent, child)
+    family.emit("c", b"replaced")
+    for _ in range(20):
+        family.emit("d", *[b"kept"] * 1_000)
+    family.send(Release, "c")
+
+    with counting_steps() as steps:
+        driver.machine.apply_entry(
+            leasing("c"),
+            index=driver.index + 1,
+            term=1,
+            cluster_time_ms=driver.cluster_ms,
+            wall_time_ms=driver.wall_ms,
+        )
+
+    assert (family.page().values[0], steps.total < 5_000) == (b"kept", True)
