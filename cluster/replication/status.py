@@ -194,7 +194,7 @@ class View:
 
     def _is_empty(self) -> bool:
         greetings = (each.greeting for each in self._driver.mesh.connections.values())
-        return not self._engine.log.last_index and any(e and e.cluster_id for e in greetings)
+        return not self._driver.mesh.cluster_id and any(e and e.cluster_id for e in greetings)
 
     def _member(self, member: Member) -> MemberStatus:
         id_, engine = member.id, self._engine

@@ -73,7 +73,8 @@ def _lag(node: Node, survey: Survey) -> Iterator[Finding]:
         max(each.view["commit_index"] for each in survey.answering) - node.view["applied_index"]
     )
     advice = "If it does not catch up, look at its processor, disk and network."
-    if node.id in _new_disks(survey) or (behind and not node.view["applied_index"]):
+    is_empty = node.view.get("rules") == FIRST_VERSION and behind > BEHIND_ENTRIES
+    if is_empty or node.id in _new_disks(survey):
         if not any(each.view["quorum"] for each in survey.answering):
             advice = "Only a leader can send it the data: see `quorum` below."
         message = "has a new disk, and does not vote until it has all data"

@@ -426,3 +426,21 @@ def test_celery_runs_with_the_settings_of_the_readme(quorate_cluster, tmp_path):
         site.worker("solo")
 
         assert site.job("add", 2, 3).delay().get(WAIT) == 5
+
+
+def test_the_example_of_several_clusters(quorate_cluster):
+    (source,) = code("docs/operating/distance.md")
+    with MemoryCluster() as other:
+        urls = iter([quorate_cluster.url, other.url])
+        page = {"__name__": "page"}
+        exec(re.sub(r'"http://.*"', lambda _: repr(next(urls)), source), page)  # noqa: S102
+        for cluster in (quorate_cluster, other):
+            cluster.serve(page["send_invoice"])
+
+        tenants = enumerate(["acme", "globex", "acme"])
+        results = [page["invoice"](tenant, number).result() for number, tenant in tenants]
+
+        assert results == ["sent 0", "sent 1", "sent 2"]
+        for name, expected in (("eu", ["acme", "acme"]), ("us", ["globex"])):
+            with page["CLUSTERS"][name] as client:
+                assert [each["tenant"] for each in client.tasks()] == expected

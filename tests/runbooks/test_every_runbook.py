@@ -9,7 +9,9 @@ from tests.runbooks.pages import FOLDER, runbooks
 NO_RUNBOOKS = {
     "access.md#roles",
     "audit.md#what-is-recorded",
+    "distance.md#where-to-put-the-leader",
     "kubernetes.md#remove",
+    "lost-majority.md#a-majority-is-lost",
     "upgrading.md#from-02",
     "upgrading.md#from-03",
     "upgrading.md#from-04",
@@ -18,7 +20,7 @@ NO_RUNBOOKS = {
 
 def test_each_runbook_has_a_test():
     tests = "".join(file.read_text() for file in Path(__file__).parent.glob("test_*.py"))
-    run_here = set(re.findall(r'runbook\("(\w+\.md#[\w-]+)"\)', tests))
+    run_here = set(re.findall(r'runbook\("([\w-]+\.md#[\w-]+)"\)', tests))
 
     assert runbooks() - NO_RUNBOOKS == run_here
 

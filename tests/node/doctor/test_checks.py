@@ -55,3 +55,17 @@ def test_clocks_that_agree_with_each_other_can_differ_from_this_hosts():
     (found,) = cluster_checks.clocks(Survey([node]))
 
     assert found.message == "its clock is 10 minutes behind this host's"
+
+
+def test_an_empty_node_of_a_restored_cluster_is_neither_old_nor_far_behind():
+    members = [{"id": id_, "reachable": True} for id_ in ("node1", "node2")]
+    shared = {"version": "0.4.0", "members": members, "quorum": True}
+    full = {"rules": 5, "upgrade_pending": False, "applied_index": 10**13, "commit_index": 10**13}
+    empty = {"rules": 1, "upgrade_pending": True, "applied_index": 1, "commit_index": 1}
+    survey = Survey([Node("node1", view=shared | full), Node("node2", view=shared | empty)])
+
+    found = [*cluster_checks.nodes(survey), *cluster_checks.versions(survey)]
+
+    assert [(each.nodes, each.message) for each in found] == [
+        (("node2",), "has a new disk, and does not vote until it has all data")
+    ]
