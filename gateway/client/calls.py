@@ -317,7 +317,7 @@ class Pages(Calls):
         if anew:
             body["anew"] = [anew] if isinstance(anew, str) else list(anew)
         if keep_keys:
-            body["keep_keys"] = True
+            body["keep_keys"] = keep_keys
         if signals is not None and signals != "keep":  # Nodes of 0.3 do not know the field.
             body["signals"] = signals
         task = await self.call("retry", body)

@@ -279,3 +279,15 @@ def test_a_node_that_has_halted_is_shown_before_all_else(tab: Page) -> None:
     colour, text = verdict(tab, "ofCluster", nodes(halted))
 
     assert (colour, text.startswith("node3 has halted at log entry 7.")) == ("bad", True)
+
+
+def test_the_node_that_has_outlived_a_majority_is_named(tab: Page) -> None:
+    listed = [
+        node(id_, quorum=False, leader=None, majority_lost=id_ == "node2")
+        for id_ in ("node1", "node2", "node3")
+    ]
+
+    colour, text = verdict(tab, "ofCluster", listed)
+
+    assert colour == "bad"
+    assert text.endswith("Keep the data of node2, and run: quorate doctor")

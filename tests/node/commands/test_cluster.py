@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from pathlib import Path
 
 import pytest
 
+from quorate.cluster.replication import priorities
 from quorate.node.config import free_ports
 from tests.conftest import CommandLine
+from tests.served_nodes import ServedNodes, until
 
 
 @pytest.mark.slow
@@ -54,3 +57,27 @@ def test_a_change_that_is_refused_is_one_sentence_and_1(
 
     assert done.returncode == 1
     assert done.stderr == "quorate: node9 is not a member (member_unknown)\n"
+
+
+@pytest.mark.slow
+async def test_a_preferred_node_is_shown_and_takes_the_leadership_back(
+    command_line, tmp_path, monkeypatch
+):
+    monkeypatch.setattr(priorities, "STEADY_SECONDS", 2)
+    async with ServedNodes(tmp_path, 3) as nodes:
+
+        async def run(*arguments):
+            url = "--url", nodes.urls["node1"]
+            return await asyncio.to_thread(command_line.run, "cluster", *arguments, *url)
+
+        await nodes.start("node3", leader_priority=7)
+        await nodes.start_all()
+        await until(lambda: nodes.replicas["node1"].status().leader == "node3")
+
+        assert "node3 has a higher priority" in (await run("lead", "node1")).stderr
+
+        members = json.loads((await run("--json")).stdout)["members"]
+        assert [each["priority"] for each in members] == [0, 0, 7]
+        assert None not in [each["round_trip"] for each in members]
+        assert "PRIORITY" in (await run()).stdout.upper()
+        await until(lambda: nodes.replicas["node1"].status().leader == "node3")
