@@ -80,6 +80,13 @@ def _both_paths(calls):
     sides = grouped((each for each in calls if each.work.path), lambda call: call.work.path)
     for call in calls:
         for patch, side in {*call.behind, *filter(None, [call.work.path])}:
-            if others := sides.get((patch, "old" if side == "new" else "new")):
+            others = sides.get((patch, "old" if side == "new" else "new"), ())
+            if others := [e for e in others if not (_is_void(call, e) or _is_void(e, call))]:
                 label = others[0].work.label
                 yield "both paths", f"{label} ran, and {call.work.label} on the {side} path"
+
+
+def _is_void(earlier, later):
+    """A function that failed without an effect does not bind the user's retry to its path."""
+    has_failed = earlier.ending is not None and not earlier.has_effect
+    return has_failed and earlier.run.retries < later.run.retries
