@@ -24,7 +24,7 @@ RENDERED = ("autoscaling.yaml", "network-policy.yaml", "nodes.yaml", "rollout.ya
 VERSIONS = ("1.30", "1.35", "1.36", "1.37")
 
 
-def objects(file: str) -> list[dict[str, Any]]:
+def objects(file: str | Path) -> list[dict[str, Any]]:
     """The objects of a manifest."""
     return list(yaml.safe_load_all((MANIFESTS / file).read_text()))
 
@@ -72,6 +72,20 @@ def test_the_nodes_can_get_credentials_for_backups() -> None:
     pod = nodes["spec"]["template"]["spec"]
     assert pod["serviceAccountName"] == "backups"
     assert pod["containers"][0]["envFrom"] == [{"secretRef": {"name": "s3"}}]
+
+
+@pytest.mark.slow
+def test_stopped_pods_are_neither_killed_by_probes_nor_replaced(tmp_path):
+    helm("version")
+    command = [ROOT / "scripts" / "kubernetes-manifests", tmp_path, "--set", "nodes.stopped=true"]
+
+    subprocess.run(command, timeout=60, check=True)
+
+    [nodes] = [each for each in objects(tmp_path / "nodes.yaml") if each["kind"] == "StatefulSet"]
+    [rollout] = [each for each in objects(tmp_path / "rollout.yaml") if "spec" in each]
+    [container] = nodes["spec"]["template"]["spec"]["containers"]
+    assert container.keys() & {"command", "args", "startupProbe", "livenessProbe"} == {"command"}
+    assert rollout["spec"]["replicas"] == 0
 
 
 def test_the_chart_names_the_version_of_quorate() -> None:

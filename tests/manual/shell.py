@@ -19,7 +19,7 @@ from tests.manual.containers import check_docker, check_helm, check_kubectl
 from tests.manual.pages import ROOT
 
 OPERATORS = "();<>|&\n"
-PLACEHOLDER = re.compile(r"^[A-Z_]+$|[$…]")
+PLACEHOLDER = re.compile(r"^[A-Z_]+$|[$…]|^/dev/stdin$")
 OUR_FILE = re.compile(r"(benchmarks|deploy|examples|scripts|tests)/[\w./-]+")
 
 

@@ -45,6 +45,9 @@ nodes:
   envSecret: ""
   # The name of a ServiceAccount for the nodes, such as one with a cloud's role for backups in S3.
   serviceAccount: ""
+  # New pods mount their volumes, but start no node, so that you can make or restore a backup in them
+  # (docs/operating/kubernetes.md#stop-all-nodes).
+  stopped: false
 
 workers:
   replicas: 2

@@ -48,7 +48,12 @@ spec:
       containers:
         - name: node
           image: {{ .Values.image }}
+          {{- if .Values.nodes.stopped }}
+          # No node runs, so the pod is never ready. Process 1 would ignore SIGTERM without a handler.
+          command: [python, -Ic, "import signal; signal.signal(signal.SIGTERM, lambda *_: 0); signal.pause()"]
+          {{- else }}
           args: [node]
+          {{- end }}
           {{- include "quorate.container" . | nindent 10 }}
           env:
             - name: QUORATE_ID
@@ -85,6 +90,7 @@ spec:
             - {name: http, containerPort: 5000}
             - {name: raft, containerPort: 7600}
           resources: {{- toYaml .Values.nodes.resources | nindent 12 }}
+          {{- if not .Values.nodes.stopped }}
           # A node answers /livez while it still loads its tasks.
           startupProbe:
             httpGet: {path: /livez, port: http{{ if .Values.httpsSecret }}, scheme: HTTPS{{ end }}}
@@ -96,6 +102,7 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+          {{- end }}
           readinessProbe:
             httpGet: {path: /readyz, port: http{{ if .Values.httpsSecret }}, scheme: HTTPS{{ end }}}
             periodSeconds: 5

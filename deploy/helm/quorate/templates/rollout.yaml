@@ -6,7 +6,8 @@ metadata:
   name: {{ $name }}
   labels: {{- include "quorate.labels" (list . "rollout") | nindent 4 }}
 spec:
-  replicas: 1
+  {{- /* Stopped nodes need no rollout. A new pod then starts them, and is ready when they are. */}}
+  replicas: {{ if .Values.nodes.stopped }}0{{ else }}1{{ end }}
   progressDeadlineSeconds: 3600
   selector:
     matchLabels: {{- include "quorate.labels" (list . "rollout") | nindent 6 }}
