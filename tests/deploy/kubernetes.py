@@ -18,6 +18,7 @@ import ssl
 import subprocess
 import sys
 from datetime import UTC, datetime
+from ipaddress import ip_network
 from pathlib import Path
 from secrets import token_hex
 
@@ -34,6 +35,7 @@ CONTROLLERS = (
     "statefulset,disruption,deployment,replicaset,job,serviceaccount,pvc-protection,"
     "horizontalpodautoscaling"
 )
+SERVICES = ip_network("10.96.0.0/24")  # The first address is the API server's.
 ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
 BROKEN_IMAGE = "quorate:broken"  # Nodes with this image never start.
 WAIT_SECONDS = 180
@@ -48,15 +50,16 @@ def start(command, log, environment=None):
 class ControlPlane:
     """etcd, the API server and the controllers."""
 
-    def __init__(self, folder):
+    def __init__(self, folder, *, address=HOST, controllers=CONTROLLERS):
         if missing := [name for name in PROGRAMS if shutil.which(name) is None]:
             pytest.skip(f"{', '.join(missing)} not installed: see scripts/install-programs")
         self.folder, self.port, self._token = folder, next_port(), token_hex(16)
-        self.url = f"https://{HOST}:{self.port}"
+        self.url = f"https://{address}:{self.port}"
+        self._address, self._controllers = address, controllers
         self._processes = []
         authority = trustme.CA()
         authority.cert_pem.write_to_path(folder / "ca.crt")
-        issued = authority.issue_cert(HOST)
+        issued = authority.issue_cert(address, str(SERVICES[1]))
         issued.cert_chain_pems[0].write_to_path(folder / "tls.crt")
         issued.private_key_pem.write_to_path(folder / "tls.key")
         (folder / "tokens.csv").write_text(f"{self._token},admin,1,system:masters\n")
@@ -115,9 +118,11 @@ class ControlPlane:
         self._start(
             "kube-apiserver",
             etcd_servers=etcd,
-            bind_address=HOST,
-            advertise_address=HOST,
-            endpoint_reconciler_type="none",
+            bind_address=self._address,
+            advertise_address=self._address,
+            # A Service cannot lead to the loopback address.
+            endpoint_reconciler_type="none" if self._address == HOST else "lease",
+            kubelet_preferred_address_types="InternalIP",
             secure_port=self.port,
             tls_cert_file=folder / "tls.crt",
             tls_private_key_file=folder / "tls.key",
@@ -126,13 +131,14 @@ class ControlPlane:
             service_account_issuer=self.url,
             service_account_key_file=folder / "tls.key",
             service_account_signing_key_file=folder / "tls.key",
-            service_cluster_ip_range="10.96.0.0/24",
+            service_cluster_ip_range=SERVICES,
         )
         await wait_until(self._is_ready, what="the API server", timeout_seconds=WAIT_SECONDS)
         self._start(
             "kube-controller-manager",
             kubeconfig=folder / "config",
-            controllers=CONTROLLERS,
+            controllers=self._controllers,
+            root_ca_file=folder / "ca.crt",
             horizontal_pod_autoscaler_sync_period="2s",
             leader_elect="false",
             secure_port=0,

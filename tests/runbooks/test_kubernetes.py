@@ -2,7 +2,8 @@
 
 helm, kubectl, the API server, the controllers and the chart's rollout are real. The scheduler and
 the kubelet are the stand-in of `tests/deploy/kubernetes.py`, so `kubectl exec`, which needs a real
-kubelet, runs its command on this host with the pod's address.
+kubelet, runs its command on this host with the pod's address. `test_kubelet.py` runs the
+runbooks that work on a pod's volume.
 """
 
 import asyncio
