@@ -94,7 +94,7 @@ class Processes:
                 if name in self.http and not child.is_running:
                     raise self._failure(name)
                 with contextlib.suppress(OSError):  # A process may end at any time.
-                    self.peak_mib[name] = max(self.peak_mib[name], _memory_mib(child.pid))
+                    self.peak_mib[name] = max(self.peak_mib[name], memory_mib(child.pid))
             await asyncio.sleep(0.5)
 
     async def start(self, name: str, *arguments: str) -> None:
@@ -293,7 +293,7 @@ def _data(number: int) -> str:
     return Random(number).randbytes(TASK_BYTES // 2).hex()
 
 
-def _memory_mib(pid: int) -> int:
+def memory_mib(pid: int) -> int:
     """The peak of a process, or its current use with its snapshot writers if that is more."""
     now = kib_of(pid, "status", "VmRSS")
     now += sum(kib_of(child, "smaps_rollup", "Private_Dirty") for child in children_of(pid))

@@ -25,6 +25,7 @@ class Measurement(NamedTuple):
 
     keys: tuple[str, ...]
     run: Callable[[Any], Awaitable[Results]]
+    seconds_max: float = SECONDS_MAX
 
 
 def main(description: str, measurements: Sequence[Measurement], *, full: Any, quick: Any) -> int:
@@ -52,7 +53,7 @@ async def _measure(
             continue
         say(", ".join(measurement.keys))
         start = time.monotonic()
-        async with asyncio.timeout(SECONDS_MAX):
+        async with asyncio.timeout(measurement.seconds_max):
             found = await measurement.run(effort)
         results |= {key: result for key, result in found.items() if key in keys}
         for key in keys.intersection(found):

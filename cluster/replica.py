@@ -101,7 +101,7 @@ class Replica:
         self._applied_waiters = AppliedWaiters(
             lambda: self._engine.applied_index, driver.after_tick
         )
-        self._watches = Watches(machine)
+        self._watches = Watches(machine, events_max=settings.kept_events)
         self.topics = Topics(driver)
         self.idle_heartbeats = IdleHeartbeats(machine, self._view)
         self._backlog = open_backlog(settings)

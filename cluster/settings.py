@@ -23,6 +23,9 @@ UPGRADE_SECONDS = 3_600.0
 SCRUB_SECONDS = 600.0
 PACK_BYTES = 16 * 1024 * 1024
 BODY_CACHE_BYTES = 32 * 1024 * 1024
+# Even in a busy cluster, this many events cover several seconds. So if a node fails, its readers
+# have enough time to reconnect to another node.
+KEPT_EVENTS = 100_000
 ERASE_SECONDS = 3_600.0
 COMPARE_SECONDS = 3_600.0
 ELECTION_SECONDS = 0.5  # Election timeouts are random, from this time to twice as long.
@@ -72,6 +75,7 @@ class ReplicaSettings:
     compare_seconds: float = COMPARE_SECONDS
     pack_bytes: int = PACK_BYTES  # New bodies are written to a file once they have this size.
     body_cache_bytes: int = BODY_CACHE_BYTES  # How much memory holds recently used bodies.
+    kept_events: int = KEPT_EVENTS  # How many of the newest events stay in memory.
     erase_seconds: float = ERASE_SECONDS  # Deleted data leaves all files within this time.
     archive: ArchiveSettings = DEFAULT_SETTINGS  # The leader's apply.
     # Limits for commands that are not applied yet: see `replication/admission.py`.

@@ -38,7 +38,7 @@ from quorate.gateway.server.listener import serve
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.tracing.active import NODE
 from quorate.gateway.tracing.active import start as start_tracing
-from quorate.node import disk
+from quorate.node import disk, memory
 from quorate.node.backups import BackupSettings, RegularBackups
 from quorate.node.capacity import connection_limit
 from quorate.node.config import Address
@@ -227,7 +227,8 @@ async def _node(settings: NodeSettings) -> AsyncIterator[Replica]:
 async def _start(settings: NodeSettings) -> Replica:
     with explained(settings.replica.raft_bind or _own_raft(settings), "--raft-bind"):
         try:
-            return await Replica.start(disk.with_quota(settings.replica, settings.disk_limit))
+            fitted = disk.with_quota(memory.with_buffers(settings.replica), settings.disk_limit)
+            return await Replica.start(fitted)
         except StorageDamaged as error:
             announce(damaged=str(error))
             raise

@@ -494,7 +494,6 @@ def _tuned(plan: Plan) -> Iterator[None]:
     """Temporarily set the product's limits that are no settings, so that they fit *plan*."""
     limits = (
         (log_replication, "BATCH_ENTRIES", plan.batch_entries),
-        (store, "BEHIND_BYTES", store.BEHIND_BYTES * plan.pack_bytes // PACK_BYTES),
         (store, "UNWRITTEN_BYTES_MAX", store.UNWRITTEN_BYTES_MAX * plan.pack_bytes // PACK_BYTES),
         *((module, "RANGE_BITS", plan.range_bits) for module in (packing, manifests, codec)),
         *((module, name, getattr(module, name) // plan.shrinks) for module, name in _SHRUNK),

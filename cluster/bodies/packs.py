@@ -174,9 +174,10 @@ class Packs(PackReader):
             kept: dict[Stored, bytes] = {}
             replaced = []
             for pack, bodies in old:
-                contents = self.contents(pack)
-                if all(stored in contents for stored in bodies):
-                    kept |= {stored: contents[stored] for stored in bodies}
+                wanted = set(bodies)
+                found = {stored: each for stored, each in self._intact(pack) if stored in wanted}
+                if len(found) == len(wanted):
+                    kept |= found
                     replaced.append(pack)
             new = self.write(kept)
             for pack in replaced:

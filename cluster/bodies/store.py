@@ -30,7 +30,7 @@ logger = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
-BEHIND_BYTES = 64 * 1024 * 1024  # While more than this is unwritten, the log waits for the packs.
+BEHIND_PACKS = 4  # While more than this many are unwritten, the log waits for them.
 UNWRITTEN_BYTES_MAX = 256 * 1024 * 1024  # With more, a failed write stops the node.
 FETCH_SECONDS = 30.0  # How long a repair, a backup or a transfer waits for each answer of a peer.
 PAUSE_SECONDS = 0.25  # Before silent peers are asked again.
@@ -234,7 +234,8 @@ class BodyStore:
     async def write(self, unwritten: Iterable[Stored]) -> None:
         """Move these bodies from the memory to a pack. Raises `OSError`."""
         bodies = {stored: self.memory.waiting[stored] for stored in unwritten}
-        thread = self._log_thread if self.memory.waiting_bytes > BEHIND_BYTES else self._writer
+        is_behind = self.memory.waiting_bytes > BEHIND_PACKS * self.pack_bytes
+        thread = self._log_thread if is_behind else self._writer
         await self._loop.run_in_executor(thread, self.packs.write_new, bodies)
         # Until now, a snapshot had to carry them.
         for stored, content in bodies.items():

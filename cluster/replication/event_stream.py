@@ -17,6 +17,7 @@ from typing import NamedTuple, Protocol, Self
 
 from quorate.cluster.errors import EventsLost
 from quorate.cluster.replication.recent_events import History
+from quorate.cluster.settings import KEPT_EVENTS
 from quorate.cluster.state_machine.event_queries import (
     Events,
     EventsAfter,
@@ -177,9 +178,9 @@ class Watch:
 class Watches:
     """All event readers on this node."""
 
-    def __init__(self, machine: StateMachine) -> None:
+    def __init__(self, machine: StateMachine, *, events_max: int = KEPT_EVENTS) -> None:
         self._machine = machine
-        self._history = History(machine.answer(GetEventSpan()).newest)
+        self._history = History(machine.answer(GetEventSpan()).newest, events_max=events_max)
         self._open: dict[Watch, None] = {}
         self._subscribers: list[Subscriber] = []
 

@@ -14,9 +14,6 @@ from typing import Any
 
 from quorate.cluster.state_machine.events import Event, Position
 
-# How many events a node keeps in memory. Even in a busy cluster, this covers several seconds. So if
-# a node fails, its readers have enough time to reconnect to another node.
-KEPT_EVENTS_MAX = 100_000
 # This many of the newest events stay in plain form instead of columns, because they are read most
 # often.
 PLAIN_EVENTS = 1_000
@@ -54,7 +51,8 @@ _Group = tuple[Event, ...] | _Columns
 class History:
     """The newest events that this node applied, in numbered groups: usually one per log entry."""
 
-    def __init__(self, newest: Position) -> None:
+    def __init__(self, newest: Position, *, events_max: int) -> None:
+        self._events_max = events_max
         self._entries: deque[_Group] = deque()
         # The newest groups in `_entries`, which have not been converted to columns.
         self._plain: deque[tuple[Event, ...]] = deque()
@@ -93,7 +91,7 @@ class History:
         self._plain_events += len(events)
         while self._plain_events - len(self._plain[0]) >= PLAIN_EVENTS:
             self._compact_oldest()
-        while self._events > KEPT_EVENTS_MAX:
+        while self._events > self._events_max:
             gone = self._entries.popleft()
             self.first += 1
             self._events -= len(gone)

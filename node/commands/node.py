@@ -20,6 +20,7 @@ from quorate.cluster.settings import (
     ReplicaSettings,
 )
 from quorate.cluster.state_machine.records.idempotency import REMEMBERED_MS
+from quorate.cluster.system.allocator import share_one_heap
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.node.backups import BackupSettings
 from quorate.node.commands.backup_options import backup_options
@@ -193,6 +194,7 @@ YEAR_SECONDS = 365 * 86_400
 @log_level_option
 def node(*, node_id: str, log_level: str, **options: Any) -> int:
     """Run one node of a cluster, until SIGTERM or Ctrl-C."""
+    share_one_heap()
     configure_logging(node_id, level=log_level)
     arm_from_environment(os.environ)
     status = run(run_node(_settings(node_id, **options)))

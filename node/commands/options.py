@@ -173,8 +173,8 @@ memory_option = option(
     "--memory-bytes-max",
     variable="QUORATE_MEMORY_BYTES_MAX",
     type=Size(MEMORY_BYTES_MIN, BYTES_MAX),
-    help="Memory that all tasks may use on each node, such as 2GiB; default: a third of the memory,"
-    " up to 4 GiB.",
+    help="Memory that all tasks may use on each node, such as 2GiB; default: up to a third of the"
+    " memory, 4 GiB at most.",
 )
 
 

@@ -23,7 +23,7 @@ from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
 from quorate.node import disk
 from quorate.node.config import SECRET_BYTES_MIN, parse_address
-from quorate.node.memory import memory_bytes_default
+from quorate.node.memory import memory_bytes_default, with_buffers
 from quorate.node.queuesync.requests import AskLater, Request, RequestOutcome, failed
 from quorate.node.queuesync.shared_queue import SharedQueue
 from quorate.node.runtime import run, unless_set
@@ -190,7 +190,7 @@ class ReplicatedQueue:
                 self._running.set_exception(error)
 
     async def _serve(self) -> None:
-        replica = await Replica.start(disk.with_quota(self._settings), EnduringHost())
+        replica = await Replica.start(disk.with_quota(with_buffers(self._settings)), EnduringHost())
         try:
             shared = SharedQueue(replica, self._requests.put)
             stopping = asyncio.Event()

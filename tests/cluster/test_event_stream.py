@@ -8,7 +8,6 @@ import pytest
 
 from quorate.cluster import codec
 from quorate.cluster.errors import EventsLost
-from quorate.cluster.replication import recent_events
 from quorate.cluster.replication.event_stream import From, Watch, Watches
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.event_history import START
@@ -102,7 +101,7 @@ async def test_a_position_that_is_no_longer_kept_is_refused(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(event_history, "EVENTS_MAX", 2)
-    monkeypatch.setattr(recent_events, "KEPT_EVENTS_MAX", 1)
+    monkeypatch.setattr(node.watches._history, "_events_max", 1)
     for task_id in "abcd":
         node.apply(task_id)
 
@@ -116,7 +115,7 @@ async def test_a_position_that_is_no_longer_kept_is_refused(
 
 async def test_a_refused_reader_is_not_kept(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(event_history, "EVENTS_MAX", 1)
-    monkeypatch.setattr(recent_events, "KEPT_EVENTS_MAX", 1)
+    monkeypatch.setattr(node.watches._history, "_events_max", 1)
     node.apply("a", "b")
 
     with pytest.raises(EventsLost):
@@ -140,7 +139,7 @@ async def test_a_node_keeps_more_than_the_state_does(
 async def test_what_a_node_keeps_is_bounded_whoever_is_slow(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(recent_events, "KEPT_EVENTS_MAX", 3)
+    monkeypatch.setattr(node.watches._history, "_events_max", 3)
     watch = node.watches.open(From.NOW)
     for task_id in "abcdefgh":
         node.apply(task_id)
@@ -153,7 +152,7 @@ async def test_what_a_node_keeps_is_bounded_whoever_is_slow(
 async def test_a_slow_reader_is_brought_up_from_what_the_state_keeps(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(recent_events, "KEPT_EVENTS_MAX", 2)
+    monkeypatch.setattr(node.watches._history, "_events_max", 2)
     watch = node.watches.open(From.NOW)
     node.apply("a", "b")
     assert (await anext(watch)).task_id == "a"
@@ -166,7 +165,7 @@ async def test_a_slow_reader_is_brought_up_from_what_the_state_keeps(
 async def test_a_reader_that_falls_behind_all_that_is_kept_is_told_so(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(recent_events, "KEPT_EVENTS_MAX", 1)
+    monkeypatch.setattr(node.watches._history, "_events_max", 1)
     monkeypatch.setattr(event_history, "EVENTS_MAX", 1)
     watch = node.watches.open(From.NOW)
     for task_id in "abcd":

@@ -8,6 +8,7 @@ import tracemalloc
 import pytest
 
 from quorate.cluster.replication.recent_events import PLAIN_EVENTS, History
+from quorate.cluster.settings import KEPT_EVENTS
 from quorate.cluster.state_machine.events import Event, Position
 
 
@@ -24,7 +25,7 @@ def random_group(rng, index):
 def test_old_events_are_read_as_they_were_added():
     rng = random.Random(1)
     groups = [random_group(rng, index) for index in range(1, 400, 2)]
-    history = History(Position(0, 0))
+    history = History(Position(0, 0), events_max=KEPT_EVENTS)
 
     for group in groups:
         history.add(group)
@@ -37,7 +38,7 @@ def test_old_events_are_read_as_they_were_added():
 def test_events_from_before_a_restart_do_not_replace_later_ones():
     rng = random.Random(2)
     groups = [random_group(rng, index) for index in range(1, 400, 2)]
-    history = History(Position(0, 0))
+    history = History(Position(0, 0), events_max=KEPT_EVENTS)
     for group in groups[:100]:
         history.add(group)
 
@@ -51,7 +52,7 @@ def test_events_from_before_a_restart_do_not_replace_later_ones():
 @pytest.mark.slow(compiled=True)
 def test_an_old_event_of_a_batch_takes_little_memory():
     ids = [f"t{number}" for number in range(500)]
-    history = History(Position(0, 0))
+    history = History(Position(0, 0), events_max=KEPT_EVENTS)
 
     tracemalloc.start()
     for index in range(1, 101):

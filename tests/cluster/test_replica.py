@@ -383,3 +383,13 @@ async def test_a_full_disk_is_told_of_as_one_at_the_first_start(tmp_path: Path) 
         await Replica.start(settings, FullHost())
 
     Directory(tmp_path / "node1").close()  # The failed start has released the lock.
+
+
+async def test_a_node_keeps_no_more_events_than_its_setting_allows(cluster) -> None:
+    leader = (await cluster(1, kept_events=2)).leader()
+
+    for task_id in "abcd":
+        await leader.propose(a_task(task_id))
+
+    history = leader._watches._history
+    assert [history[number][0].task_id for number in range(history.first, history.end)] == [*"cd"]

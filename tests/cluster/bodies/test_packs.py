@@ -1,5 +1,7 @@
 """Packs in a real directory give back what was written, or nothing."""
 
+import tracemalloc
+
 import pytest
 
 from quorate.cluster.bodies.pack import References
@@ -62,6 +64,19 @@ def test_a_rewrite_keeps_a_pack_whose_live_body_cannot_be_read(packs, tmp_path):
     packs.rewrite([(old, list(bodies(2, 3)))])
 
     assert (packs.read(bodies(1, 2, 3)), path.exists()) == (bodies(1, 2), True)
+
+
+def test_a_rewrite_holds_no_dead_bodies_in_memory(packs):
+    text = bytes(100_000)
+    old, live = packs.write(bodies(*range(80), text=text)), bodies(7, text=text)
+
+    tracemalloc.start()
+    packs.rewrite([(old, list(live))])
+    _, peak = tracemalloc.get_traced_memory()
+    tracemalloc.stop()
+
+    assert [packs.contents(pack) for pack in packs.all] == [live]
+    assert peak < old.size / 2
 
 
 def test_a_rewrite_does_not_delete_its_own_result(packs):

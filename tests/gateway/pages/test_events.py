@@ -16,7 +16,6 @@ from aiohttp import web
 
 from quorate.cluster.errors import NoQuorum
 from quorate.cluster.replica import Replica
-from quorate.cluster.replication import recent_events
 from quorate.cluster.replication.event_stream import Watch
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.new_task import NewTask
@@ -298,10 +297,14 @@ async def test_a_wrong_position_is_named(http: aiohttp.ClientSession, url: str) 
 
 
 async def test_what_is_no_longer_kept_is_gone_and_the_oldest_is_named(
-    http: aiohttp.ClientSession, url: str, queue: str, monkeypatch: pytest.MonkeyPatch
+    http: aiohttp.ClientSession,
+    replica: Replica,
+    url: str,
+    queue: str,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(event_history, "EVENTS_MAX", 2)
-    monkeypatch.setattr(recent_events, "KEPT_EVENTS_MAX", 2)
+    monkeypatch.setattr(replica._watches._history, "_events_max", 2)
     task_ids = [await submitted(http, queue) for _ in range(4)]
 
     problem = await refused(http, {"Last-Event-ID": START})
@@ -335,7 +338,7 @@ async def test_a_reader_that_is_too_slow_is_told_where_it_lost_the_thread(
     http: aiohttp.ClientSession, replica: Replica, queue: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(event_history, "EVENTS_MAX", 1)
-    monkeypatch.setattr(recent_events, "KEPT_EVENTS_MAX", 1)
+    monkeypatch.setattr(replica._watches._history, "_events_max", 1)
     new = [NewTask.of(new_id(), "a", b"1", "application/json", queue=queue) for _ in range(4)]
     async with opened(http, queue=queue) as stream:
         await stream.block()
