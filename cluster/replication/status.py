@@ -23,7 +23,7 @@ from quorate.cluster.clock import MajorityClock
 from quorate.cluster.raft import segments
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.raft.log import Log
-from quorate.cluster.raft.membership import LOST_MAJORITY, Member, majority_is_lost
+from quorate.cluster.raft.membership import LOST_MAJORITY, Member, Stage, majority_is_lost
 from quorate.cluster.raft.storage import Storage
 from quorate.cluster.replication.priorities import Priorities
 from quorate.cluster.settings import ReplicaSettings
@@ -89,6 +89,7 @@ class ClusterStatus:
     heals: int = 0  # How often this node's state was replaced by the majority's since it started.
     # The members with new disks, if the others are too few to ever elect a leader.
     lost_majority: tuple[str, ...] = ()
+    is_forming: bool = False  # Whether it takes the cluster for a new one, which needs all members.
     is_empty: bool = False  # Whether another member has data, and this node has none yet.
 
 
@@ -168,6 +169,7 @@ class View:
             trouble=self._watchdog.trouble,
             heals=self._watchdog.heals,
             lost_majority=self._lost_majority(),
+            is_forming=engine.configuration.stage is not Stage.FORMED,
             is_empty=self._is_empty(),
         )
 

@@ -131,6 +131,7 @@ def _own_view(service: Service) -> types.Cluster:
         "members": [_member(each, usage.disk_quotas.get(each.id)) for each in status.members],
         "joining": _joining(service.replica.joining()),
         "quorum": status.has_quorum,
+        "forming": status.is_forming,
         "majority_lost": bool(status.lost_majority),
         "state_hash": status.state_hash,
         "cluster_time": status.cluster_time_ms,

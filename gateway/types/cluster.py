@@ -71,6 +71,7 @@ class Cluster(TypedDict):
     members: list[Member]
     joining: Annotated[JoiningMember | None, "On the leader: the new node that is catching up."]
     quorum: bool
+    forming: Annotated[bool, "Whether the cluster is new or restored, and still needs all members."]
     majority_lost: Annotated[bool, "Whether too many members have a `new_disk` to elect a leader."]
     state_hash: str
     cluster_time: ClusterTime

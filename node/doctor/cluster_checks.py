@@ -46,7 +46,9 @@ def _silence(node: Node, survey: Survey) -> Finding:
         advice = "Add its address to --url. If that does not help, read its log."
         return Finding(Level.WARNING, message, advice, (node.id,), detail)
     advice = "Read its log, and start it again. If its disk is lost, replace the node."
-    if not any(each.view["quorum"] for each in survey.answering):
+    if _is_forming(survey):
+        advice = "Read its log, and start it."
+    elif not any(each.view["quorum"] for each in survey.answering):
         advice = f"Read its log, and start it again. If its disk is lost, follow {LOST_MAJORITY}."
     return Finding(Level.ERROR, "does not answer", advice, (node.id,), detail)
 
@@ -83,6 +85,10 @@ def _lag(node: Node, survey: Survey) -> Iterator[Finding]:
         yield Finding(Level.WARNING, f"is {behind:,} log entries behind", advice, (node.id,))
 
 
+def _is_forming(survey: Survey) -> bool:
+    return all(node.view.get("forming") for node in survey.answering)
+
+
 def _new_disks(survey: Survey) -> list[str]:
     """Those that the node with the newest state knows of."""
     newest = max((node.view for node in survey.answering), key=lambda view: view["applied_index"])
@@ -103,6 +109,8 @@ def quorum(survey: Survey) -> Iterator[Finding]:
             "Bring a majority of the nodes back into service. Do not delete their data. If their"
             f" disks are lost, follow {LOST_MAJORITY}."
         )
+        if _is_forming(survey):
+            advice = "A new or restored cluster needs all the nodes of --cluster. Start the others."
         if any(node.view.get("trouble") for node in survey.answering):
             advice = "The cause is a bug: see `hashes` below."
         yield Finding(Level.ERROR, "there is no leader, so no tasks are accepted", advice)

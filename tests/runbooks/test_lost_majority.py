@@ -60,6 +60,8 @@ async def test_the_tools_lead_to_the_runbook_which_brings_all_tasks_back(site, t
         await book.run("systemctl stop", on=number)
     await book.run("quorate backup")
     await book.run("quorate restore")
+    await site.run("until curl -fsS http://10.0.0.1:5000/cluster; do sleep 0.2; done")
+    assert not [each for each in await findings(site) if PAGE in (each["advice"] or "")]
     for number in (2, 3):
         await book.run("quorate.empty", on=number)
 
