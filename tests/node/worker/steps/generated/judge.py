@@ -278,7 +278,7 @@ def _warnings(ledger, ending):
     """A task has only the warnings that its program has given cause for."""
     has_crashed = any(each.has_crashed for each in ledger.runs)
     for text in ending.warnings:
-        is_of_alert = "no branch came to the saved step 'alert" in text
+        is_of_alert = "to the saved step 'alert" in text
         is_of_patch = has_crashed and "patch" in text
         is_of_retry = text.startswith("retry_stopped") and _may_stop_retry(ledger.runs)
         is_of_timeout = "of a cancelled branch was unfinished" in text
