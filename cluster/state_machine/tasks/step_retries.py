@@ -242,10 +242,15 @@ def _on_a_path(task: Task, own: Steps, lost: list[Step]) -> dict[str, None]:
     """
     if task.spec.plain.replay < THIRD_REPLAY:
         return {}
-    work = [step for step in lost if step.kind in _WORK and not step.is_dependency]
-    if not any(name.startswith(PATCH_PREFIX) for name in own.by_name):
-        work = [step for step in work if _may_have_had_effect(task, step)][:_TRACES_MAX]
-    return {step.name: None for step in work}
+    has_patch = any(name.startswith(PATCH_PREFIX) for name in own.by_name)
+    found: dict[str, None] = {}
+    for step in lost:
+        is_work = step.kind in _WORK and not step.is_dependency
+        if is_work and (has_patch or _may_have_had_effect(task, step)):
+            found[step.name] = None
+            if len(found) == _TRACES_MAX and not has_patch:
+                break
+    return found
 
 
 def _may_have_had_effect(task: Task, step: Step) -> bool:
@@ -284,9 +289,12 @@ def _warn_of_undone_steps(state: State, task: Task, own: Steps, start: Step) -> 
 def _seen_after(own: Steps, lost: list[Step], start: Step | None) -> int | None:
     """How far the handler has come, up to *start*. The *lost* steps will no longer show that."""
     seen = own.seen
-    made = [each.added for each in lost if not (each.kind is StepKind.CANCEL or each.is_dependency)]
-    if made:
-        seen = max(seen or 0, _last_position(own, before=max(made)))
+    made = -1
+    for each in reversed(lost):
+        if each.added > made and not (each.kind is StepKind.CANCEL or each.is_dependency):
+            made = each.added
+    if made >= 0:
+        seen = max(seen or 0, _last_position(own, before=made))
     if seen is None or start is None:
         return seen
     return min(seen, _last_position(own, before=start.added))
@@ -307,7 +315,7 @@ def _keep_beginning(state: State, task: Task, own: Steps, lost: Step) -> None:
 
 def _is_lost(step: Step, horizon: int, start: Step | None) -> bool:
     is_success = step.status is StepStatus.COMPLETED and step.kind is not StepKind.CANCEL
-    if step.kind is StepKind.SIGNAL or (step.is_dependency and is_success):
+    if step.kind is StepKind.SIGNAL or (is_success and step.is_dependency):
         return False
     # An ended task has open steps only for children that are being cancelled.
     if step.status is OPEN or (start is not None and step.added >= start.added):
