@@ -229,8 +229,10 @@ async def _measured(request: web.Request, handler: HttpHandler) -> web.StreamRes
 
 
 async def _name_cluster(request: web.Request, response: web.StreamResponse) -> None:
+    """Clients check the id before they write. Only a heartbeat may be a first contact."""
     service = request.app[_STATE].service
-    if service is not None and (cluster_id := service.replica.cluster_id):
+    is_contact = request.method == "GET" or request.path.endswith("/heartbeat")
+    if is_contact and service is not None and (cluster_id := service.replica.cluster_id):
         response.headers[CLUSTER_ID] = cluster_id
 
 

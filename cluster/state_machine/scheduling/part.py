@@ -284,6 +284,7 @@ def _free_sub_queues(state: State) -> Iterator[None]:
             if isinstance(task_list, LimitedSubQueue):
                 task_list.lanes.clear()
                 task_list.grouped.clear()
+                task_list.closed.clear()
                 yield from task_list.in_order.drain()
         for bundle in partition.every_bundle():
             _detach(bundle)

@@ -113,7 +113,7 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
     }  # fmt: skip
     assert set(SubQueue.__slots__) == {"partition", "type"}
     assert set(LimitedSubQueue.__slots__) == {
-        "bundle", "grouped", "in_order", "lanes", "limits", "listed_in",
+        "bundle", "closed", "grouped", "in_order", "lanes", "limits", "listed_in",
     }  # fmt: skip
     assert set(Limiter.__slots__) == {
         "last_sort_key", "sorted_lines", "tenant_lines",
