@@ -38,7 +38,7 @@ async def _newest_term(lab: Lab) -> int:
 
 SHEET = Sheet(
     name="a-slow-link",
-    question="One task needs three seconds to cross the network. Is the leader taken for dead?",
+    question="One task needs some seconds to cross the network. Is the leader taken for dead?",
     prediction="Followers start an election after one second of silence. Will they start one here?",
     explanation=(
         "A slow link is not a dead leader. The leader sends the task in small parts, and only as"

@@ -57,7 +57,7 @@ def test_a_new_member_and_a_node_that_lost_its_packs_get_all_bodies():
         (ALONE, "unwritten-bodies-left-out", bodies.DURABLE),
         (ALONE, "new-bodies-collected", bodies.DURABLE),
         (ALONE, "backups-without-packs", bodies.BACKED_UP),
-        (replace(ALONE, seconds=6.0, seed=3), "copied-bodies-collected", bodies.BACKED_UP),
+        (replace(ALONE, seconds=6.0, seed=5), "copied-bodies-collected", bodies.BACKED_UP),
         (ALONE, "dead-packs-kept", bodies.ERASED),
         (ALONE, "idle-nodes-erase-nothing", bodies.ERASED),
         (ALONE, "packs-never-written", bodies.BOUNDED),
