@@ -14,7 +14,7 @@ from quorate.chaos.simulation.faults.crash_points import Crashes
 from quorate.chaos.simulation.faults.fault import LEADER, Fault
 from quorate.chaos.simulation.hosts.clock import World, dice
 from quorate.chaos.simulation.hosts.disk import Disk
-from quorate.chaos.simulation.hosts.network import Link, Network
+from quorate.chaos.simulation.hosts.network import BYTES_PER_SECOND, Link, Network
 from quorate.chaos.simulation.hosts.node import RAFT_PORT, NodeHost, SimulatedNode
 from quorate.chaos.simulation.invariants.bodies import BodyPromises
 from quorate.chaos.simulation.invariants.raft import Judge, engine_of
@@ -188,6 +188,9 @@ class Cluster:
         self._is_healed = True
         self.crashes.disarm()
         injector.heal(self)
+        if self.plan.payload_bytes > self.plan.bytes_per_second:
+            # Such links count as a fault, because the clients submit more than they can carry.
+            self.network.usual = self.network.usual._replace(bytes_per_second=BYTES_PER_SECOND)
         injector.mend_disks(self)
         injector.start_all(self)
         for node in self.nodes:
