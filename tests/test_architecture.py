@@ -12,6 +12,8 @@ from typing import NamedTuple
 
 import pytest
 
+from quorate.gateway.conversion.hints import syntax_of
+
 pytestmark = pytest.mark.scan
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -200,7 +202,7 @@ def _free_source() -> Iterator[None]:
 
 
 def read(path: str) -> Module:
-    tree = ast.parse((ROOT / path).read_text())
+    tree = syntax_of((ROOT / path).read_text())
     nodes = tuple(ast.walk(tree))
     return Module(path, tree, nodes, tuple(imports_in(nodes, path)))
 

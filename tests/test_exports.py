@@ -16,6 +16,7 @@ import pytest
 
 import quorate
 from quorate import Context, Worker, WorkerSettings, exports, gateway, node
+from quorate.gateway.conversion.hints import syntax_of
 
 ROOT = Path(__file__).resolve().parent.parent
 
@@ -29,7 +30,7 @@ def help_of(value):
 
 
 def test_type_checkers_see_the_names_of_the_table():
-    tree = ast.parse(inspect.getsource(quorate))
+    tree = syntax_of(inspect.getsource(quorate))
     (for_checkers,) = (each.body for each in tree.body if isinstance(each, ast.If))
 
     imported = {

@@ -7,6 +7,7 @@ Nothing is added to the module, and nothing else in that block is run.
 from __future__ import annotations
 
 import ast
+import gc
 import inspect
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -87,10 +88,25 @@ def meanings(name: str, places: list[Namespace]) -> Iterator[Any]:
             yield names[name]
 
 
+def syntax_of(source: str) -> ast.Module:
+    """`ast.parse`, while no garbage is collected.
+
+    A finalizer may log a traceback, which parses source too. Early releases of Python 3.11 then
+    raise `SystemError` here (CPython's issue 106905).
+    """
+    if not gc.isenabled():
+        return ast.parse(source)
+    gc.disable()
+    try:
+        return ast.parse(source)
+    finally:
+        gc.enable()
+
+
 def _imports_of(name: str, module: Namespace) -> Iterator[ast.stmt]:
     """The statements under `if TYPE_CHECKING:` that import *name*, without their other names."""
     try:
-        tree = ast.parse(inspect.getsource(sys.modules[module["__name__"]]))
+        tree = syntax_of(inspect.getsource(sys.modules[module["__name__"]]))
     except (KeyError, OSError, TypeError, SyntaxError):  # It has no source, or that has changed.
         return
     for statement in _for_type_checkers(tree.body):

@@ -8,6 +8,7 @@ from functools import cache
 
 import quorate
 from quorate.gateway.client.submissions import SubmitOptions, TaskOptions
+from quorate.gateway.conversion.hints import syntax_of
 from quorate.node.testing import MemoryCluster
 from quorate.sqlalchemy import Outbox
 from tests.manual.pages import ROOT
@@ -23,7 +24,7 @@ INSTANCES = {
 
 
 def check_python(text):
-    tree = ast.parse(text)
+    tree = syntax_of(text)
     if quoted := re.match(r"# (examples/\S+)\n", text):
         check_quotation(text[quoted.end() :], (ROOT / quoted[1]).read_text())
     if "django" in text:

@@ -24,6 +24,7 @@ from quorate import BatchItem, BlockingClient, Context, Handler, task
 from quorate.cluster.state_machine.memory.quota import unended_bytes_max
 from quorate.cluster.state_machine.records.disk_use import room_of
 from quorate.gateway.client.outbox.relays import stop_relays
+from quorate.gateway.conversion.hints import syntax_of
 from quorate.node.testing import MemoryCluster
 from tests.manual.pages import code, prose, session
 from tests.ports import next_base
@@ -46,7 +47,7 @@ def run(quorate_cluster, monkeypatch):
 
         texts = code(page if page.endswith(".md") else f"docs/guide/{page}.md")
         source = "\n".join(text for text in texts if not any(each in text for each in without))
-        for statement in ast.parse(source).body:
+        for statement in syntax_of(source).body:
             if not hasattr(statement, "decorator_list") and "submit" in ast.unparse(statement):
                 serve()
             part = compile(

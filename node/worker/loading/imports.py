@@ -19,6 +19,8 @@ from pathlib import Path
 from types import ModuleType
 from typing import TypeGuard
 
+from quorate.gateway.conversion.hints import syntax_of
+
 _INSTALLED = frozenset({"site-packages", "dist-packages"})
 _TEST = re.compile(r"test_.*|.*_test|conftest")
 
@@ -87,7 +89,7 @@ def _imported_by(module: ModuleType) -> tuple[str, ...]:
     """The full names in the module's import statements. Some of them are not those of modules."""
     try:
         with warnings.catch_warnings(action="ignore"):  # The import has shown them.
-            tree = ast.parse(inspect.getsource(module))
+            tree = syntax_of(inspect.getsource(module))
     except (OSError, TypeError, SyntaxError, ValueError):  # It has no source, or that has changed.
         return ()
     # A function such as `create_app` may have run. In a test's file, it would be another test.

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import ast
+import gc
+import inspect
 import sys
 from datetime import date
 from decimal import Decimal
@@ -10,6 +13,7 @@ from uuid import UUID
 import pytest
 
 from quorate import Context, task
+from quorate.gateway.conversion.hints import syntax_of
 from quorate.node.worker.tasks import kept
 from tests.gateway.conversion import annotated_handlers
 from tests.gateway.conversion.annotated_handlers import Price, pay, remind, unknown
@@ -76,3 +80,27 @@ def test_annotations_may_refer_to_later_names_without_quotes():
 
     assert result_of(module["ship"], [order], [order.due, [date(2030, 2, 1)]]) == order
     assert result_of(module["cancel"], order) == order
+
+
+def test_source_is_parsed_although_finalizers_parse_source_too():
+    class Garbage:
+        def __init__(self):
+            self.cycle = self
+
+        def __del__(self):
+            if is_parsing:
+                ast.parse("1")  # As the logged traceback of a failed asyncio task does.
+                Garbage()
+
+    source = inspect.getsource(annotated_handlers)
+    is_parsing, thresholds = True, gc.get_threshold()
+    gc.set_threshold(10, 1_000_000)
+    try:
+        Garbage()
+        tree = syntax_of(source)
+    finally:
+        is_parsing = False
+        gc.set_threshold(*thresholds)
+
+    assert ast.get_docstring(tree) == annotated_handlers.__doc__.strip()
+    assert gc.isenabled()
