@@ -22,8 +22,10 @@ from quorate.node.worker.loading.declared import (
     Key,
     Modules,
     declared_in,
+    handlers_of,
     type_options_in,
 )
+from quorate.node.worker.loading.encryption_rules import apply_encryption_rules
 from quorate.node.worker.schedules import Stated
 
 log = logging.getLogger(__name__)
@@ -81,6 +83,10 @@ async def applied(client: Client, modules: Modules, options: ApplyOptions) -> As
         plan.declare(key, each, is_change=await _is_change(client, key, each, plan.existing))
     steps = plan.finish()
     await _check_token(client, steps)
+    # First, because the data of a changed schedule must fit the rule of its type.
+    handlers = handlers_of(modules)
+    for name, change in await apply_encryption_rules(client, handlers, dry_run=options.dry_run):
+        yield Change("encryption", name, change)
     writer = _Writer(client)
     for step in steps:
         if not options.dry_run:

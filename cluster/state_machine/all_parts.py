@@ -24,6 +24,7 @@ from quorate.cluster.state_machine.statistics.part import REFUSED_STARTS, STATIS
 from quorate.cluster.state_machine.store.part import STORE
 from quorate.cluster.state_machine.tasks.debounce_part import DEBOUNCE_KEYS
 from quorate.cluster.state_machine.tasks.part import EVICTION, TASKS
+from quorate.cluster.state_machine.tasks.required_encryption import REQUIRED_ENCRYPTION
 from quorate.cluster.state_machine.tasks.submission_parts import (
     IDEMPOTENCY_KEYS,
     TYPE_OPTIONS,
@@ -66,4 +67,5 @@ PARTS = Parts(
     AUDIT,
     DEBOUNCE_KEYS,
     ORPHANS,
+    REQUIRED_ENCRYPTION,
 )

@@ -46,6 +46,7 @@ import quorate.cluster.state_machine.tasks.cancellation
 import quorate.cluster.state_machine.tasks.debounce_part
 import quorate.cluster.state_machine.tasks.outcomes
 import quorate.cluster.state_machine.tasks.queries
+import quorate.cluster.state_machine.tasks.required_encryption
 import quorate.cluster.state_machine.tasks.retries
 import quorate.cluster.state_machine.tasks.submissions
 import quorate.cluster.state_machine.tasks.waking

@@ -112,6 +112,8 @@ REPLAY_FROM: Final = 5
 # A blocked workflow is woken on request, and by a signal that it does not wait for (`waking.py`).
 WAKING_FROM: Final = 5
 
+# A task type can require encrypted data (`tasks/required_encryption.py`).
+REQUIRED_ENCRYPTION_FROM: Final = 6
 # Workflows can have the third version of replays. `step_values.py` says what it changes.
 THIRD_REPLAY_FROM: Final = 6
 

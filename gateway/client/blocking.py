@@ -15,7 +15,7 @@ from collections.abc import Callable, Coroutine, Iterable, Iterator
 from contextlib import nullcontext
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Self, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Self, TypeVar, Unpack, cast, overload
 
 from quorate.gateway import types
 from quorate.gateway.client.blocking_methods import blocking, iterating
@@ -224,7 +224,7 @@ class BlockingClient(BlockingSchedules):
         self, task_id: str, task: Submittable[..., Any] | None = None
     ) -> BlockingHandle[Any]:
         """Return a handle for a task that was submitted earlier, as `Client.handle` does."""
-        return self._wrap(Handle(self._original, task_id, returns=getattr(task, "returns", None)))
+        return self._wrap(self._original.handle(task_id, cast("Submittable[..., Any]", task)))
 
     @overload
     def signal(

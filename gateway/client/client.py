@@ -33,6 +33,7 @@ from quorate.gateway.client.submissions import (
 from quorate.gateway.client.topics import Topics
 from quorate.gateway.client.urls import parse_urls
 from quorate.gateway.client.work import Work
+from quorate.gateway.conversion.reports import UNDECLARED
 from quorate.gateway.wire.preferences import MINIMAL
 from quorate.gateway.wire.timestamps import Duration
 
@@ -207,9 +208,11 @@ class Client(
 
         Args:
             task_id: the task's id.
-            task: the task's handler. With it, the result is converted to the handler's return type.
+            task: the task's handler. With it, the result, the output and the progress are converted
+                to the types that it declares.
         """
-        return Handle(self, task_id, returns=getattr(task, "returns", None))
+        reports = getattr(task, "reports", UNDECLARED)
+        return Handle(self, task_id, returns=getattr(task, "returns", None), reports=reports)
 
     # `BlockingClient` uses these steps too, so that middleware runs on the thread that submits.
 
@@ -228,7 +231,12 @@ class Client(
     def _handle_of(self, answer: Answer, submission: Submission[R]) -> Handle[R]:
         value = answer.value
         return Handle(
-            self, value["task_id"], submission.returns, answer.index, "duplicate" in value
+            self,
+            value["task_id"],
+            submission.returns,
+            answer.index,
+            "duplicate" in value,
+            submission.reports,
         )
 
     async def _send_many(self, outgoing: Outgoing) -> list[Handle[Any]]:
@@ -241,8 +249,8 @@ class Client(
         pairs = zip(answer.value["task_ids"], outgoing.submissions, strict=True)
         duplicates = frozenset(answer.value.get("duplicates", ()))
         return [
-            Handle(self, task_id, submission.returns, answer.index, place in duplicates)
-            for place, (task_id, submission) in enumerate(pairs)
+            Handle(self, task_id, each.returns, answer.index, place in duplicates, each.reports)
+            for place, (task_id, each) in enumerate(pairs)
         ]
 
 

@@ -25,6 +25,8 @@ from quorate.gateway.client.following import (
 )
 from quorate.gateway.client.signals import Signal
 from quorate.gateway.conversion.annotations import Annotation, Misfit
+from quorate.gateway.conversion.encryption.envelopes import decrypt
+from quorate.gateway.conversion.reports import UNDECLARED, Report, ReportTypes
 from quorate.gateway.wire.timestamps import Duration, seconds_to_wait
 
 if TYPE_CHECKING:
@@ -55,13 +57,14 @@ class Handle(Generic[R]):
 
     The result is converted to the return type that the handler is annotated with. It stays a JSON
     value or bytes if it does not fit that type, or if the task was submitted by its type's name.
+    The same holds for the types that `@task` declares for output, progress and the checkpoint.
 
     Attributes:
         id: the task's id.
         is_duplicate: whether the task existed before, so that no new one was created.
     """
 
-    __slots__ = ("_client", "_known_index", "_returns", "id", "is_duplicate")
+    __slots__ = ("_client", "_known_index", "_reports", "_returns", "id", "is_duplicate")
 
     def __init__(
         self,
@@ -70,12 +73,14 @@ class Handle(Generic[R]):
         returns: Annotation | None = None,
         known_index: int | None = None,
         is_duplicate: bool = False,
+        reports: ReportTypes = UNDECLARED,
     ) -> None:
         self.id = task_id
         self.is_duplicate = is_duplicate  # The submission has added no task.
         self._known_index = known_index  # A log index at which the task exists, if known.
         self._client = client
         self._returns = returns
+        self._reports = reports
 
     def __repr__(self) -> str:
         return f"<handle of task {self.id}>"
@@ -85,11 +90,11 @@ class Handle(Generic[R]):
 
     async def task(self) -> types.Task:
         """Return the task with all its fields."""
-        return await self._client.task(self.id)
+        return self._with_types(await self._client.task(self.id))
 
     async def status(self) -> types.TaskStatus:
         """Return the task's current status."""
-        return (await self.task())["status"]
+        return (await self._client.task(self.id))["status"]
 
     async def result(self, *, timeout: Duration | None = None) -> R:  # noqa: ASYNC109 - Part of the API.
         """Wait until the task has ended and return its result.
@@ -114,7 +119,7 @@ class Handle(Generic[R]):
                 print(failure.error)
             ```
         """
-        task = await self.ended(timeout=timeout)
+        task = await self._wait(timeout)
         if error := NO_RESULTS.get(task["status"]):
             raise error(task)
         is_left_out = "result_bytes" in task or "content_hidden" in task
@@ -131,6 +136,21 @@ class Handle(Generic[R]):
             log.warning("the result of task %s was not converted: it %s", self.id, error)
             return self._returns.decrypted(result)
 
+    def _with_types(self, task: types.Task) -> types.Task:
+        """Convert `last_progress` and `checkpoint`. The field `progress` stays as it is stored."""
+        if "progress" in self._reports.annotations:
+            task["last_progress"] = self._reported("progress", task.get("last_progress"))
+        if "checkpoint" in self._reports.annotations:
+            task["checkpoint"] = self._reported("checkpoint", task.get("checkpoint"))
+        return task
+
+    def _reported(self, kind: Report, value: Any) -> Any:
+        try:
+            return self._reports.read(kind, value)
+        except Misfit as error:
+            log.warning("the %s of task %s was not converted: it %s", kind, self.id, error)
+            return decrypt(value)
+
     async def ended(self, *, timeout: Duration | None = None) -> types.Task:  # noqa: ASYNC109 - As in `result`.
         """Wait until the task has ended, successfully or not, and return it.
 
@@ -141,6 +161,9 @@ class Handle(Generic[R]):
             TimeoutError: the task has not ended yet, or no node could be reached.
             TaskUnknown: there is no task with this id, or it is no longer kept.
         """
+        return self._with_types(await self._wait(timeout))
+
+    async def _wait(self, timeout: Duration | None) -> types.Task:  # noqa: ASYNC109 - As in `result`.
         seconds = None if timeout is None else seconds_to_wait("timeout", timeout)
         with waits.get()(self.id):
             return await self._ended(seconds)
@@ -227,6 +250,7 @@ class Handle(Generic[R]):
 
         Raises:
             TaskFailed, TaskCancelled, TaskExpired: after the last value, as in `result`.
+            EncryptionError: a value is encrypted, and cannot be decrypted.
             Restarted, OutputGone: in place of a call of *on_restart* or *on_gap*.
             TaskUnknown: there is no task with this id, or it is no longer kept.
 
@@ -247,10 +271,12 @@ class Handle(Generic[R]):
 
     async def _output_pages(self, *, rewinds: bool) -> AsyncGenerator[Page, None]:
         if self._known_index is None:  # The id may be from an outbox, and a page names no task.
-            self._stay_with(await self.task())
+            self._stay_with(await self._client.task(self.id))
         with waits.get()(self.id):
             async with aclosing(output_pages(self._poll, self.id, rewinds=rewinds)) as pages:
                 async for page in pages:
+                    if "output" in self._reports.annotations:
+                        page.values[:] = [self._reported("output", each) for each in page.values]
                     yield page
 
     async def watch(self) -> AsyncGenerator[types.Task, None]:
@@ -264,7 +290,7 @@ class Handle(Generic[R]):
         with waits.get()(self.id):
             async with aclosing(changes(self._poll)) as tasks:
                 async for task in tasks:
-                    yield self._stay_with(task)
+                    yield self._with_types(self._stay_with(task))
 
     async def _poll(self, name: str, parameters: Object, wait: float) -> Any:
         return await self._client.call(name, {"id": self.id, **parameters}, wait=wait)

@@ -15,13 +15,14 @@ READS = frozenset({
     "steps", "watch_task", "worker", "workers", "buckets", "key", "keys", "read_keys", "subscribe",
     "later_signals", "maintenance", "operations", "waits", "audit", "erasure", "preview",
     "task_chunk", "statistics", "type_statistics", "tenant_statistics", "queue_statistics",
+    "encryption_rules",
 })  # fmt: skip
 _ALWAYS = READS | {
     "cancel", "complete", "continue_without", "drain", "fail", "heartbeat", "lease", "leave",
     "pause_queue", "pause_schedule", "progress", "put_schedule", "release", "resume_limit",
     "resume_queue", "resume_schedule", "set_limit", "set_queue", "upgrade_cluster",
     "disown_limit", "disown_queue", "disown_schedule",
-    "add_chunk", "drop_upload", "set_audit_retention",
+    "add_chunk", "drop_upload", "set_audit_retention", "set_encryption_rule",
     "begin_maintenance", "end_maintenance", "refuse_type", "accept_type", "cancel_operation",
     "emit", "keep_logs", "set_type_options", "add_steps", "suspend", "restart", "wake",
 }  # fmt: skip

@@ -23,6 +23,7 @@ from quorate.gateway.client.declarations import LimitUnits, Queue, name_of, unit
 from quorate.gateway.client.mistakes import suggestion, warn
 from quorate.gateway.conversion.annotations import Annotation, shown
 from quorate.gateway.conversion.encryption.envelopes import deterministic, is_marked
+from quorate.gateway.conversion.reports import UNDECLARED
 from quorate.gateway.conversion.values import from_text, simplified, to_text
 from quorate.gateway.wire.ids import new_id, new_moment_us
 from quorate.gateway.wire.timestamps import (
@@ -184,7 +185,7 @@ class Submission(Generic[R_co]):
         options: a dict of its options.
     """
 
-    __slots__ = ("argument", "data", "options", "returns", "type")
+    __slots__ = ("argument", "data", "options", "reports", "returns", "type")
 
     def __init__(
         self: Submission[Any],
@@ -200,6 +201,7 @@ class Submission(Generic[R_co]):
         self.options = options
         self.argument: str | None = None  # The handler's parameter that gets the data.
         self.returns: Annotation | None = None  # The annotated type of the handler's result.
+        self.reports = UNDECLARED  # The types of its output, progress and checkpoint.
 
     def __repr__(self) -> str:
         options = (f"{name}={value!r}" for name, value in self.options.items())

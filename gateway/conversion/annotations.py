@@ -6,7 +6,7 @@ import inspect
 import logging
 import re
 import sys
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cached_property
 from types import NoneType, UnionType
 from typing import TYPE_CHECKING, Annotated, Any, Union, get_args, get_origin
@@ -110,6 +110,10 @@ class Annotation:
             self._places.check(value)
             return self.encrypted(self.privately(self._write_clear, value))
         return self._write_clear(value)
+
+    def clear_places(self, name: str) -> Iterator[str]:
+        """The places that stay clear in a value with this *name*, as in `name.rows[].id`."""
+        return self._places.clear_places(name)
 
     def encrypted(self, value: Any) -> Any:
         """The plain form of *value*, encrypted where the annotation says so. It need not fit."""
@@ -270,18 +274,19 @@ def annotations_of(
     signature = signature_of(function)
     annotations = {
         parameter.name: Annotation(
-            _evaluated(signature.parameters[parameter.name].annotation, function),
+            resolved(signature.parameters[parameter.name].annotation, function),
             owner=f"the parameter {parameter.name!r} of {name!r}",
             is_optional=parameter.default is None,
         )
         for parameter in parameters
     }
-    returned = _evaluated(signature.return_annotation, function)
+    returned = resolved(signature.return_annotation, function)
     result = Annotation(returned, owner=f"the result of {name!r}", is_result=True)
     return annotations | {"return": result}
 
 
-def _evaluated(annotation: Any, function: Callable[..., Any]) -> Any:
+def resolved(annotation: Any, function: Callable[..., Any]) -> Any:
+    """Evaluate an annotation of *function*. If that fails, return its text."""
     try:
         return evaluated(annotation, function)
     except Exception:  # noqa: BLE001 - An annotation may be any expression.

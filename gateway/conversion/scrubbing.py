@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Iterator
+import threading
+from collections.abc import Callable, Iterable, Iterator
 from contextvars import ContextVar
+from itertools import pairwise
 from typing import Any
 from urllib.parse import quote, quote_plus
 
@@ -20,6 +22,11 @@ PART_CHARACTERS = 12  # A part of a value is masked from this length.
 _PARTS_MAX = 100_000
 _END_CHARACTERS = 8_000  # Parts are taken from this much of each end of a value.
 _DEPTH_MAX = 100
+_SEARCHED_FORMS_MAX = 256  # Up to here, searching for each form is quicker than the index.
+# The index leads from the head of a form to its longer heads, and from the last one to the form.
+_HEAD_LENGTHS = tuple(CHARACTERS_MIN << power for power in range(24))
+_TEXT_BYTES = 100
+REPORTED_BYTES_MIN = 2 << 20  # A run masks at least this much of its newest reports.
 
 _IN_URLS = (
     re.compile(r"(://[^\s/:'\"]*:)[^\s/\"]+(?=@)"),  # postgres://user:password@host
@@ -38,7 +45,9 @@ class RunSecrets:
     # Defaults of the class, because few runs change them.
     scrubbers: tuple[Callable[[str], str], ...] = ()
     key_id: str | None = None  # Of the first value that the run has decrypted.
+    warnings: tuple[str, ...] = ()  # About what the run has stored in clear.
     _known: _Known | None = None
+    _reported: tuple[RunSecrets, ...] = ()
 
     @property
     def has_values(self) -> bool:
@@ -47,12 +56,22 @@ class RunSecrets:
 
     def add(self, value: Any) -> None:
         """Mask the texts and numbers in this plain value from now on."""
+        known = self._own()
+        for text in (value,) if type(value) is str else _texts_in(value):
+            known.add(text)
+
+    def reporting(self) -> RunSecrets:
+        """Where to add encrypted output, progress and checkpoints. Old ones are forgotten."""
+        with self._own().lock:
+            known = self._reported[-1]._known if self._reported else None
+            if not self._reported or (known is not None and known.size > REPORTED_BYTES_MIN):
+                self._reported = (*self._reported[-1:], RunSecrets())
+            return self._reported[-1]
+
+    def _own(self) -> _Known:
         # `setdefault` is atomic, and a run may have several threads.
-        known = self._known or vars(self).setdefault("_known", _Known())
-        if type(value) is str:
-            known.texts.append(value)
-        else:
-            known.texts += list(_texts_in(value))
+        known: _Known = self._known or vars(self).setdefault("_known", _Known())
+        return known
 
     def run(self, function: Callable[[Any], Any], value: Any) -> Any:
         """Call *function* as a part of this run."""
@@ -65,7 +84,8 @@ class RunSecrets:
     def scrub(self, text: str) -> str:
         """Return *text* without the run's secrets, and without those in URLs."""
         if self._known is not None:
-            text = self._known.mask(text)
+            known = [each._known for each in (self, *self._reported) if each._known is not None]
+            text = _masked(text, (span for each in known for span in each.spans(text)))
         if "@" in text or "=" in text:
             for pattern in _IN_URLS:
                 text = pattern.sub(rf"\1{MASK}", text)
@@ -115,46 +135,81 @@ def remember(value: Any, key_id: str | None = None) -> None:
 
 
 class _Known:
-    """The texts of a run's encrypted values. They are indexed only when something is scrubbed."""
+    """The texts of encrypted values. They are indexed only when something is scrubbed."""
 
     def __init__(self) -> None:
-        self.texts: list[str] = []
+        self.size = 0  # About the memory of the texts.
+        self.lock = threading.RLock()  # Reentrant, because a finalizer may log at any time.
+        self._texts: set[str] = set()
+        self._in_order: list[str] = []
         self._indexed = 0
         self._forms: set[str] = set()
+        self._lengths: dict[str, tuple[int, ...]] = {}  # Of the longer forms and heads, by head.
         self._parts: set[str] = set()
 
-    def mask(self, text: str) -> str:
-        self._index()
-        pieces: list[str] = []
-        at = 0
-        for start, end in sorted(self._spans(text)):
-            if start > at or not pieces:
-                pieces += (text[at:start], MASK)
-            at = max(at, end)
-        return "".join(pieces) + text[at:]
+    def add(self, text: str) -> None:
+        if text not in self._texts:
+            self._texts.add(text)
+            self._in_order.append(text)
+            self.size += len(text) + _TEXT_BYTES
 
-    def _spans(self, text: str) -> Iterator[tuple[int, int]]:
-        for form in filter(text.__contains__, list(self._forms)):
-            start = text.find(form)
-            while start >= 0:
-                end = start + len(form)
-                is_word = not (text[start - 1 : start].isalnum() or text[end : end + 1].isalnum())
-                if is_word or len(form) > WORD_CHARACTERS_MAX:
-                    yield start, end
-                start = text.find(form, end)
+    def spans(self, text: str) -> Iterator[tuple[int, int]]:
+        """Where *text* shows a value, or a part of one."""
+        self._index()
+        is_few = len(self._forms) <= _SEARCHED_FORMS_MAX
+        for start, end in self._searched(text) if is_few else self._looked_up(text):
+            is_word = not (text[start - 1 : start].isalnum() or text[end : end + 1].isalnum())
+            if is_word or end - start > WORD_CHARACTERS_MAX:
+                yield start, end
         # Python and pydantic shorten the values that they quote. Only the ends of a text are kept.
         for start in _starts_in(text) if self._parts else ():
             if text[start : start + PART_CHARACTERS] in self._parts:
                 yield start, start + PART_CHARACTERS
 
+    def _searched(self, text: str) -> Iterator[tuple[int, int]]:
+        for form in filter(text.__contains__, list(self._forms)):
+            start = text.find(form)
+            while start >= 0:
+                yield start, start + len(form)
+                start = text.find(form, start + len(form))
+
+    def _looked_up(self, text: str) -> Iterator[tuple[int, int]]:
+        """The same, at a cost that does not grow with the number of forms."""
+        for start in range(len(text)):
+            lengths = [CHARACTERS_MIN]
+            for length in lengths:  # The list grows.
+                if start + length <= len(text):
+                    piece = text[start : start + length]
+                    if piece in self._forms:
+                        yield start, start + length
+                    lengths += self._lengths.get(piece, ())
+
     def _index(self) -> None:
-        count = len(self.texts)
-        for text in self.texts[self._indexed : count]:
-            for form in _forms_of(text) if len(text.strip()) >= CHARACTERS_MIN else ():
-                self._forms.add(form)
-                if len(self._parts) < _PARTS_MAX:
-                    self._parts.update(form[at : at + PART_CHARACTERS] for at in _starts_in(form))
-        self._indexed = count
+        with self.lock:
+            count = len(self._in_order)
+            for text in self._in_order[self._indexed : count]:
+                for form in _forms_of(text) if len(text.strip()) >= CHARACTERS_MIN else ():
+                    self._add_form(form)
+            self._indexed = count
+
+    def _add_form(self, form: str) -> None:
+        self._forms.add(form)
+        steps = [each for each in _HEAD_LENGTHS if each < len(form)]
+        for length, longer in pairwise([*steps, len(form)]):
+            if longer not in (known := self._lengths.get(form[:length], ())):
+                self._lengths[form[:length]] = (*known, longer)
+        if len(self._parts) < _PARTS_MAX:
+            self._parts.update(form[at : at + PART_CHARACTERS] for at in _starts_in(form))
+
+
+def _masked(text: str, spans: Iterable[tuple[int, int]]) -> str:
+    pieces: list[str] = []
+    at = 0
+    for start, end in sorted(spans):
+        if start > at or not pieces:
+            pieces += (text[at:start], MASK)
+        at = max(at, end)
+    return "".join(pieces) + text[at:]
 
 
 def _starts_in(text: str) -> Iterator[int]:

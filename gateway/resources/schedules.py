@@ -291,7 +291,14 @@ async def get_schedule(call: Call, name: str, reading: Reading) -> Reply[types.S
     body=BodyParser(SCHEDULE, _put_of, is_slow=True, uses_rules=True),
     since=ANY_VERSION,  # A dry run works under all rules.
     statuses=[200, 201],
-    problems=["upgrade_pending", "id_conflict", "schedules_full", "cluster_full", *owners.PROBLEMS],
+    problems=[
+        "upgrade_pending",
+        "id_conflict",
+        "schedules_full",
+        "cluster_full",
+        "not_encrypted",
+        *owners.PROBLEMS,
+    ],
 )
 async def put_schedule(call: Call, name: str, put: _Put) -> Reply[types.ChangedSchedule]:
     """Create or replace a schedule. Repeating the request changes nothing."""

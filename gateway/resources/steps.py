@@ -101,7 +101,7 @@ async def get_steps(call: Call, task_id: str, poll: Poll) -> Reply[types.StepPag
     retry=RetrySafety.ALWAYS,
     is_audited=False,
     body=ADDING,
-    problems=[*LEASE_PROBLEMS, "cluster_full", "upload_unknown"],
+    problems=[*LEASE_PROBLEMS, "cluster_full", "upload_unknown", "not_encrypted"],
 )
 async def add_steps(call: Call, task_id: str, adding: Adding) -> Reply[types.StepPage]:
     """Add up to 1,000 steps to a running task. A child also needs the role `submit`."""

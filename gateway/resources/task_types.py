@@ -1,23 +1,30 @@
-"""`/types`: the default options of task types, which workers also set when they register."""
+"""`/types`: the default options of task types, which workers also set, and required encryption."""
 
 from __future__ import annotations
 
 from dataclasses import replace
 
+from quorate.cluster.constants import CLEAR_PLACES_MAX
 from quorate.cluster.state_machine.new_task import TypeOptions
 from quorate.cluster.state_machine.rule_versions import (
     BATCH_HANDLERS_FROM,
     OPTIONS_KEPT_FROM,
+    REQUIRED_ENCRYPTION_FROM,
     STEPS_FROM,
 )
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.scheduling.queries import GetTypeOptions
+from quorate.cluster.state_machine.tasks.required_encryption import (
+    ListEncryptionRules,
+    SetEncryptionRule,
+)
 from quorate.gateway import types
 from quorate.gateway.access.permits import current_caller, may_name
-from quorate.gateway.access.roles import OPERATE, Role
+from quorate.gateway.access.roles import OPERATE, READ, Role
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import ALL_QUEUES, Feature, Resource, members_of
-from quorate.gateway.schema.outcomes import write_headers
+from quorate.gateway.schema.outcomes import read_headers, succeeded, write_headers
+from quorate.gateway.schema.queries import READING, Reading
 from quorate.gateway.schema.responses import Reply
 from quorate.gateway.submitting.submissions import type_options_of
 from quorate.gateway.validation import field_types
@@ -36,6 +43,22 @@ OPTIONS = Field(
     is_required=True,
 )
 DRY_RUN = Field("dry_run", field_types.boolean, "Only say what would change.", default=False)
+
+TYPE = Field("type", check_type, "The task type.", is_required=True)
+PARAMETER = Field(
+    "parameter",
+    field_types.or_null(field_types.text(characters_max=255)),
+    "The name of the handler's parameter, if it has only one.",
+)
+CLEAR = Field(
+    "clear",
+    field_types.or_null(
+        field_types.list_of(field_types.text(characters_max=255), items_max=CLEAR_PLACES_MAX)
+    ),
+    "The places in the arguments that need no encryption, such as `customer.name`, `rows[].id` and"
+    " `by_name.*.id`. Null removes the rule.",
+    is_required=True,
+)
 
 
 @resource.route(
@@ -66,6 +89,34 @@ async def set_type_options(call: Call, body: Members) -> Reply[types.TypeChanges
     if body[DRY_RUN] or not differing:
         return Reply(changes)
     return Reply(changes, headers=write_headers(await service.propose(command)))
+
+
+@resource.get("/encryption", roles=READ, scope=ALL_QUEUES, query=READING)
+async def list_encryption_rules(call: Call, reading: Reading) -> Reply[types.EncryptionRules]:
+    """List the task types that require encryption."""
+    answered = await call.service.read(ListEncryptionRules(), reading)
+    rules: list[types.EncryptionRule] = [
+        {"type": type_, "parameter": parameter, "clear": list(clear)}
+        for type_, parameter, clear in answered.value
+    ]
+    return Reply({"rules": rules}, headers=read_headers(answered, reading))
+
+
+@resource.route(
+    "POST",
+    "/encryption",
+    roles=OPERATE,
+    scope=ALL_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    is_audited=True,
+    body=members_of(Shape("NewEncryptionRule", TYPE, PARAMETER, CLEAR)),
+    problems=["cluster_full"],
+    since=Feature("types that require encryption", REQUIRED_ENCRYPTION_FROM),
+)
+async def set_encryption_rule(call: Call, body: Members) -> Reply[types.Success]:
+    """Refuse the tasks of a type whose data is not encrypted, or stop doing so."""
+    command = SetEncryptionRule(body[TYPE], body.get(PARAMETER, None), body[CLEAR])
+    return succeeded(await call.service.propose(command))
 
 
 def allowed_for_worker(call: Call, command: SetTypeOptions) -> SetTypeOptions | None:

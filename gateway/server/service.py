@@ -26,6 +26,7 @@ from quorate.cluster.state_machine.rule_versions import (
 )
 from quorate.cluster.state_machine.searches.queries import GetTask, TaskView
 from quorate.cluster.state_machine.tasks.commands import Submit, SubmitEach
+from quorate.cluster.state_machine.tasks.required_encryption import EncryptionRules
 from quorate.gateway import time_slices
 from quorate.gateway.access import scopes
 from quorate.gateway.access.authenticator import Authenticator
@@ -41,6 +42,7 @@ from quorate.gateway.schema.outcomes import accepted
 from quorate.gateway.schema.positions import prefix_of
 from quorate.gateway.schema.problems import Problem, of_refusal, upgrade_pending
 from quorate.gateway.schema.queries import FRESH, Reading
+from quorate.gateway.server import clear_values
 from quorate.gateway.server.auditing import audited, current_actions
 from quorate.gateway.server.costly_answers import CostlyAnswers
 from quorate.gateway.server.event_readers import Readers
@@ -184,12 +186,12 @@ class Service:
             raise upgrade_pending(what)
 
     async def learn_rules(self) -> None:
-        """Bring `rules` up to date. A node that has just started has those of its last snapshot.
+        """Bring `rules` and the rules of types up to date. A new process has its last snapshot's.
 
         Raises:
             QuorateError: as `Replica.read`.
         """
-        if self.rules < self.replica.settings.newest_version:
+        if not self.knows_rules or self.rules < self.replica.settings.newest_version:
             await self._answer(GetEventSpan(), FRESH)
             until = self.now() + NEW_CLUSTER_SECONDS
             while self.rules == FIRST_VERSION and self.now() < until:  # noqa: ASYNC110 - No event.
@@ -236,6 +238,8 @@ class Service:
             await self.learn_of_audit()
         if self.replica.machine.state.maintenance.is_restricting:
             await self._check_restrictions(command)
+        if rules := self.replica.machine.state.of(EncryptionRules).by_type:
+            await clear_values.check(command, rules)
         caller = renewed_caller()
         if caller is not None and caller.is_limited:
             command = await self.allowed(command)

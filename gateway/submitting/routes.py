@@ -57,6 +57,7 @@ _SUBMISSION_PROBLEMS = (
     "cluster_full",
     "in_maintenance",
     "type_refused",
+    "not_encrypted",
     "tenant_erasing",
     "idempotency_full",
     "queue_full",

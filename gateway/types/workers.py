@@ -148,3 +148,13 @@ class Completions(TypedDict):
 
 class TypeChanges(TypedDict):
     changed: Annotated[list[str], "The types that had other options."]
+
+
+class EncryptionRule(TypedDict):
+    type: str
+    parameter: Annotated[str | None, "The name of the handler's parameter, if it has only one."]
+    clear: Annotated[list[str], "The places in the arguments that need no encryption."]
+
+
+class EncryptionRules(TypedDict):
+    rules: Annotated[list[EncryptionRule], "Sorted by type."]

@@ -23,7 +23,7 @@ from quorate.node.checking.dropped_fields import dropped_fields
 from quorate.node.checking.findings import Finding
 from quorate.node.checking.local_run import LocalRun, Program, Start
 from quorate.node.checking.saved_tasks import SavedTask
-from quorate.node.worker.context import NotStarted
+from quorate.node.worker.context import NotStarted, Progress
 from quorate.node.worker.outcomes import CANCELLED, Failed, Suspended
 from quorate.node.worker.session.actions import Object
 from quorate.node.worker.steps.errors import INVALID_PREFIX, is_saved
@@ -45,6 +45,7 @@ def judge_data(program: Program, task: Object) -> list[Finding]:
     try:
         arguments = handler.bind(task["data"], task.get("argument"))
         handler.read(arguments)
+        handler.read_checkpoint(Progress.read(task.get("progress")).checkpoint)
     except NotStarted as error:
         return [Finding("misfit", f"workers would refuse the data: {error}")]
     return [

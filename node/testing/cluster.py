@@ -32,7 +32,7 @@ from quorate.gateway.server.listener import serve
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.wire.timestamps import Duration, in_seconds, seconds_to_wait
 from quorate.node.testing.clock import Clock
-from quorate.node.testing.declared import create_queues, create_schedules
+from quorate.node.testing.declared import create_queues, create_schedules, require_encryption
 from quorate.node.testing.history import History, SubmittedTask
 from quorate.node.testing.idleness import Idleness
 from quorate.node.testing.memory_host import MemoryHost
@@ -226,6 +226,8 @@ class MemoryCluster:
     ) -> tuple[Worker, asyncio.Task[None]]:
         raised.set(self._history.raised)
         await create_queues(self.url, declared)
+        if any(each.require_encryption for each in handlers):
+            await require_encryption(self.url, handlers)
         worker = _TestWorker(handlers, settings, limits=limits_in(declared), **around)
         running = asyncio.create_task(worker.run())
         joining = asyncio.create_task(worker.joined())

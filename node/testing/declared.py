@@ -11,6 +11,8 @@ from typing import Any
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.declarations import Declaration, Queue
 from quorate.node.worker.handler import Handler
+from quorate.node.worker.loading.encryption_rules import apply_encryption_rules
+from quorate.node.worker.loading.handlers import by_type
 
 
 async def create_queues(url: str, declarations: Iterable[Declaration]) -> None:
@@ -19,6 +21,12 @@ async def create_queues(url: str, declarations: Iterable[Declaration]) -> None:
         for queue in [each for each in declarations if isinstance(each, Queue)]:
             if Queue(queue.name).matches((await client.queue(queue.name))["settings"]):
                 await client.set_queue(queue.name, **queue.settings)
+
+
+async def require_encryption(url: str, handlers: Iterable[Handler[..., Any]]) -> None:
+    """Let the cluster refuse clear data for those *handlers* that ask for it."""
+    async with Client(url) as client:
+        await apply_encryption_rules(client, by_type(handlers))
 
 
 async def create_schedules(url: str, handlers: Iterable[Handler[..., Any]]) -> None:

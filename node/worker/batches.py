@@ -275,6 +275,7 @@ def batch_task(
     per_tenant: bool = False,
     process: bool = False,
     former_names: Sequence[str] = (),
+    require_encryption: bool = False,
     **options: Unpack[TaskOptions],
 ) -> BatchDecorator:
     """Make a function the handler for lists of tasks of type *name*, by default `module.function`.
@@ -290,6 +291,7 @@ def batch_task(
         per_tenant: whether all items of a call must have the same `tenant`.
         process: whether a plain function runs in a separate process.
         former_names: earlier names of the type, whose tasks the handler also runs.
+        require_encryption: as in `task`.
         **options: as in `task`. They apply to each item.
 
     Raises:
@@ -306,7 +308,8 @@ def batch_task(
     """
     if not isinstance(name, str | None):
         raise TypeError("@batch_task needs parentheses: write @batch_task(size=100)")
-    check_options("@batch_task", options, ("size", "wait", "per_tenant", "process", "former_names"))
+    own = ("size", "wait", "per_tenant", "process", "former_names", "require_encryption")
+    check_options("@batch_task", options, own)
     batching = _batching(size, in_seconds(wait), per_tenant, in_seconds(options.get("ttl")))
 
     def decorate(function: Callable[..., Any]) -> Any:
@@ -319,6 +322,7 @@ def batch_task(
             in_process=process,
             has_context=len(signature.parameters) > 1 and takes_context(signature),
             former_names=former_names,
+            require_encryption=require_encryption,
         )
         if [each.default for each in handler.parameters] != [inspect.Parameter.empty]:
             raise TypeError(

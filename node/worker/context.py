@@ -15,6 +15,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, MutableMappi
 from contextlib import AbstractContextManager
 from dataclasses import InitVar, dataclass, field
 from datetime import datetime, timedelta
+from functools import partial
 from types import MappingProxyType
 from typing import (
     TYPE_CHECKING,
@@ -30,6 +31,7 @@ from typing import (
 
 from quorate.gateway.client.current_run import log_fields
 from quorate.gateway.client.signals import Signal, hint_of
+from quorate.gateway.conversion.reports import UNDECLARED, Report, ReportTypes
 from quorate.gateway.conversion.scrubbing import RunSecrets
 from quorate.node.worker.resources import Resource
 from quorate.node.worker.steps import compensation
@@ -238,7 +240,8 @@ class Context:
         max_attempts: how many attempts the task has. In a step's function, those of the step.
         deliveries: how often the task was leased. Unlike `attempt`, it counts every run.
         lease_token: increases with each lease, so your storage can use it as a fencing token.
-        last_checkpoint: the last checkpoint that an earlier run saved, or None.
+        last_checkpoint: the last checkpoint that an earlier run saved, or None. It has the type
+            that `@task(checkpoint=…)` declares.
         cancelled: its `wait(seconds)` sleeps, but returns True as soon as the handler should stop.
             Its `reason` is None, "cancelled", "timeout", "lease lost" or "shutdown", and in a
             workflow also "suspended" or "failed".
@@ -279,11 +282,12 @@ class Context:
     on_checkpoint: Callable[[Any], None] = ignore
     on_emit: Callable[[Any], None] = ignore
     signals: Mapping[Any, Sequence[Any]] = field(default_factory=dict, repr=False)
-    # Only the worker uses these four. They are fields so that `dataclasses.replace` copies them.
+    # Only the worker uses these five. They are fields so that `dataclasses.replace` copies them.
     _is_origin: bool = field(default=True, repr=False, compare=False)
     _source: WorkflowSource | None = field(default=None, repr=False, compare=False)
     _workflow: Workflow | None = field(default=None, repr=False, compare=False)
     _secrets: RunSecrets | None = field(default=None, repr=False, compare=False)
+    _reports: ReportTypes = field(default=UNDECLARED, repr=False, compare=False)
     if TYPE_CHECKING:
         dependencies: _Dependencies = field(default=_Dependencies())
     else:  # The slot of a field would replace the descriptor.
@@ -355,11 +359,13 @@ class Context:
         """Report the task's progress to users. It is sent in the background.
 
         Args:
-            value: any JSON value. It replaces the previous one.
+            value: any JSON value, or one of the type in `@task(progress=…)`. It replaces the
+                previous one.
 
         Raises:
             TypeError, ValueError, OverflowError: the value cannot be serialized, or exceeds 1 MiB.
         """
+        value = self._reported("progress", value)
         if self._workflow is not None:
             self._workflow.progress(value)
         elif not self.is_replaying:
@@ -373,11 +379,13 @@ class Context:
         oldest unsent values are dropped.
 
         Args:
-            value: any JSON value, such as the next words of a text.
+            value: such as the next words of a text: any JSON value, or one of the type in
+                `@task(output=…)`.
 
         Raises:
             TypeError, ValueError, OverflowError: the value cannot be serialized, or exceeds 1 MiB.
         """
+        value = self._reported("output", value)
         (self.on_emit if self._workflow is None else self._workflow.emit)(value)
 
     def checkpoint(self, value: Any) -> None:
@@ -387,12 +395,37 @@ class Context:
         attempt gets the previous checkpoint.
 
         Args:
-            value: any JSON value. The next attempt gets it as `last_checkpoint`.
+            value: any JSON value, or one of the type in `@task(checkpoint=…)`. The next attempt
+                gets it as `last_checkpoint`.
 
         Raises:
             TypeError, ValueError, OverflowError: the value cannot be serialized, or exceeds 1 MiB.
         """
-        self.on_checkpoint(value)
+        self.on_checkpoint(self._reported("checkpoint", value))
+
+    def _reported(self, kind: Report, value: Any) -> Any:
+        """What the cluster stores for *value*. A test gets the value itself, once it is checked."""
+        secrets = self._secrets
+        if kind in self._reports.annotations:
+            if secrets is None:
+                self._reports.write(kind, value)
+                return value
+            masking = secrets.reporting() if kind in self._reports.encrypted else secrets
+            return masking.run(partial(self._reports.write, kind), value)
+        if secrets is not None and secrets.has_values and value is not None:
+            self._warn_of_clear(kind, secrets)
+        return value
+
+    def _warn_of_clear(self, kind: Report, secrets: RunSecrets) -> None:
+        text = (
+            f"the task has encrypted values, but its {kind} is stored in clear: declare"
+            f" @task({kind}=Encrypted[…]), or a type without Encrypted if that is intended"
+        )
+        if text not in secrets.warnings:
+            secrets.warnings += (text,)
+            self.log.warning(text)
+            if self._workflow is not None:
+                self._workflow.warn(text)
 
     # Steps. Each starts when it is first waited for: `await step`, or `step.result()`.
 
@@ -551,9 +584,9 @@ class Context:
         """Discard the steps, and start the task again with *checkpoint* as `last_checkpoint`.
 
         Args:
-            checkpoint: what the workflow needs to go on, as a JSON value.
+            checkpoint: what the workflow needs to go on, as in `checkpoint`.
         """
-        self._open_workflow().restart(checkpoint)
+        self._open_workflow().restart(self._reported("checkpoint", checkpoint))
 
     @property
     def step_key(self) -> str:
@@ -564,6 +597,8 @@ class Context:
         with _WORKFLOW_LOCK:
             if self._workflow is None and self._source is not None:
                 self._workflow = self._source.open_workflow(self)
+                for text in () if self._secrets is None else self._secrets.warnings:
+                    self._workflow.warn(text)
             elif self._workflow is None:
                 self._workflow = _bare_workflow(self, ())
             return self._workflow

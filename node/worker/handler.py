@@ -41,6 +41,7 @@ from quorate.gateway.conversion.encryption.envelopes import (
     unmarked,
 )
 from quorate.gateway.conversion.encryption.keys import first_key
+from quorate.gateway.conversion.reports import UNDECLARED, Report, ReportTypes
 from quorate.gateway.conversion.results import ResultType, of_function
 from quorate.gateway.conversion.scrubbing import remember
 from quorate.gateway.conversion.sorted_sets import with_sorted_sets
@@ -88,6 +89,8 @@ class Handler(Generic[P, R]):
         match_steps: MatchSteps | None = None,
         former_names: Sequence[str] = (),
         renamed_steps: Mapping[str, str] | None = None,
+        report_hints: Mapping[Report, Any] | None = None,
+        require_encryption: bool = False,
     ) -> None:
         if match_steps not in (None, *get_args(MatchSteps)):
             raise ValueError(
@@ -96,6 +99,8 @@ class Handler(Generic[P, R]):
         self.match_steps = match_steps
         self.former_names = checked_types(name, former_names)
         self.renamed_steps = checked_steps(name, renamed_steps)  # From former names to today's.
+        self._report_hints = report_hints
+        self.require_encryption = require_encryption
         self.name = name
         self.function = function
         self.options = options  # Defaults for submissions of this type.
@@ -125,7 +130,19 @@ class Handler(Generic[P, R]):
         # The context may be passed as `context=`, whatever the function calls it.
         if self.has_context and not args and "context" in kwargs.keys() - self._names:
             args = (kwargs.pop("context"),)
+        if self._report_hints and args and isinstance(args[0], Context):
+            self._report_through(args[0])
         return self.function(*args, **kwargs)
+
+    def _report_through(self, context: Context) -> None:
+        """A test's context gets the handler's types. That of another handler keeps its own."""
+        if context._secrets is None and context._reports is UNDECLARED:
+            context._reports = self.reports
+        elif kinds := self.reports.not_encrypted_by(context._reports):
+            raise TypeError(
+                f"the {kinds[0]} of {self.name} is Encrypted, but that of the handler which calls"
+                f" it is not: declare {kinds[0]}=… there too, or run it as a child"
+            )
 
     def __repr__(self) -> str:
         return f"<handler of {self.name!r}>"
@@ -200,7 +217,7 @@ class Handler(Generic[P, R]):
             members: Any = {submission.argument: submission.data} if is_single else submission.data
             submission.data = {**members, ARGUMENT: submission.argument}
             submission.argument = ALL_ARGUMENTS
-        submission.returns = self.returns
+        submission.returns, submission.reports = self.returns, self.reports
         return submission
 
     @property
@@ -223,6 +240,12 @@ class Handler(Generic[P, R]):
         if not self._evaluated:
             self._evaluated.update(annotations_of(self.name, self.function, self.parameters))
         return self._evaluated
+
+    @cached_property
+    def reports(self) -> ReportTypes:
+        """The declared types of the output, the progress and the checkpoint."""
+        hints = self._report_hints
+        return ReportTypes.of(self.name, self.function, hints) if hints else UNDECLARED
 
     @cached_property
     def takes_encrypted(self) -> bool:
@@ -306,6 +329,19 @@ class Handler(Generic[P, R]):
                 raise NotStarted(f"{self.name}: {name} cannot be decrypted: {error}") from None
         return converted
 
+    def read_checkpoint(self, value: Any) -> Any:
+        """Convert a stored checkpoint to its declared type.
+
+        Raises:
+            NotStarted: it does not fit.
+        """
+        try:
+            return self.reports.read("checkpoint", value)
+        except Misfit as error:
+            raise NotStarted(f"{self.name}: the checkpoint {error}") from error.__cause__
+        except EncryptionError as error:
+            raise NotStarted(f"{self.name}: the checkpoint cannot be decrypted: {error}") from None
+
     def call(self, context: Context, arguments: dict[str, Any]) -> Any:
         """Convert the arguments that `bind` returned, and call the function as a worker does.
 
@@ -316,22 +352,33 @@ class Handler(Generic[P, R]):
         """
         converted = self.read(arguments)
         function = self._encrypting if self.annotations["return"].is_encrypted else self.function
+        if self._report_hints or context.last_checkpoint is not None:
+            self._prepare_reports(context)
         if not self.has_context:
             return function(**converted)
         if self._has_sets and (context._source is None or context._source.sorts_sets):
             with_sorted_sets(converted)
         return function(context, **converted)
 
+    def _prepare_reports(self, context: Context) -> None:
+        context._reports = reports = self.reports
+        if reports.encrypted:
+            self._prepare_encryption(min(reports.encrypted))
+        checkpoint = self.read_checkpoint(context.last_checkpoint)
+        declared = reports.annotations.get("checkpoint")
+        has_sets = declared is not None and declared.has_sets
+        context.last_checkpoint = with_sorted_sets(checkpoint) if has_sets else checkpoint
+
     def _encrypting(self, /, *args: Any, **kwargs: Any) -> Any:
         self._prepare_encryption()
         return self._encrypted(self.function(*args, **kwargs))
 
-    def _prepare_encryption(self) -> None:
+    def _prepare_encryption(self, what: str = "result") -> None:
         try:
             first_key()
         except EncryptionError as error:
-            raise NotStarted(f"{self.name}: the result cannot be encrypted: {error}") from None
-        remember(None)  # The function's local variables will have the result.
+            raise NotStarted(f"{self.name}: the {what} cannot be encrypted: {error}") from None
+        remember(None)  # The function's local variables will have the value.
 
     def _encrypted(self, result: Any) -> Any:
         if isinstance(result, CoroutineType):

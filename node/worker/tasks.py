@@ -23,7 +23,8 @@ from quorate.cluster.constants import DEFAULT_QUEUE
 from quorate.gateway.client.declarations import name_of
 from quorate.gateway.client.mistakes import suggestion
 from quorate.gateway.client.submissions import SubmitOptions, TaskOptions, requested
-from quorate.gateway.conversion.annotations import signature_of
+from quorate.gateway.conversion.annotations import shown, signature_of
+from quorate.gateway.conversion.reports import Report
 from quorate.node.worker.context import Context
 from quorate.node.worker.handler import AsyncHandler as AsyncHandler
 from quorate.node.worker.handler import AsyncHandlerWithoutContext as AsyncHandlerWithoutContext
@@ -44,6 +45,11 @@ P = ParamSpec("P")
 All = ParamSpec("All")
 R_co = TypeVar("R_co", covariant=True)
 Result = TypeVar("Result", bound="Sendable")
+
+_OWN = (
+    "context", "process", "new_thread", "match_steps", "former_names", "renamed_steps", "output",
+    "progress", "checkpoint", "require_encryption",
+)  # fmt: skip
 
 
 class TakesContext(Protocol[All, P, R_co]):
@@ -114,6 +120,10 @@ def task(  # type: ignore[overload-overlap]  # The first match counts.
     match_steps: MatchSteps | None = None,
     former_names: Sequence[str] = (),
     renamed_steps: Mapping[str, str] | None = None,
+    output: object = None,
+    progress: object = None,
+    checkpoint: object = None,
+    require_encryption: bool = False,
     **options: Unpack[TaskOptions],
 ) -> DecoratorWithoutContext: ...
 @overload
@@ -126,6 +136,10 @@ def task(
     match_steps: MatchSteps | None = None,
     former_names: Sequence[str] = (),
     renamed_steps: Mapping[str, str] | None = None,
+    output: object = None,
+    progress: object = None,
+    checkpoint: object = None,
+    require_encryption: bool = False,
     **options: Unpack[TaskOptions],
 ) -> Decorator: ...
 def task(
@@ -137,6 +151,10 @@ def task(
     match_steps: MatchSteps | None = None,
     former_names: Sequence[str] = (),
     renamed_steps: Mapping[str, str] | None = None,
+    output: object = None,
+    progress: object = None,
+    checkpoint: object = None,
+    require_encryption: bool = False,
     **options: Unpack[TaskOptions],
 ) -> Any:
     """Make a function the handler for tasks of one type.
@@ -156,6 +174,12 @@ def task(
         former_names: other task types that the handler also runs.
         renamed_steps: maps the former names of its steps to today's, so that a replay finds what
             earlier code has saved.
+        output: the type of the values for `Context.emit`, such as `Encrypted[str]`. They are
+            converted as arguments are, and `Handle.output` yields that type.
+        progress: the same for `Context.progress`, and the field `last_progress` in a handle's task.
+        checkpoint: the same for `Context.checkpoint`, `restart` and `last_checkpoint`.
+        require_encryption: after `quorate apply`, nodes refuse a task of this type if an
+            `Encrypted` parameter has a value in clear.
         **options: defaults for submissions (`TaskOptions`), such as `queue` and `max_attempts`.
 
     Raises:
@@ -171,8 +195,9 @@ def task(
     given, name = (name, None) if callable(name) else (None, name)
     if not isinstance(name, str | None):
         raise TypeError(f"@task takes a function or the name of a task type, not {name!r}")
-    own = ("context", "process", "new_thread", "match_steps", "former_names", "renamed_steps")
-    check_options("@task" if name is None else f"task type {name!r}", options, own)
+    owner = "@task" if name is None else f"task type {name!r}"
+    check_options(owner, options, _OWN)
+    hints = _report_hints(owner, {"output": output, "progress": progress, "checkpoint": checkpoint})
 
     def decorate(function: Callable[..., Any]) -> Any:
         has_context = takes_context(signature_of(function)) if context is None else context
@@ -191,6 +216,8 @@ def task(
             match_steps=match_steps,
             former_names=former_names,
             renamed_steps=renamed_steps,
+            report_hints=hints,
+            require_encryption=require_encryption,
         )
 
     return decorate if given is None else decorate(given)
@@ -218,6 +245,14 @@ def check_options(owner: str, options: Mapping[str, object], own: Sequence[str])
     if unknown := sorted(options.keys() - TaskOptions.__annotations__.keys()):
         advice = _advice_for_options(unknown, own)
         raise TypeError(f"unknown options for {owner}: {', '.join(unknown)}{advice}")
+
+
+def _report_hints(owner: str, given: Mapping[Report, object]) -> dict[Report, object]:
+    hints = {kind: hint for kind, hint in given.items() if hint is not None}
+    for kind, hint in hints.items():
+        if isinstance(hint, int | float | list | tuple | dict):
+            raise TypeError(f"{kind} of {owner} must be a type, such as str, not {shown(hint)}")
+    return hints
 
 
 def _advice_for_options(unknown: list[str], own: Sequence[str]) -> str:

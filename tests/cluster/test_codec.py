@@ -109,6 +109,7 @@ from quorate.cluster.state_machine.tasks.commands import (
     SubmitEach,
     Wake,
 )
+from quorate.cluster.state_machine.tasks.required_encryption import SetEncryptionRule
 from quorate.cluster.state_machine.uploads.changes import AddChunk, DropUpload
 from quorate.cluster.state_machine.workflows.commands import (
     AddSteps,
@@ -172,6 +173,7 @@ WRITTEN = {
     SetAuditRetention(7): "924a07",
     RefuseType("t", "r"): "9343a174a172",
     AcceptType("t"): "9244a174",
+    SetEncryptionRule("t", "p", ("p.a",)): "944ea174a17091a3702e61",
     CancelOperation("o"): "9345a16fa764656661756c74",
     EraseTenant("o", "t"): "934ba16fa174",
     FinishErasure("o"): "924ca16f",

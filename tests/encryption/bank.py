@@ -79,6 +79,59 @@ async def transfer(context: Context, customer: Customer) -> Encrypted[list[str]]
     ]
 
 
+@dataclass
+class Conversation:
+    turns: int
+    messages: Encrypted[list[str]]
+
+
+said = Signal[Encrypted[str]]("said")
+CHAT = {"output": Encrypted[str], "progress": Customer, "checkpoint": Conversation}
+
+
+@task("answer", output=Encrypted[str])
+def answer(context: Context, question: Encrypted[str]) -> None:
+    context.emit(f"child: {question}")
+
+
+def reply(context, text) -> Encrypted[str]:
+    context.emit(f"step: {text}")
+    log.warning("replied with %s", text)
+    return text
+
+
+@task("chat", **CHAT)
+async def chat(context: Context) -> Encrypted[list[str]]:
+    """Each of two turns streams, reports progress and restarts."""
+    state = context.last_checkpoint or Conversation(0, [])
+    if state.turns < 2:
+        text = await context.signal(said)
+        context.progress(Customer("Ada", text))
+        await context.step("ask", answer.using(forward_output=True), text)
+        saved = await context.step("reply", reply, context, text)
+        context.restart(Conversation(state.turns + 1, [*state.messages, saved]))
+    context.emit("bye")
+    return state.messages
+
+
+@task("chat_in_process", process=True, **CHAT)
+def chat_in_process(context: Context) -> Encrypted[list[str]]:
+    state = context.last_checkpoint or Conversation(0, [])
+    if state.turns < 2:
+        text = context.signal(said).result()
+        context.progress(Customer("Ada", text))
+        context.step("ask", answer.using(forward_output=True), text).result()
+        saved = context.step("reply", reply, context, text).result()
+        context.restart(Conversation(state.turns + 1, [*state.messages, saved]))
+    context.emit("bye")
+    return state.messages
+
+
+@task("strict", require_encryption=True)
+def strict(customer: Customer) -> None:
+    pass
+
+
 @task("fail_on_loop", max_attempts=1)
 async def fail_on_loop(iban: Encrypted[str], rest: str = "") -> None:
     decline(iban + rest)

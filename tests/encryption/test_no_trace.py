@@ -8,7 +8,7 @@ import pytest
 from sqlalchemy import MetaData, create_engine
 from sqlalchemy.orm import Session
 
-from quorate import BlockingClient, Client
+from quorate import BlockingClient, Client, RequestRefused
 from quorate.gateway.client.outbox.relays import stop_relays
 from quorate.sqlalchemy import Outbox
 from tests.encryption import bank
@@ -54,6 +54,7 @@ async def test_the_marker_is_nowhere(start_cluster, command_line, tmp_path, use_
     assert [path for path, content in files.items() if shows(content)] == []
     assert shows(seen, CLEAR)
     assert "trying ***" in str(seen)
+    assert "replied with***" in str(seen)
     assert all(shows(files[name], CLEAR) for name in ("backup", "export.json"))
     assert all(b"declined '***'" in files[name] for name in ("events", "spans"))
     assert any(b"trying ***" in each for path, each in files.items() if "worker" in path)
@@ -94,14 +95,34 @@ def use_everything(urls, command_line):
         run("task", flow.id, "--export", "export.json")
         run("replay", "export.json", BANK, "--dry-run")
         seen.append(through_outbox(client))
+        for handler in (bank.chat, bank.chat_in_process):
+            chat_with(client.submit(handler), run)
+        with pytest.raises(RequestRefused, match=r"customer\.iban is not encrypted") as refused:
+            client.submit("strict", {"name": "Ada", "iban": MARKER})
+        seen.append(refused.value)
 
         for each in list(client.tasks()):
             ended = client.handle(each["id"]).ended(timeout=60)
             assert (ended["status"] == "failed") == ended["type"].startswith("fail_")
             seen += [ended, client.steps(each["id"]), client.task_events(each["id"])]
-            seen.append(client.call("task_logs", {"id": each["id"]}))
+            seen += [client.call(name, {"id": each["id"]}) for name in ("task_logs", "task_output")]
         assert [each["result"] for each in client.tasks(type="notified")] == [len(MARKER)]
     return [*seen, scheduled]
+
+
+def chat_with(chat, run):
+    chat.signal(bank.said, f"{MARKER} 1")
+    until(lambda: chat.task()["checkpoint"] == bank.Conversation(1, [f"{MARKER} 1"]))
+    until(lambda: chat.status() == "blocked")
+    run("check", BANK)
+    run("task", chat.id)
+    run("task", chat.id, "--export", f"{chat.id}.json")
+    run("replay", f"{chat.id}.json", BANK, "--dry-run")
+    chat.signal(bank.said, f"{MARKER} 2")
+    assert chat.result(timeout=60) == [f"{MARKER} 1", f"{MARKER} 2"]
+    turns = [f"{who}: {MARKER} {turn}" for turn in (1, 2) for who in ("child", "step")]
+    assert list(chat.output()) == [*turns, "bye"]
+    run("output", chat.id)
 
 
 def through_outbox(client):

@@ -2,12 +2,13 @@
 
 import json
 import logging
+import tracemalloc
 from urllib.parse import quote_plus
 
 import pytest
 
 from quorate import Encrypted, Retry, middleware, scrubber, task
-from quorate.gateway.conversion.scrubbing import RunSecrets, scrubbed
+from quorate.gateway.conversion.scrubbing import REPORTED_BYTES_MIN, RunSecrets, scrubbed
 from tests.encryption import bank
 from tests.encryption.judge import MARKER, shows
 
@@ -44,11 +45,43 @@ def test_urls_lose_their_passwords_and_tokens(text, expected):
     ],
     ids=["escaped", "shortened", "nested", "too short"],
 )
-def test_decrypted_values_are_masked_as_messages_quote_them(value, text, expected):
+@pytest.mark.parametrize("others", [0, 300], ids=["few values", "many"])
+def test_decrypted_values_are_masked_as_messages_quote_them(value, text, expected, others):
     secrets = RunSecrets()
-    secrets.add(value)
+    secrets.add([value, *(f"other{number}" for number in range(others))])
 
     assert secrets.scrub(text) == expected
+
+
+def test_a_line_is_not_searched_for_each_of_many_values():
+    class Line(str):
+        __slots__ = ()
+
+        def __contains__(self, part):
+            searched.append(part)
+            return super().__contains__(part)
+
+    secrets, searched = RunSecrets(), []
+    secrets.add([{"mail": f"u{number}@x.de", "code": number} for number in range(1_000)])
+
+    assert secrets.scrub(Line("sent 777 to u777@x.de, 7777")) == "sent *** to ***, 7777"
+    assert len(searched) < 10
+
+
+@pytest.mark.slow
+def test_an_endless_stream_is_masked_in_bounded_memory():
+    secrets = RunSecrets()
+    secrets.add("the data")
+    tracemalloc.start()
+    try:
+        for number in range(20 * REPORTED_BYTES_MIN // 50_000):
+            secrets.reporting().add([f"row{number}", f"{number:50000}"])
+        held = tracemalloc.get_traced_memory()[0]
+    finally:
+        tracemalloc.stop()
+
+    assert held < 3 * REPORTED_BYTES_MIN
+    assert secrets.scrub(f"the data, row{number}") == "***, ***"
 
 
 @pytest.mark.slow

@@ -219,3 +219,13 @@ def test_a_guess_cannot_be_tested_against_the_digests(quorate_cluster, hint, is_
     guess = (len, ("1234",), {})
     digests = [inputs.digest(handle.id, guess), inputs.exact_digest(handle.id, guess)[0]]
     assert [each in str(handle.steps()) for each in digests] == [is_guessed] * 2
+
+
+def test_bytes_of_another_language_are_those_of_message_pack(quorate_cluster, client):
+    @task("size")
+    def size(content: Encrypted[bytes]) -> int:
+        return len(content)
+
+    quorate_cluster.serve(size)
+
+    assert client.submit("size", sealed(b"\xff\x00")).result(timeout=60) == 2

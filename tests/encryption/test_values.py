@@ -244,7 +244,7 @@ def test_the_examples_of_the_manual_decrypt():
     examples = [{"$encrypted": each} for each in re.findall(r"\w+:one:[\w+/=]+", page)]
 
     assert KEY in page
-    assert [opened(each) for each in examples] == decrypt(examples) == ["DE89"] * 3
+    assert [opened(each) for each in examples] == decrypt(examples) == ["DE89"] * 4
 
 
 def test_each_change_of_a_ciphertext_is_noticed():

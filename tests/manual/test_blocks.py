@@ -10,6 +10,7 @@ import pytest
 import yaml
 
 import quorate
+from quorate.gateway.conversion.reports import UNDECLARED
 from quorate.gateway.resources.catalogue import CALLS
 from quorate.gateway.schema import problems
 from quorate.gateway.schema.problems import Problem
@@ -83,6 +84,11 @@ def check_sequence(text):
     assert joined == set(re.findall(r"participant (\w+)", text))
 
 
+def check_checkpoint(text):
+    with pytest.raises(ValueError, match="is encrypted, but"):
+        UNDECLARED.read("checkpoint", json.loads(text))
+
+
 def checked_on_a_node(_text):
     """`test_running.py` and `test_prometheus.py` compare these samples with real responses."""
 
@@ -98,6 +104,10 @@ CHECKS = {
     ("json", '{\n  "type"'): lambda text: problems.parse(
         CALLS["submit"].body.shape, json.loads(text)
     ),
+    ("json", '{"type": "verify"'): lambda text: problems.parse(
+        CALLS["set_encryption_rule"].body.shape, json.loads(text)
+    ),
+    ("json", '{\n  "checkpoint"'): check_checkpoint,
     ("toml", "[[token]]"): check_tokens,
     ("yaml", ("nodes:", "workers:", "autoscaling:")): check_helm_values,
     ("ini", ""): lambda text: check_first_words(text, "deploy/quorate-worker.service"),

@@ -39,7 +39,9 @@ class Places:
 
     def __init__(self, *hints: Any) -> None:
         self.is_clear = not any(map(has_encrypted, hints))
-        self._options = [] if self.is_clear else [o for hint in hints for o in _options_of(hint)]
+        options = [] if self.is_clear else [o for hint in hints for o in _options_of(hint)]
+        # Repetitions would multiply at each level of a type that contains itself.
+        self._options = [each for at, each in enumerate(options) if each not in options[:at]]
         self.is_whole = any(has_encrypted(o) and not _has_known_form(o) for o in self._options)
 
     def replace(self, data: Any, function: Callable[[Any], Any]) -> Any:
@@ -63,7 +65,8 @@ class Places:
                 kind = type(value).__qualname__
                 raise TypeError(
                     f"{kind}.{name} is Encrypted, so a {kind} can be sent only as a parameter, a"
-                    " result or a signal that is annotated with its class"
+                    " result or a signal that is annotated with its class, or after"
+                    f" @task(output={kind}), progress={kind} or checkpoint={kind}"
                 )
         if isinstance(value, list | tuple | Set | deque):
             for item in value:
@@ -71,6 +74,22 @@ class Places:
         else:
             for key, item in _entries_of(value):
                 self._at(key).check(item)
+
+    def clear_places(self, name: str, around: tuple[list[Any], ...] = ()) -> Iterator[str]:
+        """Name the places that stay clear. `[]` stands for each item, and `*` for each key.
+
+        Raises:
+            TypeError: there are endlessly many.
+        """
+        if self.is_clear:
+            yield name
+        elif self._options in around:
+            raise TypeError(f"the type of {name} contains itself: make the whole value Encrypted")
+        elif not self.is_whole:
+            members = self._members.items() or [("*", self._of_values)]
+            for step, places in (("[]", self._of_items), *((f".{k}", v) for k, v in members)):
+                if places is not None:
+                    yield from places.clear_places(name + step, (*around, self._options))
 
     def _at(self, key: Any) -> Places:
         if self.is_clear:

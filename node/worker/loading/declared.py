@@ -83,9 +83,14 @@ def declared_in(modules: Modules) -> dict[Key, Declared]:
     return {key: Declared(values[key], tuple(owners[key])) for key in sorted(values)}
 
 
+def handlers_of(modules: Modules) -> dict[str, Handler[..., Any]]:
+    """The handlers in the modules, by task type."""
+    return by_type([handler for each in modules.values() for handler in _handlers(list(each))])
+
+
 def type_options_in(modules: Modules) -> dict[str, dict[str, Any]]:
     """The `@task` options of each handler in the modules, by task type."""
-    handlers = by_type([handler for each in modules.values() for handler in _handlers(list(each))])
+    handlers = handlers_of(modules)
     return {type_: {} for type_ in handlers} | options_of(handlers)
 
 

@@ -11,6 +11,7 @@ from dataclasses import replace
 from types import MappingProxyType
 from typing import Any, Protocol
 
+from quorate.gateway.conversion.reports import UNDECLARED
 from quorate.gateway.wire import timestamps
 from quorate.node.worker.context import NO_PROGRESS, Cancellation, Context, Progress, ignore
 from quorate.node.worker.kept_values import kept
@@ -59,6 +60,7 @@ def context_of(
     context._is_origin = True
     context.signals = _NO_SIGNALS
     context._workflow = None
+    context._reports = UNDECLARED
     # Older nodes do not send the remaining fields.
     context.max_attempts = lease.get("max_attempts", _ATTEMPTS_MAX)
     context.deliveries = lease.get("deliveries") or context.attempt

@@ -62,7 +62,8 @@ class BareWorkflow(Workflow):
 
     def restart(self, checkpoint: Any) -> NoReturn:
         context, read = self.context, self.replay.read
-        context.last_checkpoint = kept(checkpoint)
+        written = kept(context._reports.write("checkpoint", checkpoint))
+        context.last_checkpoint = context._reports.read("checkpoint", written)
         context.signals = {name: each[read.get(name, 0) :] for name, each in self._signals.items()}
         context._workflow = BareWorkflow(context, self._results)
         context._workflow.replay.journal.restarts = self.replay.journal.restarts + 1

@@ -164,6 +164,18 @@ class LeasedWorkflow(Workflow):
             return True  # A later run leaves through the same `finally` blocks.
         return self._may_replay and self.replay.is_replaying
 
+    def warn(self, text: str) -> None:
+        def send() -> None:  # The run may end without another request.
+            with self._lock:
+                self._saver.send_last_warnings()
+
+        super().warn(text)
+        if asyncio._get_running_loop() is self._loop:
+            send()
+            return
+        with contextlib.suppress(RuntimeError):  # The event loop is closed.
+            self._loop.call_soon_threadsafe(send, context=self._variables)
+
     def progress(self, value: Any) -> None:
         # A replay must not let the progress go back. Its last value may never have been stored.
         if not self.is_replaying:

@@ -192,7 +192,7 @@ class Saver:
             self._poll = _Exchange(self._link, ("steps", body, {}), self._on_polled)
 
     def send_last_warnings(self) -> None:
-        """Send the warnings of a run that ends now, without waiting for the answer."""
+        """Send the warnings of a run that may end now, without waiting for the answer."""
         if "warnings" in (fields := self._newer_fields()):
             body = {"steps": [], "cursor": self._replay.journal.cursor, **fields}
             self._link.call("add_steps", body, {}, lambda _status, _page: None)

@@ -201,6 +201,11 @@ class Workflow(ABC):
         """Whether an earlier run has run the caller's code."""
         return False
 
+    def warn(self, text: str) -> None:
+        """Give the task a warning."""
+        with self._lock:
+            self.replay.backlog.warn(text)
+
     def progress(self, value: Any) -> None:
         """Report the task's progress."""
         self.context.on_progress(value)
@@ -312,10 +317,21 @@ class Workflow(ABC):
         if step.name not in self.replay.saved or not self.replay.is_loaded:
             try:
                 submission = work.submission(*args, **kwargs) if isinstance(work, Handler) else work
+                self._check_forwarding(step.name, submission)
                 step.request, step.request_bytes = _child_fields(step.name, submission)
             except EncryptionError as error:
                 self.replay.refuse(step, error)
         return step
+
+    def _check_forwarding(self, name: str, child: Submission[Any]) -> None:
+        """A child's values are copied as they are, so they must not bring clear ones."""
+        is_clear = "output" in self.context._reports.not_encrypted_by(child.reports)
+        # A submission by name says nothing about its handler.
+        if is_clear and child.options.get("forward_output") and child.argument is not None:
+            raise TypeError(
+                f"step {name!r} forwards the output of {child.type}, which is not Encrypted as the"
+                " workflow's is: declare the same output=… for the child"
+            )
 
     def _group(self, kind: type[G], steps: Iterable[Step[Any]]) -> G:
         members = []

@@ -114,6 +114,7 @@ from quorate.cluster.state_machine.tasks.commands import (
     Submit,
     SubmitEach,
 )
+from quorate.cluster.state_machine.tasks.required_encryption import SetEncryptionRule
 from quorate.cluster.state_machine.uploads.changes import AddChunk, DropUpload
 from quorate.cluster.state_machine.workflows.commands import AddSteps, Restart
 from quorate.cluster.state_machine.workflows.kept_children import ReleaseChildren
@@ -383,6 +384,7 @@ def archive_commands(machine: StateMachine) -> Iterator[Command[Any]]:
         yield machine.answer(PlanAction()) or FinishErasure("erase")
     if machine.version >= 6:
         yield machine.answer(PlanOrphans()) or DeleteOrphans((), ())
+        yield SetEncryptionRule("rare", "customer", ("customer.name",))
 
 
 def maintenance_draws(index: int, machine: StateMachine) -> tuple[tuple[int, Command[Any]], ...]:

@@ -54,6 +54,7 @@ SETTINGS = (
     ("erase_tenant", {"tenant": "acme"}),
     ("begin_maintenance", {"reason": "a bug"}),
     ("end_maintenance", None),
+    ("set_encryption_rule", {"type": "other", "clear": []}),
     ("refuse_type", {"type": "x"}),
     ("accept_type", {"type": "x"}),
     ("upgrade_cluster", None),

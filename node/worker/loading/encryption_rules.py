@@ -1,0 +1,63 @@
+"""Tells the cluster which task types require encryption, as their handlers declare it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from itertools import islice
+from typing import Any
+
+from quorate.cluster.constants import CLEAR_PLACES_MAX
+from quorate.cluster.errors import ConfigurationError
+from quorate.gateway.client.client import Client
+from quorate.gateway.client.errors import RequestRefused
+from quorate.node.worker.handler import Handler
+
+# The token cannot manage rules, or the cluster is too old to have any.
+_WITHOUT_RULES = frozenset({"forbidden", "not_found", "upgrade_pending"})
+
+
+async def apply_encryption_rules(
+    client: Client, handlers: Mapping[str, Handler[..., Any]], *, dry_run: bool = False
+) -> list[tuple[str, str]]:
+    """Set or remove the rule of each type. Returns the types that change, each with its change.
+
+    Raises:
+        ConfigurationError: a handler cannot require encryption, or the cluster cannot.
+        QuorateError: a request has failed.
+    """
+    wanted = {name: _rule_of(name, h) for name, h in handlers.items() if h.require_encryption}
+    try:
+        stored = {each["type"]: each for each in (await client.call("encryption_rules"))["rules"]}
+    except RequestRefused as error:
+        if error.code not in _WITHOUT_RULES:
+            raise
+        if not wanted:
+            return []
+        raise ConfigurationError(
+            f"require_encryption of {min(wanted)} needs a cluster that is upgraded to Quorate 0.5,"
+            f" and a token for all queues: {error}"
+        ) from error
+    changes = []
+    for name in sorted(handlers):
+        if (rule := wanted.get(name)) != stored.get(name):
+            if not dry_run:
+                await client.call("set_encryption_rule", rule or {"type": name, "clear": None})
+            changed = "updated" if name in stored else "created"
+            changes.append((name, changed if rule else "deleted"))
+    return changes
+
+
+def _rule_of(type_: str, handler: Handler[..., Any]) -> dict[str, Any]:
+    owner, names = f"{handler.name} has require_encryption", [p.name for p in handler.parameters]
+    if not handler.takes_encrypted:
+        raise ConfigurationError(f"{owner}, but none of its parameters is Encrypted")
+    places = (place for name in names for place in handler.annotations[name].clear_places(name))
+    try:
+        clear = sorted(islice(places, CLEAR_PLACES_MAX + 1))
+    except TypeError as error:
+        raise ConfigurationError(f"{owner}, but {error}") from None
+    if len(clear) > CLEAR_PLACES_MAX:
+        raise ConfigurationError(
+            f"{owner}, but more than {CLEAR_PLACES_MAX:,} places in its data are not Encrypted"
+        )
+    return {"type": type_, "parameter": names[0] if len(names) == 1 else None, "clear": clear}
