@@ -20,6 +20,7 @@ from quorate.cluster.errors import ConfigurationError
 from quorate.node.applying import ApplyOptions, applied
 from tests.encryption.bank import Customer, strict
 from tests.encryption.judge import MARKER, sealed, shows
+from tests.waiting import until
 
 pytestmark = pytest.mark.slow
 
@@ -164,10 +165,15 @@ async def test_a_rule_that_cannot_hold_is_refused(quorate_cluster):
             await changes(quorate_cluster, task("t", require_encryption=True)(function))
 
 
-async def test_a_node_that_has_just_started_learns_the_rule_first(start_cluster):
+async def test_a_node_that_has_just_started_learns_the_rule_first(start_cluster, monkeypatch):
+    monkeypatch.setenv("QUORATE_SNAPSHOT_BYTES", "200000")
     cluster = await start_cluster(nodes=3, workers=0)
     first, second, _ = cluster.places
     async with cluster.client(first, patience_seconds=60) as client:
+        await client.submit("filler", "x" * 300_000)  # The node then starts with the newest rules.
+        await asyncio.to_thread(
+            until, lambda: any(cluster.settings.data.glob(f"{first}/*.snapshot"))
+        )
         await client.call("set_encryption_rule", {"type": "whole", "clear": []})
         await cluster.kill_all()
         await cluster.start_node(first)
