@@ -13,6 +13,7 @@ import json
 import os
 import signal
 import socket
+import struct
 import subprocess
 import sys
 import tempfile
@@ -22,7 +23,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
 
-REQUEST_BYTES_MAX = 128 * 1024
+NUMBER = struct.Struct("i")  # The replies: a process id, and then an exit status.
 STREAMS = 3  # Standard input, output and errors.
 TIMEOUT_SECONDS = 60.0
 
@@ -31,7 +32,7 @@ class CommandServer:
     """The process that has imported the commands. It ends when its context ends."""
 
     def __init__(self) -> None:
-        self._socket, self._theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+        self._socket, self._theirs = socket.socketpair()
         self._socket.settimeout(TIMEOUT_SECONDS)
         self._process: subprocess.Popen[bytes] | None = None
 
@@ -64,7 +65,11 @@ class CommandServer:
             files = [stack.enter_context(tempfile.TemporaryFile()) for _ in range(STREAMS)]
             files[0].write(given.encode())
             files[0].seek(0)
-            socket.send_fds(self._socket, [request], [file.fileno() for file in files])
+            # A stream does not mark the end of a message, so the request is a file too.
+            with tempfile.TemporaryFile() as described:
+                described.write(request)
+                described.seek(0)
+                socket.send_fds(self._socket, [b"."], [e.fileno() for e in (described, *files)])
             process_id = self._receive()
             try:
                 status = self._receive()
@@ -87,26 +92,27 @@ class CommandServer:
                 )
 
     def _receive(self) -> int:
-        return int(self._socket.recv(64))
+        return NUMBER.unpack(self._socket.recv(NUMBER.size))[0]
 
 
 def serve(requests: socket.socket) -> None:
     """Fork for each request. Return in the child, which has taken over the request's streams."""
     while True:
-        request, files, _flags, _address = socket.recv_fds(requests, REQUEST_BYTES_MAX, STREAMS)
-        if not request:
+        _byte, files, _flags, _address = socket.recv_fds(requests, 1, 1 + STREAMS)
+        if not files:
             sys.exit()  # The tests have ended.
         child = os.fork()
         if child == 0:
             requests.close()
-            arguments, directory, environment = json.loads(request)
-            _become(arguments, directory, environment, files)
+            with os.fdopen(files[0], "rb") as described:
+                arguments, directory, environment = json.load(described)
+            _become(arguments, directory, environment, files[1:])
             return
         for file in files:
             os.close(file)
-        requests.send(str(child).encode())
+        requests.send(NUMBER.pack(child))
         _, status = os.waitpid(child, 0)
-        requests.send(str(os.waitstatus_to_exitcode(status)).encode())
+        requests.send(NUMBER.pack(os.waitstatus_to_exitcode(status)))
 
 
 def _become(

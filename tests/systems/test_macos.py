@@ -1,4 +1,9 @@
-"""Quorate on an imitation of macOS (`macos/sitecustomize.py`), or on a real Mac."""
+"""Quorate on an imitation of macOS (`macos/sitecustomize.py`), or on a real Mac.
+
+These tests repeat all steps of the job `macos` in `.github/workflows/checks.yml`. With its Python:
+
+    scripts/test-python 3.12 tests/systems/test_macos.py
+"""
 
 import os
 import subprocess
@@ -12,6 +17,29 @@ from tests.manual.pages import ROOT
 
 IMITATION = {"PYTHONPATH": str(Path(__file__).with_name("macos")), "QUORATE_INTERPRETED": "1"}
 MACOS = {} if sys.platform == "darwin" else IMITATION
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    "code",
+    [
+        "assert sys.platform == 'linux'",
+        "socket.socketpair(type=socket.SOCK_SEQPACKET)",
+        "socket.create_server(('127.0.0.2', 0))",
+        "assert os.waitid and sys.version_info < (3, 13)",
+        "open('/proc/self/stat')",
+        "assert pathlib.Path('/proc/self').exists()",
+        "os.listdir('/proc')",
+    ],
+)
+def test_tests_cannot_use_what_only_linux_has(code):
+    program = f"import os, pathlib, socket, sys; __name__ = 'tests.some'; print('begun'); {code}"
+
+    done = subprocess.run(
+        [sys.executable, "-c", program], env=os.environ | MACOS, capture_output=True, check=False
+    )
+
+    assert (done.stdout, done.returncode) == (b"begun\n", 1)
 
 
 @pytest.mark.slow
@@ -46,11 +74,15 @@ def test_a_node_runs_without_the_calls_of_linux(command_line, free_port):
         "node/testing/test_application.py",
     ],
 )
-def test_the_tests_that_depend_on_the_system_pass(tests):
+def test_the_tests_that_depend_on_the_system_pass(tests, tmp_path):
+    # On macOS, the temporary directory has a long path, with a symbolic link in it.
+    (tmp_path / "private").mkdir()
+    (tmp_path / "var").symlink_to("private")
+    variables = MACOS and MACOS | {"TMPDIR": str(tmp_path / "var")}
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", f"tests/{tests}"]
 
     done = subprocess.run(
-        command, cwd=ROOT, env=os.environ | MACOS, capture_output=True, text=True, check=False
+        command, cwd=ROOT, env=os.environ | variables, capture_output=True, text=True, check=False
     )
 
     assert done.returncode == 0, done.stdout

@@ -26,6 +26,7 @@ from quorate.chaos.targets import local
 from quorate.chaos.targets.local import SCRATCH
 from quorate.cluster.system.process_status import is_suspended
 from tests.conftest import CommandLine
+from tests.waiting import until
 
 
 @pytest.fixture(autouse=True)
@@ -87,8 +88,7 @@ def test_a_frozen_process_of_a_killed_run_is_ended(
     sleeper: subprocess.Popen[bytes], tmp_path: Path
 ) -> None:
     sleeper.send_signal(signal.SIGSTOP)
-    os.waitid(os.P_PID, sleeper.pid, os.WSTOPPED | os.WNOWAIT)
-    assert is_suspended(sleeper.pid)
+    until(lambda: is_suspended(sleeper.pid))
     journal = begin(data=str(tmp_path))
     journal.note("process node1", **identity_of(sleeper.pid)._asdict())
 

@@ -22,37 +22,16 @@ from quorate.node.local.cluster import (
     wait_until,
 )
 from tests.conftest import CommandLine
+from tests.processes import children_of, is_running
 
 StartCluster = Callable[..., Awaitable[LocalCluster]]
 
 
 async def until_gone(pids: list[int]) -> None:
     async def are_gone() -> bool:
-        return not any(is_alive(pid) for pid in pids)
+        return not any(is_running(pid) for pid in pids)
 
     await wait_until(are_gone, what=f"processes {pids} to be gone", timeout_seconds=10)
-
-
-def is_alive(pid: int) -> bool:
-    """Whether the process runs; a zombie does not."""
-    try:
-        stat = Path(f"/proc/{pid}/stat").read_text()
-    except OSError:
-        return False
-    return stat.rpartition(")")[2].split()[0] != "Z"
-
-
-def children_of(pid: int) -> list[int]:
-    """The direct children, from `/proc`."""
-    found = []
-    for stat in Path("/proc").glob("[0-9]*/stat"):
-        try:
-            fields = stat.read_text().rpartition(")")[2].split()
-        except OSError:
-            continue
-        if int(fields[1]) == pid:
-            found.append(int(stat.parent.name))
-    return found
 
 
 def test_a_taken_port_is_passed_over(tmp_path: Path, free_port: int) -> None:

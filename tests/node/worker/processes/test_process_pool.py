@@ -15,6 +15,7 @@ import pytest
 
 from quorate import Client
 from quorate.cluster.errors import ConfigurationError
+from quorate.cluster.system.process_status import status_of
 from quorate.node.local.cluster import wait_until
 from quorate.node.worker.context import Context, GiveUp, NotStarted
 from quorate.node.worker.outcomes import ProcessFailedError
@@ -36,6 +37,7 @@ from tests.node.worker.process_handlers import (
     where,
 )
 from tests.node.working import working
+from tests.processes import is_running
 
 
 @contextlib.asynccontextmanager
@@ -178,7 +180,7 @@ async def test_a_cancelled_run_is_killed_with_all_that_it_started(tmp_path: Path
         await asyncio.wait([running])
 
     async def gone() -> bool:
-        return not any(map(_is_running, pids))
+        return not any(map(is_running, pids))
 
     assert running.cancelled()
     assert len(pids) == 2
@@ -195,18 +197,11 @@ async def test_a_handler_of_the_program_s_own_file_is_given_up() -> None:
             await pool.run(own, Context(), {"_data": None})
 
 
-def _is_running(pid: int) -> bool:
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().split()[2] != "Z"
-    except FileNotFoundError:
-        return False
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize("is_noticed", [True, False])
 async def test_an_idle_process_that_died_is_replaced_and_fails_no_run(is_noticed):
     async def reaped():
-        return not await asyncio.to_thread(Path(f"/proc/{dead}").exists)
+        return status_of(dead) is None
 
     async with processes() as pool:
         dead = await pool.run(where, Context(), {"_data": None})
