@@ -13,7 +13,7 @@ import math
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
-from typing import Any, NamedTuple, NoReturn
+from typing import Any, NamedTuple
 
 from quorate.cluster.state_machine.step_values import StepKind
 from quorate.gateway.client.read_only import refused_calls
@@ -132,12 +132,15 @@ class _Resources(dict[Resource[Any], Any]):
     """Notes which resources a handler has missed, because it may catch the error."""
 
     def __init__(self, values: Mapping[Resource[Any], Any], missing: list[str]) -> None:
-        super().__init__(values)
+        self._values = values  # It may open a resource at its first use.
         self._missing = missing
 
-    def __missing__(self, resource: Resource[Any]) -> NoReturn:
-        self._missing.append(resource.name)
-        raise KeyError(resource)
+    def __missing__(self, resource: Resource[Any]) -> Any:
+        try:
+            return self._values[resource]
+        except KeyError:
+            self._missing.append(resource.name)
+            raise
 
 
 class _LocalReplay(Replay):

@@ -26,7 +26,7 @@ async def opened(
         return
     found = surroundings_in(modules, handlers.values())
     # An outbox would take its rows from the workers, and could not deliver them.
-    wanted = [each for each in found.resources if not each.is_outbox]
+    wanted = [each for each in found.resources if not each.__quorate_resource__().is_outbox]
     async with WorkerResources(wanted, on_failure=lambda: None) as resources:
         await resources.open()
         yield Program(handlers, resources.values, found.middleware)

@@ -154,7 +154,7 @@ def worker(
         adopt_cluster(parse_urls(settings.urls), {})  # The credentials are in the environment.
     process_exit = ProcessExit()
     handlers = load_handlers(modules or (BUILT_IN,))
-    surroundings = surroundings_in(modules, handlers.values())
+    surroundings = surroundings_in(modules, handlers.values(), queues=settings.queues)
     if wants_check:
         limit_wait_for_threads(partial(exit_now, 0))
         return 0

@@ -130,7 +130,7 @@ class MemoryCluster:
         found = surroundings_in([each.__name__ for each in modules], handlers)
         chosen: Iterable[Any] = [*found.resources, *resources]
         if isinstance(resources, Mapping):
-            chosen = {each: resources.get(each, each) for each in chosen}
+            chosen = {each.__quorate_resource__(): each for each in chosen} | dict(resources)
         around = [keep_exception, *(found.middleware if middleware is None else middleware)]
         objects = [value for module in modules for value in vars(module).values()]
         declared = list(declarations_in([*objects, *handlers]))

@@ -9,7 +9,7 @@ import inspect
 import itertools
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
-from typing import Any, Generic, Protocol, Self, TypeVar, overload
+from typing import Any, Generic, NamedTuple, Protocol, Self, TypeVar, overload
 
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
@@ -62,6 +62,15 @@ class OffersResource(Protocol):
 
     def __quorate_resource__(self) -> Resource[Any]:
         """Return the resource. A worker calls this once."""
+
+
+class Deferred(NamedTuple):
+    """A resource that a worker opens only when a handler asks for it."""
+
+    resource: Resource[Any]
+
+    def __quorate_resource__(self) -> Resource[Any]:
+        return self.resource
 
 
 @overload

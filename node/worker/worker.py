@@ -280,9 +280,10 @@ class _Runner(SessionDriver):
 
     def _log_contents(self) -> None:
         resources = self._resources.declared
+        notes = dict.fromkeys(self._resources.deferred, " (at first use)")
         contents = {
             "task types": sorted(self._handlers),
-            "resources": [each.name for each in resources if not each.is_outbox],
+            "resources": [e.name + notes.get(e, "") for e in resources if not e.is_outbox],
             "middleware": [each.name for each in self._own_middleware],
             "outboxes": [each.name for each in resources if each.is_outbox],
         }

@@ -5,7 +5,7 @@ from __future__ import annotations
 import importlib
 import inspect
 import sys
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from copy import copy
 from operator import attrgetter
 from types import ModuleType
@@ -15,15 +15,16 @@ from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.client.declarations import Declaration, Limit
 from quorate.node.logs import enable_loggers
 from quorate.node.worker.handler import Handler
-from quorate.node.worker.loading.imports import with_imported
+from quorate.node.worker.loading.deferred import Home, deferred_resources
+from quorate.node.worker.loading.imports import values_in, with_imported
 from quorate.node.worker.middleware import RunMiddleware
-from quorate.node.worker.resources import Resource, offers_resource
+from quorate.node.worker.resources import Deferred, Resource, offers_resource
 
 
 class Surroundings(NamedTuple):
     """The resources and middleware of some modules, in the order of definition; their limits."""
 
-    resources: list[Resource[Any]]
+    resources: list[Resource[Any] | Deferred]
     middleware: list[RunMiddleware]
     limits: Sequence[Limit] = ()
 
@@ -69,14 +70,20 @@ def handlers_in(modules: Iterable[ModuleType]) -> dict[str, Handler[..., Any]]:
 
 
 def surroundings_in(
-    module_names: Iterable[str], handlers: Iterable[Handler[..., Any]] = ()
+    module_names: Iterable[str],
+    handlers: Collection[Handler[..., Any]] = (),
+    *,
+    queues: Collection[str] | None = None,
+    homes: Iterable[Home] = (),
 ) -> Surroundings:
     """Collect what these loaded modules have, and those of *handlers*.
 
     Resources and middleware may also be in any module of the application that these import.
+    A resource is deferred if only modules of unserved handlers have it. The worker serves those of
+    *handlers* that belong to its *queues*. *homes* stands for handlers that wrap other functions.
     """
     names = dict.fromkeys((*module_names, *(each.function.__module__ for each in handlers)))
-    values = _values_in(with_imported(names))
+    values = values_in(with_imported(names))
     resources = dict.fromkeys(
         value.__quorate_resource__() for value in values if offers_resource(value)
     )
@@ -87,8 +94,10 @@ def surroundings_in(
         if is_middleware and not any(_is_same(value.function, o.function) for o in middleware):
             middleware.append(value)
     in_order = attrgetter("number")
-    limits = [value for value in _values_in(names) if type(value) is Limit]
-    return Surroundings(sorted(resources, key=in_order), sorted(middleware, key=in_order), limits)
+    limits = [value for value in values_in(names) if type(value) is Limit]
+    deferred = deferred_resources(names, [*map(Home.of, handlers), *homes], queues)
+    marked = [Deferred(e) if e in deferred else e for e in sorted(resources, key=in_order)]
+    return Surroundings(marked, sorted(middleware, key=in_order), limits)
 
 
 def load_handlers(module_names: Iterable[str]) -> dict[str, Handler[..., Any]]:
@@ -141,11 +150,6 @@ def import_module(name: str) -> ModuleType:
     if is_new:
         enable_loggers()
     return module
-
-
-def _values_in(module_names: Iterable[str]) -> list[Any]:
-    namespaces = (getattr(sys.modules.get(name), "__dict__", {}) for name in module_names)
-    return list({id(value): value for each in namespaces for value in list(each.values())}.values())
 
 
 def _is_for_worker(value: object) -> bool:

@@ -12,12 +12,12 @@ import re
 import sys
 import sysconfig
 import warnings
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from functools import cache
 from importlib.util import resolve_name
 from pathlib import Path
 from types import ModuleType
-from typing import TypeGuard
+from typing import Any, TypeGuard
 
 from quorate.gateway.conversion.hints import syntax_of
 
@@ -25,15 +25,17 @@ _INSTALLED = frozenset({"site-packages", "dist-packages"})
 _TEST = re.compile(r"test_.*|.*_test|conftest")
 
 
-def with_imported(names: Iterable[str]) -> list[str]:
+def with_imported(names: Iterable[str], *, without: Collection[str] = ()) -> list[str]:
     """Return *names*, and the names of the application's loaded modules that they import.
 
     The application consists of the packages of *names*, and of all that is neither installed in
     `site-packages` nor a part of Python or Quorate. Other tests do not belong to it.
+    The modules *without* are left out, with all that only they import.
     """
     found = list(dict.fromkeys(names))
     packages = {name.partition(".")[0] for name in found}
-    seen = set(found)
+    seen = {*found, *without}
+    found = [name for name in found if name not in without]
     for importer in found:  # The list grows.
         module = sys.modules.get(importer)
         if not _is_plain(module) or _is_ours(module):
@@ -44,6 +46,34 @@ def with_imported(names: Iterable[str]) -> list[str]:
                 if _is_of_application(name, packages):
                     found.append(name)
     return found
+
+
+def values_in(module_names: Iterable[str]) -> list[Any]:
+    """The values at the top level of these loaded modules, each once."""
+    namespaces = (getattr(sys.modules.get(name), "__dict__", {}) for name in module_names)
+    return list({id(value): value for each in namespaces for value in list(each.values())}.values())
+
+
+def referred_to_by(name: str) -> list[object]:
+    """The values that a module imports anywhere, or writes as attributes of modules: `db.pool`."""
+    module = sys.modules.get(name)
+    if not _is_plain(module) or _is_ours(module):
+        return []
+    places = (each.rpartition(".") for each in _imported_by(module))
+    imported = [(last, _member(sys.modules.get(parent), last)) for parent, _, last in places]
+    known = dict(imported) | vars(module)
+
+    def value_of(node: ast.AST) -> object:
+        if isinstance(node, ast.Attribute):
+            return _member(value_of(node.value), node.attr)
+        return known.get(node.id) if isinstance(node, ast.Name) else None
+
+    attributes = (each for each in ast.walk(_tree_of(module)) if isinstance(each, ast.Attribute))
+    return [*(value for _, value in imported), *map(value_of, attributes)]
+
+
+def _member(module: object, name: str) -> object:
+    return vars(module).get(name) if _is_plain(module) else None
 
 
 def _is_of_application(name: str, packages: set[str]) -> bool:
@@ -87,14 +117,17 @@ def _with_packages(names: Iterable[str]) -> Iterator[str]:
 @cache
 def _imported_by(module: ModuleType) -> tuple[str, ...]:
     """The full names in the module's import statements. Some of them are not those of modules."""
+    # A function such as `create_app` may have run. In a test's file, it would be another test.
+    statements = _imports_in(_tree_of(module), in_functions=not _is_test(module.__name__))
+    return tuple(name for each in statements for name in _names_in(each, module.__package__))
+
+
+def _tree_of(module: ModuleType) -> ast.AST:
     try:
         with warnings.catch_warnings(action="ignore"):  # The import has shown them.
-            tree = syntax_of(inspect.getsource(module))
+            return syntax_of(inspect.getsource(module))
     except (OSError, TypeError, SyntaxError, ValueError):  # It has no source, or that has changed.
-        return ()
-    # A function such as `create_app` may have run. In a test's file, it would be another test.
-    statements = _imports_in(tree, in_functions=not _is_test(module.__name__))
-    return tuple(name for each in statements for name in _names_in(each, module.__package__))
+        return ast.Module([], [])
 
 
 def _imports_in(node: ast.AST, *, in_functions: bool) -> Iterator[ast.Import | ast.ImportFrom]:

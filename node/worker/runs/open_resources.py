@@ -1,4 +1,4 @@
-"""Opens and closes resources: all at once in a worker, and on first use in a handler's process.
+"""Opens and closes resources: at the start of a worker, or at their first use.
 
 A resource is closed on the thread or asyncio task that opened it, as SQLite and task groups
 require. Plain resources never run on the worker's event loop.
@@ -12,13 +12,13 @@ import contextlib
 import contextvars
 import logging
 import threading
-from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any, Self
 
 from quorate.cluster.errors import ResourceFailed
 from quorate.gateway.client.portal import Portal
 from quorate.node.worker.exceptions import frames_of_handler, message_of
-from quorate.node.worker.resources import OffersResource, Resource, offers_resource
+from quorate.node.worker.resources import Deferred, OffersResource, Resource, offers_resource
 
 CLOSE_SECONDS = 10.0  # How long a worker waits for each resource to close.
 
@@ -46,10 +46,17 @@ class WorkerResources:
             self._sources = dict(resources.items())
         else:
             offered = [each.__quorate_resource__() for each in given]
-            self._sources = {each: each for each in offered}
-        self.values: dict[Resource[Any], Any] = {}
+            self._sources = {
+                one: each if type(each) is Deferred else one
+                for one, each in zip(offered, given, strict=True)
+            }
+        self.deferred = {each for each, source in self._sources.items() if type(source) is Deferred}
+        self.values: dict[Resource[Any], Any] = _Values(self._open_deferred)
         self._on_failure = on_failure
         self._held: list[_Held] = []
+        self._lock = threading.Lock()  # Handlers ask for deferred resources on their threads.
+        self._openings: dict[Resource[Any], concurrent.futures.Future[Any]] = {}
+        self._is_closing = False
 
     @property
     def declared(self) -> list[Resource[Any]]:
@@ -59,25 +66,67 @@ class WorkerResources:
     @property
     def replaced(self) -> list[str]:
         """The names of the resources that something else replaces."""
-        return [each.name for each, source in self._sources.items() if source is not each]
+        changed = (each for each, source in self._sources.items() if source is not each)
+        return [each.name for each in changed if each not in self.deferred]
 
     async def open(self) -> None:
-        """Open the resources, one after the other.
+        """Open the resources that are not deferred, one after the other.
 
         Raises:
             ResourceFailed: one could not be opened.
         """
+        self._loop, self._variables = asyncio.get_running_loop(), contextvars.copy_context()
         for each, source in self._sources.items():
             if isinstance(source, Resource):
                 self._held.append(_Held(source, self._on_failure))
                 self.values[each] = await self._held[-1].opened()
-            else:
+            elif each not in self.deferred:
                 self.values[each] = source
+
+    def _open_deferred(self, resource: Resource[Any]) -> Any:
+        """Wait until the resource is open. If that fails, the next call tries again."""
+        with self._lock:
+            if resource not in self.deferred or self._is_closing:
+                raise KeyError(resource)
+            opening = self._openings.get(resource)
+            if opening is None or (opening.done() and opening.exception()):
+                # The resource outlives the run, so it must not keep the run's context variables.
+                opening = self._variables.copy().run(self._begin_opening, resource)
+                self._openings[resource] = opening
+        if resource.is_async and not opening.done() and asyncio._get_running_loop() is self._loop:
+            raise ResourceFailed(
+                f"the async resource {resource.name} is not open yet, and an async handler cannot"
+                " wait for it: import it by name in the handler's module, so that the worker opens"
+                " it at its start"
+            )
+        if error := opening.exception():
+            raise error if resource.is_async else _failure(resource, "could not be opened", error)
+        self.values[resource] = opening.result()
+        return opening.result()
+
+    def _begin_opening(self, resource: Resource[Any]) -> concurrent.futures.Future[Any]:
+        # A plain resource opens without the event loop, because the caller may be blocking that.
+        thread = None if resource.is_async else _OnThread(resource)
+        holding = asyncio.run_coroutine_threadsafe(self._hold(resource, thread), self._loop)
+        return holding if thread is None else thread.opened
+
+    async def _hold(self, resource: Resource[Any], thread: _OnThread | None) -> Any:
+        def on_failure() -> None:
+            if held.has_opened:
+                self._on_failure()
+            elif held in self._held:  # Only the run fails, and the worker goes on.
+                self._held.remove(held)
+
+        held = _Held(resource, on_failure, thread)
+        self._held.append(held)
+        return await held.opened()
 
     async def __aenter__(self) -> Self:
         return self
 
     async def __aexit__(self, _kind: object, error: BaseException | None, _frames: object) -> None:
+        with self._lock:
+            self._is_closing = True
         held, self._held = self._held, []
         for each in reversed(held):
             await each.close()
@@ -127,16 +176,36 @@ class ProcessResources(dict[Resource[Any], Any]):
         return value
 
 
+class _Values(dict[Resource[Any], Any]):
+    """The values of the open resources. It calls *get_missing* for any other."""
+
+    def __init__(self, get_missing: Callable[[Resource[Any]], Any]) -> None:
+        self._get_missing = get_missing
+
+    def __missing__(self, resource: Resource[Any]) -> Any:
+        return self._get_missing(resource)
+
+
 class _Held:
     """One resource, and the asyncio task that opens it, keeps it open and closes it."""
 
-    def __init__(self, resource: Resource[Any], on_failure: Callable[[], None]) -> None:
+    def __init__(
+        self,
+        resource: Resource[Any],
+        on_failure: Callable[[], None],
+        thread: _OnThread | None = None,
+    ) -> None:
+        """*thread* has already begun to open the resource."""
         self.failure: ResourceFailed | None = None
         self._resource = resource
         self._on_failure = on_failure
         self._value: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
         self._may_close = asyncio.Event()
-        self._task = asyncio.create_task(self._keep())
+        self._task = asyncio.create_task(self._keep(thread))
+
+    @property
+    def has_opened(self) -> bool:
+        return self._value.done()
 
     async def opened(self) -> Any:
         await asyncio.wait((self._value, self._task), return_when=asyncio.FIRST_COMPLETED)
@@ -154,10 +223,11 @@ class _Held:
             log.warning("the resource %s did not close within %g s", name, CLOSE_SECONDS)
             self._task.cancel()
 
-    async def _keep(self) -> None:
+    async def _keep(self, thread: _OnThread | None) -> None:
         resource = self._resource
         try:
-            async with resource.manager() if resource.is_async else _on_thread(resource) as value:
+            manager = resource.manager() if resource.is_async else (thread or _OnThread(resource))
+            async with manager as value:
                 self._value.set_result(value)
                 await self._may_close.wait()
         except (Exception, SystemExit) as error:  # noqa: BLE001 - The user's code may raise any.
@@ -175,32 +245,44 @@ async def _hold(resource: Resource[Any]) -> tuple[_Held, Any]:
     return held, await held.opened()
 
 
-@contextlib.asynccontextmanager
-async def _on_thread(resource: Resource[Any]) -> AsyncIterator[Any]:
-    """Open and close a plain resource on a daemon thread, which does not delay an exit."""
-    opened: concurrent.futures.Future[Any] = concurrent.futures.Future()
-    closed: concurrent.futures.Future[None] = concurrent.futures.Future()
-    for each in (opened, closed):
-        each.set_running_or_notify_cancel()  # From now on, nothing can cancel it.
-    may_close = threading.Event()
+class _OnThread:
+    """Opens a plain resource at once, on a daemon thread, which does not delay an exit.
 
-    def keep() -> None:
+    The end of its context closes the resource on the same thread.
+    """
+
+    def __init__(self, resource: Resource[Any]) -> None:
+        self.opened: concurrent.futures.Future[Any] = concurrent.futures.Future()
+        self._closed: concurrent.futures.Future[None] = concurrent.futures.Future()
+        for each in (self.opened, self._closed):
+            each.set_running_or_notify_cancel()  # From now on, nothing can cancel it.
+        self._may_close = threading.Event()
+        run = contextvars.copy_context().run
+        threading.Thread(
+            target=run, args=(self._keep, resource), name=resource.name, daemon=True
+        ).start()
+
+    async def __aenter__(self) -> Any:
+        try:
+            return await asyncio.wrap_future(self.opened)
+        except BaseException:
+            self._may_close.set()
+            raise
+
+    async def __aexit__(self, _kind: object, error: BaseException | None, _frames: object) -> None:
+        self._may_close.set()
+        if error is None:
+            await asyncio.wrap_future(self._closed)
+
+    def _keep(self, resource: Resource[Any]) -> None:
         try:
             with resource.manager() as value:
-                opened.set_result(value)
-                may_close.wait()
+                self.opened.set_result(value)
+                self._may_close.wait()
         except BaseException as error:  # noqa: BLE001 - It is raised again on the event loop.
-            (closed if opened.done() else opened).set_exception(error)
+            (self._closed if self.opened.done() else self.opened).set_exception(error)
         else:
-            closed.set_result(None)
-
-    variables = contextvars.copy_context()
-    threading.Thread(target=variables.run, args=(keep,), name=resource.name, daemon=True).start()
-    try:
-        yield await asyncio.wrap_future(opened)
-    finally:
-        may_close.set()
-    await asyncio.wrap_future(closed)
+            self._closed.set_result(None)
 
 
 def _exit(resource: Resource[Any], manager: Any) -> None:

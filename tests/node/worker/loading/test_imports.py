@@ -63,7 +63,7 @@ def modules_found(name="store.tasks"):
     handlers = load_handlers([name])
     found = surroundings_in([name], handlers.values())
     assert list(handlers) == ["ping"]
-    modules = [each.function.__module__ for each in found.resources]
+    modules = [each.__quorate_resource__().function.__module__ for each in found.resources]
     assert modules == [each.function.__module__ for each in found.middleware]
     return modules
 
@@ -121,5 +121,5 @@ def test_a_worker_says_what_it_has_found(write, tmp_path, quorate_cluster, caplo
     quorate_cluster.serve(importlib.import_module("store.tasks"))
 
     (line,) = (each for each in caplog.messages if each.startswith("task types: "))
-    assert line.startswith("task types: ping; resources: beside.pool; middleware: ")
+    assert line.startswith("task types: ping; resources: beside.pool (at first use); middleware: ")
     assert line.endswith(f"beside.around; outboxes: {sys.modules['store.db'].outbox!r}")

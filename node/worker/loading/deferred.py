@@ -1,0 +1,69 @@
+"""Finds the resources that a worker may never need, and so opens only at their first use.
+
+It imports and opens nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from types import FunctionType
+from typing import Any, NamedTuple
+
+from quorate.gateway.client.declarations import name_of
+from quorate.node.worker.handler import Handler
+from quorate.node.worker.loading.imports import referred_to_by, values_in, with_imported
+from quorate.node.worker.middleware import RunMiddleware
+from quorate.node.worker.resources import Resource
+
+
+class Home(NamedTuple):
+    """The module that defines a handler, and the handler's queue if it names one."""
+
+    module: str
+    queue: str | None
+
+    @classmethod
+    def of(cls, handler: Handler[..., Any]) -> Home:
+        """Return the handler's home."""
+        queue = handler.options.get("queue")
+        return cls(handler.function.__module__, None if queue is None else name_of(queue))
+
+
+def deferred_resources(
+    names: Collection[str], homes: Collection[Home], queues: Collection[str] | None
+) -> set[Resource[Any]]:
+    """The resources that the modules *names* reach only through modules of unserved handlers.
+
+    *homes* are those of the worker's handlers, and *queues* those that the user has chosen.
+    """
+    values = values_in(with_imported(names))
+    defined = [Home.of(each) for each in values if issubclass(type(each), Handler)]
+    unserved = {each.module for each in (*defined, *homes)} - _served(homes, queues)
+    if not unserved:
+        return set()
+    needed = with_imported(names, without=unserved)
+    deferred = _resources(values) - _resources(values_in(needed))
+    if any(each.is_async for each in deferred):
+        # `context.get` cannot wait for these on the event loop.
+        deferred -= {each for each in _resources(_within_reach(needed, values)) if each.is_async}
+    return deferred
+
+
+def _served(homes: Collection[Home], queues: Collection[str] | None) -> set[str]:
+    """The modules of the handlers for which the worker expects tasks."""
+    served = {e.module for e in homes if queues is None or e.queue is None or e.queue in queues}
+    # Otherwise the submitters must be choosing the queue.
+    return served or {each.module for each in homes}
+
+
+def _within_reach(needed: Collection[str], values: Iterable[Any]) -> list[object]:
+    """What the *needed* modules refer to, and all that their callees and the middleware have."""
+    used = [value for name in needed for value in referred_to_by(name)]
+    functions = [each for each in used if type(each) is FunctionType]
+    functions += [each.function for each in values if issubclass(type(each), RunMiddleware)]
+    others = {each.__module__ for each in functions}.difference(needed)
+    return [*used, *values_in(with_imported(others))]
+
+
+def _resources(values: Iterable[Any]) -> set[Resource[Any]]:
+    return {each for each in values if type(each) is Resource}
