@@ -10,13 +10,20 @@ from typing import Any
 import click
 from django.core.management.base import BaseCommand, CommandError
 
+from quorate.cluster.constants import DEFAULT_QUEUE
 from quorate.cluster.errors import QuorateError
 from quorate.django.any_queue import FurtherQueues
 from quorate.django.backend import QuorateBackend
-from quorate.django.handlers import own_connections, project_handlers, project_modules
+from quorate.django.handlers import (
+    own_connections,
+    project_handlers,
+    project_modules,
+    project_tasks,
+)
 from quorate.django.management.backends import add_backend_option, backend_of
 from quorate.node.commands.worker import reloading_status, serve, settings_of, worker
 from quorate.node.logs import configure_logging
+from quorate.node.worker.loading.deferred import Home
 from quorate.node.worker.loading.handlers import by_type, surroundings_in
 from quorate.node.worker.processes.process_exit import end_process
 from quorate.node.worker.tasks import queues_of
@@ -68,7 +75,11 @@ class Command(BaseCommand):
 
 def _serve(backend: QuorateBackend, settings: WorkerSettings) -> int:
     handlers = project_handlers(backend)
-    found = surroundings_in(project_modules())
+    homes = [
+        Home(task.func.__module__, None if task.queue_name == DEFAULT_QUEUE else task.queue_name)
+        for task in project_tasks()
+    ]
+    found = surroundings_in(project_modules(), queues=settings.queues, homes=homes)
     # Ours is the outermost, so that it also closes the connections of the project's middleware.
     found = found._replace(middleware=[own_connections, *found.middleware])
     own: list[Any] = [] if backend.outbox is None else [backend.outbox]
