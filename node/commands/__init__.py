@@ -22,6 +22,7 @@ from quorate.cluster.errors import ConfigurationError, QuorateError
 from quorate.cluster.system.support import IS_POSIX, require_posix
 from quorate.gateway.client.errors import RequestRefused
 from quorate.node.cli import INTERRUPTED
+from quorate.node.commands.repeats import check_repeats
 from quorate.node.terminal import echo, escaped
 from quorate.node.tracebacks import traceback_text
 
@@ -166,7 +167,10 @@ class LazyGroup(click.Group):
         name = arguments[0]
         if name in HINTS and not context.resilient_parsing and name not in _offered_elsewhere():
             context.fail(f"No such command {name!r}. {HINTS[name]}")
-        return super().resolve_command(context, arguments)
+        found, command, rest = super().resolve_command(context, arguments)
+        if command is not None and not context.resilient_parsing:
+            check_repeats(command, rest)
+        return found, command, rest
 
     def format_commands(self, _context: click.Context, formatter: click.HelpFormatter) -> None:
         summaries = {name: home.summary for name, home in COMMANDS.items()}

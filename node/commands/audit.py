@@ -12,18 +12,26 @@ from quorate.gateway.client.client import Client
 from quorate.node.commands.calls import hand_down, with_client
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import Row, as_json, print_table
+from quorate.node.commands.repeats import Filter
 from quorate.node.terminal import echo
 
 COLUMNS = ("date", "by", "action", "target", "details")
 
 
 @click.group(invoke_without_command=True)
-@click.option("--action", help="Only this action, such as purge_queue.")
-@click.option("--without", metavar="ACTIONS", help="Leave out these actions: cancel,signal")
-@click.option("--by", metavar="NAME", help="Only actions of the token with this name.")
-@click.option("--target", metavar="ID|NAME", help="Only actions on this task, queue or other item.")
-@click.option("--after", metavar="DATE", help="Only actions at this time or later.")
-@click.option("--before", metavar="DATE", help="Only actions before this time.")
+@click.option("--action", cls=Filter, help="Only this action, such as purge_queue.")
+@click.option(
+    "--without", cls=Filter, metavar="ACTIONS", help="Leave out these actions: cancel,signal"
+)
+@click.option("--by", cls=Filter, metavar="NAME", help="Only actions of the token with this name.")
+@click.option(
+    "--target",
+    cls=Filter,
+    metavar="ID|NAME",
+    help="Only actions on this task, queue or other item.",
+)
+@click.option("--after", cls=Filter, metavar="DATE", help="Only actions at this time or later.")
+@click.option("--before", cls=Filter, metavar="DATE", help="Only actions before this time.")
 @click.option(
     "--limit",
     type=click.IntRange(1, 100_000),

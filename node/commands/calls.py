@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 import click
+from click.core import ParameterSource
 
 from quorate.gateway import types
 from quorate.gateway.client.client import Client
@@ -48,7 +49,18 @@ class ListGroup(click.Group):
 
 
 def hand_down(context: click.Context, **given: object) -> bool:
-    """Pass a command's options on to its subcommands. Return whether a subcommand was called."""
+    """Pass a command's options on to its subcommands. Return whether a subcommand was called.
+
+    Raises:
+        click.UsageError: the user has given another option, which the subcommand would not get.
+    """
+    for option in context.command.params if context.invoked_subcommand else ():
+        source = context.get_parameter_source(str(option.name))
+        if option.name not in given and source is ParameterSource.COMMANDLINE:
+            context.fail(
+                f"{option.opts[0]} has no effect before `{context.invoked_subcommand}`:"
+                " write it after that word"
+            )
     if isinstance(context.command, click.Group):
         context.default_map = dict.fromkeys(context.command.commands, given)
     return context.invoked_subcommand is not None

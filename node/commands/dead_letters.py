@@ -18,6 +18,7 @@ from quorate.node.commands.calls import (
 )
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import print_table
+from quorate.node.commands.repeats import Filter
 from quorate.node.commands.task_actions import confirm_children, each, removed
 from quorate.node.terminal import echo
 
@@ -29,8 +30,8 @@ def _filters(**given: str | None) -> Any:
     return {name: value for name, value in given.items() if value is not None}
 
 
-queue_option = click.option("--queue", help="Only tasks in this queue.")
-type_option = click.option("--type", "type_", help="Only tasks of this type.")
+queue_option = click.option("--queue", cls=Filter, help="Only tasks in this queue.")
+type_option = click.option("--type", "type_", cls=Filter, help="Only tasks of this type.")
 
 
 @click.group("dlq", cls=ListGroup)

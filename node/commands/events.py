@@ -19,6 +19,7 @@ from quorate.gateway.client.urls import parse_urls
 from quorate.node.commands.calls import with_client
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import Row, as_json, print_table
+from quorate.node.commands.repeats import Filter
 from quorate.node.runtime import run, unless_set
 from quorate.node.signals import stop_signal
 from quorate.node.terminal import echo
@@ -45,10 +46,12 @@ KIND_WIDTH = 16  # Length of the longest event kind.
 
 
 @click.command()
-@click.option("--queue", help="Only events of this queue.")
-@click.option("--task", metavar="ID", help="Only events of this task.")
-@click.option("--worker", metavar="ID", help="Only events of this worker.")
-@click.option("--kind", help="Only events of these kinds, comma-separated: failed,expired")
+@click.option("--queue", cls=Filter, help="Only events of this queue.")
+@click.option("--task", cls=Filter, metavar="ID", help="Only events of this task.")
+@click.option("--worker", cls=Filter, metavar="ID", help="Only events of this worker.")
+@click.option(
+    "--kind", cls=Filter, help="Only events of these kinds, comma-separated: failed,expired"
+)
 @click.option("--from-start", is_flag=True, help="Start with the oldest stored event.")
 @click.option("--after", metavar="POSITION", help="Start after the event with this position.")
 @client_options

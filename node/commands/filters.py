@@ -8,46 +8,72 @@ from typing import Any
 
 import click
 
+from quorate.node.commands.repeats import Filter
+
 _DATE = "TIME"  # An RFC 3339 timestamp such as 2030-01-31T12:00:00Z, or just a date.
-_STATUS = click.option("--status", help="Only tasks with this status, for example failed.")
-_SIGNAL = click.option("--signal", metavar="NAME", help="Only tasks that wait for this signal.")
+_STATUS = click.option(
+    "--status", cls=Filter, help="Only tasks with this status, for example failed."
+)
+_SIGNAL = click.option(
+    "--signal", cls=Filter, metavar="NAME", help="Only tasks that wait for this signal."
+)
 _LIMIT = click.option(
-    "--needs-limit", metavar="NAME", help="Only unfinished tasks with this limit."
+    "--needs-limit", cls=Filter, metavar="NAME", help="Only unfinished tasks with this limit."
 )
 _OPTIONS = (
-    click.option("--queue", help="Only tasks in this queue."),
-    click.option("--type", help="Only tasks of this type."),
-    click.option("--worker", help="Only tasks whose current or last worker has this id."),
-    click.option("--code-version", help="Only tasks whose last run used this version of the code."),
-    click.option("--schedule", help="Only tasks that this schedule submitted."),
-    click.option("--tenant", help="Only tasks of this tenant."),
-    click.option("--key", help="Only tasks with this key."),
-    click.option("--origin", metavar="ID", help="Only tasks that this task's handler submitted."),
-    click.option("--parent", metavar="ID", help="Only the children of this task."),
+    click.option("--queue", cls=Filter, help="Only tasks in this queue."),
+    click.option("--type", cls=Filter, help="Only tasks of this type."),
+    click.option(
+        "--worker", cls=Filter, help="Only tasks whose current or last worker has this id."
+    ),
+    click.option(
+        "--code-version",
+        cls=Filter,
+        help="Only tasks whose last run used this version of the code.",
+    ),
+    click.option("--schedule", cls=Filter, help="Only tasks that this schedule submitted."),
+    click.option("--tenant", cls=Filter, help="Only tasks of this tenant."),
+    click.option("--key", cls=Filter, help="Only tasks with this key."),
+    click.option(
+        "--origin", cls=Filter, metavar="ID", help="Only tasks that this task's handler submitted."
+    ),
+    click.option("--parent", cls=Filter, metavar="ID", help="Only the children of this task."),
     click.option(
         "--meta",
         metavar="NAME=VALUE",
         multiple=True,
         help="Only tasks with this entry in their metadata; can be repeated.",
     ),
-    click.option("--text", help="Only tasks with this text in their data, result or error."),
+    click.option(
+        "--text", cls=Filter, help="Only tasks with this text in their data, result or error."
+    ),
     click.option(
         "--error",
+        cls=Filter,
         help="Only tasks with this error message. The comparison ignores quoted text and words"
         " that contain digits.",
     ),
     click.option(
         "--created-after",
+        cls=Filter,
         metavar=_DATE,
         help="Only tasks submitted at this time or later: 2030-01-31T12:00:00+01:00, or 2030-01-31"
         " for the start of that day in UTC.",
     ),
-    click.option("--created-before", metavar=_DATE, help="Only tasks submitted before this time."),
     click.option(
-        "--finished-after", metavar=_DATE, help="Only tasks that ended at this time or later."
+        "--created-before", cls=Filter, metavar=_DATE, help="Only tasks submitted before this time."
     ),
     click.option(
-        "--finished-before", metavar=_DATE, help="Only tasks that ended before this time."
+        "--finished-after",
+        cls=Filter,
+        metavar=_DATE,
+        help="Only tasks that ended at this time or later.",
+    ),
+    click.option(
+        "--finished-before",
+        cls=Filter,
+        metavar=_DATE,
+        help="Only tasks that ended before this time.",
     ),
 )
 _NAMES = (

@@ -15,6 +15,7 @@ from quorate.gateway.client.failover import Object
 from quorate.node.commands.calls import ListGroup, hand_down, with_client
 from quorate.node.commands.options import client_options, rate
 from quorate.node.commands.output import Row, print_object, print_table
+from quorate.node.commands.repeats import Filter
 from quorate.node.terminal import echo
 
 COLUMNS = ("name", "concurrency", "rate", "per", "in_use", "waiting", "owners")
@@ -109,7 +110,7 @@ def delete(*, name: str, url: str, patience: float, wants_json: bool) -> int:
 
 @limits.command()
 @click.argument("name")
-@click.option("--tenant", help="End only the pause of this tenant.")
+@click.option("--tenant", cls=Filter, help="End only the pause of this tenant.")
 @client_options
 def resume(*, name: str, tenant: str | None, url: str, patience: float, wants_json: bool) -> int:
     """End the pauses of the limit NAME that handlers have asked for."""

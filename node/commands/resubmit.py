@@ -40,6 +40,7 @@ from quorate.node.commands.calls import LOOKUPS_MAX, number_of_tasks, task_if_kn
 from quorate.node.commands.events import INDEX_MAX
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import as_json
+from quorate.node.commands.repeats import Filter
 from quorate.node.terminal import echo
 
 _SCHEDULED = "of schedules; `quorate schedules run` submits a schedule's task"
@@ -60,6 +61,7 @@ _COPIED = ("id", "type", "run_at", *(each.name for each in STORED if each.name n
 @click.argument("source", type=BACKUP_FILE)
 @click.option(
     "--from-index",
+    cls=Filter,
     type=click.IntRange(0, INDEX_MAX),
     default=0,
     help="Only tasks that were submitted in this log entry or a later one.",

@@ -12,6 +12,7 @@ from quorate.gateway.statistics.window import RANGES
 from quorate.node.commands.calls import with_client
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import Row, print_table
+from quorate.node.commands.repeats import Filter
 from quorate.node.terminal import echo
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -30,7 +31,7 @@ def _selecting(command: F) -> F:
             show_default=True,
             help="How far to look back.",
         ),
-        click.option("--queue", help="Only tasks in this queue."),
+        click.option("--queue", cls=Filter, help="Only tasks in this queue."),
         click.option(
             "--limit",
             type=click.IntRange(1, 1_000),

@@ -15,6 +15,7 @@ from quorate.gateway.wire import timestamps
 from quorate.node.commands.calls import ListGroup, confirm, hand_down, with_client, yes_option
 from quorate.node.commands.options import SECONDS_MAX, Number, client_options, json_value
 from quorate.node.commands.output import as_json, print_table
+from quorate.node.commands.repeats import Filter
 from quorate.node.terminal import echo
 
 COLUMNS = ("key", "version", "expires_at", "value")
@@ -45,7 +46,7 @@ def store(context: click.Context, *, url: str, patience: float, wants_json: bool
 
 @store.command("keys")
 @click.argument("bucket")
-@click.option("--prefix", default="", help="Only keys that begin with this text.")
+@click.option("--prefix", cls=Filter, default="", help="Only keys that begin with this text.")
 @client_options
 def list_keys(*, bucket: str, prefix: str, url: str, patience: float, wants_json: bool) -> int:
     """List the keys of BUCKET with their values."""

@@ -15,6 +15,7 @@ from quorate.gateway.client.failover import Object
 from quorate.node.commands.calls import LOOKUPS_MAX, task_if_known, with_client
 from quorate.node.commands.options import client_options, json_value
 from quorate.node.commands.output import Row, as_json, print_table
+from quorate.node.commands.repeats import Filter
 from quorate.node.terminal import echo
 
 STEP_COLUMNS = ("name", "kind", "status", "created_at", "finished_at", "task_id", "detail")
@@ -25,8 +26,8 @@ DETAIL_CHARACTERS_MAX = 100
 
 
 @click.command("workflows")
-@click.option("--queue", help="Only tasks in this queue.")
-@click.option("--type", help="Only tasks of this type.")
+@click.option("--queue", cls=Filter, help="Only tasks in this queue.")
+@click.option("--type", cls=Filter, help="Only tasks of this type.")
 @click.option(
     "--limit",
     type=click.IntRange(1, 1_000),
