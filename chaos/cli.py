@@ -25,7 +25,7 @@ from quorate.chaos.simulation.runner import Report, Simulation, Verdict, simulat
 from quorate.chaos.simulation.trace import Narrator, Recorder
 from quorate.chaos.soak.commands import soak_command
 from quorate.node.commands.options import FILE, SECONDS_MAX, Number
-from quorate.node.terminal import echo
+from quorate.node.terminal import echo, echo_text
 
 BROKEN, INCONCLUSIVE = 1, 2
 MINUTES_MAX = SECONDS_MAX // 60
@@ -112,12 +112,12 @@ def simulate_seeds(
     if as_json:
         echo(json.dumps(summary))
     else:
-        echo(
+        echo_text(
             "all promises held in {held} of {seeds} runs; {simulated_hours} hours were simulated "
             "in {wall_seconds} s ({simulated_hours_per_wall_hour} times as fast as real time), "
             "with {acknowledged} acknowledged requests and {terms} Raft terms".format(**summary)
         )
-        echo(_bites(tally.happened))
+        echo_text(_bites(tally.happened))
     if tally.broken:
         return BROKEN
     return 0 if tally.held else INCONCLUSIVE
@@ -171,7 +171,7 @@ def replay(
     plan = _plan_of(seed, terms, plan_file)
     with plant(bug):
         simulation = Simulation(plan)
-        Narrator(simulation, echo)
+        Narrator(simulation, echo_text)
         recorder = None
         if svg is not None:
             end = until if until is not None else simulate(plan, bug=bug).seconds
@@ -232,9 +232,14 @@ def shrink(
 
 
 def _plan_of(seed: int, terms: Terms, plan_file: BinaryIO | None) -> Plan:
-    if plan_file is not None:
+    if plan_file is None:
+        return terms.plan(seed)
+    try:
         return Plan.from_json(json.loads(plan_file.read()))
-    return terms.plan(seed)
+    except (ValueError, LookupError, TypeError) as error:
+        raise click.UsageError(
+            f"{plan_file.name} is not a plan that `chaos shrink` has written: {error!r:.200}"
+        ) from None
 
 
 def _check_bug(name: str | None) -> None:
@@ -259,7 +264,7 @@ def _bites(happened: Counter[str]) -> str:
 def _tell(report: Report, terms: Terms) -> None:
     echo(f"seed {report.plan.seed}: {report.verdict}")
     for violation in report.violations:
-        echo(f"  {violation}")
+        echo_text(f"  {violation}")
     for verb in ("replay", "shrink"):
         echo(f"  {_command(verb, report.plan.seed, terms)}")
 

@@ -23,7 +23,7 @@ from quorate.chaos.report.wording import witness_told
 from quorate.chaos.targets.target import Unsupported
 from quorate.cluster.errors import QuorateError
 from quorate.node.commands.options import FILE
-from quorate.node.terminal import echo
+from quorate.node.terminal import echo, echo_text
 
 
 def place_for(report: Path | None, *, usual: str) -> Path:
@@ -112,7 +112,7 @@ def run_experiment(
     prediction = "" if as_json else _ask(sheet)
     if not as_json:
         slow = "" if target == LOCAL else " If the image must be built, this takes minutes."
-        echo(f"Starting the cluster.{slow}\n")
+        echo_text(f"Starting the cluster.{slow}\n")
 
     narrate = partial(_narrate, as_json=as_json)
     try:
@@ -135,8 +135,8 @@ def run_experiment(
     else:
         _tell(outcome, record)
         if not is_broken:
-            echo(f"\n{record.onward}: {record.onward_command}")
-        echo(f"\nReport: {file}")
+            echo_text(f"\n{record.onward}: {record.onward_command}")
+        echo_text(f"\nReport: {file}")
     return int(outcome.status)
 
 
@@ -144,7 +144,7 @@ def _narrate(told: OutputLine, *, as_json: bool) -> None:
     if as_json:
         echo(json.dumps(told._asdict()))
     elif not told.is_detail:  # Lines marked as details appear only in the report.
-        echo(f"{told.at:+8.2f} s  {told.text}")
+        echo_text(f"{told.at:+8.2f} s  {told.text}")
 
 
 def refuse(error: QuorateError | TimeoutError) -> int:
@@ -152,13 +152,13 @@ def refuse(error: QuorateError | TimeoutError) -> int:
     said, instead = str(error), f"--target {LOCAL}"
     if isinstance(error, Unsupported) and instead not in said:
         said += f"; {instead} needs no Docker"
-    echo(f"quorate: {said}", err=True)
+    echo_text(f"quorate: {said}", err=True)
     return INCONCLUSIVE
 
 
 def _ask(sheet: Sheet) -> str:
     """Ask the user for a prediction, if there is a terminal; otherwise return an empty string."""
-    echo(f"{sheet.question}\n\nMake a prediction: {sheet.prediction}\n")
+    echo_text(f"{sheet.question}\n\nMake a prediction: {sheet.prediction}\n")
     if not (sys.stdin.isatty() and sys.stdout.isatty()):
         return ""
     said: str = click.prompt("Your answer (Enter to skip)", default="", show_default=False)
@@ -175,15 +175,15 @@ def _summary(outcome: Outcome) -> dict[str, object]:
 
 
 def _tell(outcome: Outcome, record: Record) -> None:
-    echo(f"\n{headline(record)}\n")
+    echo_text(f"\n{headline(record)}\n")
     echo(f"  {'verdict':12}  {'promise':20} {'checked':7}  reason")
     for name, verdict in outcome.verdicts.items():
         if name in outcome.sheet.promises:
-            echo(f"  {verdict.status.word:12}  {name:20} {verdict.checked:7}  {verdict.why}")
+            echo_text(f"  {verdict.status.word:12}  {name:20} {verdict.checked:7}  {verdict.why}")
             for each in verdict.witness:
-                echo(f"                {witness_told(each)}")
+                echo_text(f"                {witness_told(each)}")
     # Repeat the verdict below the table, because users look at the end of the output first.
-    echo(f"\n{headline(record)}\n\n{record.why}")
+    echo_text(f"\n{headline(record)}\n\n{record.why}")
 
 
 @click.command("heal", short_help="Undo faults left behind by killed runs.")

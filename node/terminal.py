@@ -27,21 +27,31 @@ def escaped(text: str) -> str:
     return _CONTROLLING.sub(_escape, text)
 
 
+def escaped_line(text: str) -> str:
+    """Like `escaped`, but also for line feeds and tabs."""
+    return escaped(text).replace("\n", "\\n").replace("\t", "\\t")
+
+
 def json_line(value: object, *, default: Callable[[Any], object] | None = None) -> str:
     """Return *value* as one line of JSON that the encoding of standard output can represent."""
     is_unicode = "utf" in (sys.stdout.encoding or "utf-8").lower()
     return json.dumps(value, ensure_ascii=not is_unicode, default=default)
 
 
-def echo(text: object = "", *, err: bool = False, end: str = "\n") -> None:
-    """Print *text* as a line on standard output or, with *err*, on standard error."""
+def echo(*lines: object, err: bool = False) -> None:
+    """Print each argument as exactly one line, on standard output or, with *err*, error."""
+    echo_text("\n".join(escaped_line(str(each)) for each in lines), err=err)
+
+
+def echo_text(text: object, *, err: bool = False, end: str = "\n") -> None:
+    """Like `echo`, for a text that keeps its line feeds and tabs, such as a traceback."""
     _write(sys.stderr if err else sys.stdout, escaped(f"{text}{end}"))
 
 
 def echo_heading(text: str) -> None:
     """Print a line, in bold if standard output is a terminal and `NO_COLOR` is not set."""
     if sys.stdout.isatty() and not os.environ.get("NO_COLOR"):
-        _write(sys.stdout, f"\x1b[1m{escaped(text)}\x1b[0m\n")
+        _write(sys.stdout, f"\x1b[1m{escaped_line(text)}\x1b[0m\n")
     else:
         echo(text)
 
@@ -49,7 +59,7 @@ def echo_heading(text: str) -> None:
 def echo_progress(text: str, *, is_last: bool) -> None:
     """Replace the line of progress on standard error, if that is a terminal."""
     if sys.stderr is not None and sys.stderr.isatty():
-        _write(sys.stderr, f"\r{escaped(text)}" + ("\n" if is_last else ""))
+        _write(sys.stderr, f"\r{escaped_line(text)}" + ("\n" if is_last else ""))
 
 
 def _write(stream: TextIO | None, text: str) -> None:

@@ -17,7 +17,7 @@ from quorate.cluster.settings import ELECTION_SECONDS
 from quorate.node.commands.options import LEASE_SECONDS_MIN, SECONDS_MAX, Number, json_option
 from quorate.node.commands.output import print_table
 from quorate.node.local.cluster import HTTP_PORT
-from quorate.node.terminal import echo
+from quorate.node.terminal import echo, echo_text
 
 COLUMNS = ("name", "state", "view", "hears", "url")
 
@@ -49,7 +49,7 @@ def up(*, nodes: int, workers: int, port: int, lease_seconds: float, is_paced: b
     """Start the lab and print what happens in it, until Ctrl-C or `quorate lab down`."""
 
     def say(sentence: str) -> None:
-        echo(f"{time.strftime('%H:%M:%S')}  {sentence}")
+        echo_text(f"{time.strftime('%H:%M:%S')}  {sentence}")
 
     running = run_lab(
         nodes=nodes,
@@ -153,6 +153,6 @@ def _order(order: Order) -> Rows:
     if "error" in answer:
         raise ConfigurationError(answer["error"])
     for sentence in answer["said"]:
-        echo(sentence)
+        echo_text(sentence)
     rows: Rows = answer["rows"]
     return rows

@@ -21,7 +21,7 @@ from quorate.chaos.soak.runner import Soaked, soak
 from quorate.chaos.soak.schedule import draw
 from quorate.cluster.errors import QuorateError
 from quorate.node.commands.options import FILE, Number
-from quorate.node.terminal import echo
+from quorate.node.terminal import echo, echo_text
 
 SEEDS = 1_000_000
 MINUTES_MAX = 240.0
@@ -57,11 +57,11 @@ def soak_command(
 
     def narrate(told: OutputLine) -> None:
         if not (as_json or told.is_detail):
-            echo(f"{told.at:+8.2f} s  {told.text}")
+            echo_text(f"{told.at:+8.2f} s  {told.text}")
 
     if not as_json:
         for planned in draw(seed, minutes * 60):
-            echo(planned)
+            echo_text(planned)
     try:
         place = ClusterSite.of(target, http_port)
         soaked = run_to_the_end(soak(narrate, seconds=minutes * 60, seed=seed, place=place))
@@ -83,20 +83,20 @@ def soak_command(
 
 def _tell(soaked: Soaked, record: Record, left: dict[str, str]) -> None:
     summary = soaked.summary()
-    echo(f"\n{commands.headline(record)}\n")
+    echo_text(f"\n{commands.headline(record)}\n")
     for name, counts in (summary["operations"] | summary["faults"]).items():
         if name != "total":
             told = ", ".join(f"{what}: {count}" for what, count in counts.items())
-            echo(f"  {name:20} {told}")
+            echo_text(f"  {name:20} {told}")
     for kind, why in soaked.left_out.items():
-        echo(f"  {kind:20} left out at least once: {why}")
+        echo_text(f"  {kind:20} left out at least once: {why}")
     echo("")
     for name, each in summary["verdicts"].items():
-        echo(f"  {each['status']:12}  {name:20} {each['checked']:9}  {each['why']}")
+        echo_text(f"  {each['status']:12}  {name:20} {each['checked']:9}  {each['why']}")
         for witness in soaked.verdicts[name].witness:
-            echo(f"                {witness}")
+            echo_text(f"                {witness}")
     # Repeat the headline below the table, because users see the end of the output first.
-    echo(f"\n{commands.headline(record)}\n\nseed {soaked.seed}")
+    echo_text(f"\n{commands.headline(record)}\n\nseed {soaked.seed}")
     if "kept" in left:
-        echo(f"\nHistory, events, node states, faults and logs: {left['kept']}")
-    echo(f"\nReport: {left['report']}")
+        echo_text(f"\nHistory, events, node states, faults and logs: {left['kept']}")
+    echo_text(f"\nReport: {left['report']}")

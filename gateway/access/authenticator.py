@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -25,6 +24,7 @@ from quorate.gateway.access.watched_files import LOOK_SECONDS, WatchedFiles
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.wire import timestamps
 from quorate.gateway.wire.ids import wall_ms
+from quorate.gateway.wire.saved_text import as_utf8
 
 OPTION = "--tokens-file"
 _BEARER = "bearer"
@@ -144,11 +144,7 @@ def _invalid(detail: str, description: str | None = None) -> Problem:
 
 def _read(path: Path) -> KnownTokens:
     try:
-        content = path.read_bytes()
-        # Windows editors add a byte-order mark, and PowerShell's `>` writes UTF-16.
-        is_wide = content.startswith((BOM_UTF16_LE, BOM_UTF16_BE))
-        text = content.decode("utf-16" if is_wide else "utf-8-sig")
-        return KnownTokens(tokens.read(text))
+        return KnownTokens(tokens.read(as_utf8(path.read_bytes()).decode()))
     except OSError as error:
         raise ConfigurationError(f"{OPTION} {path} cannot be read: {error.strerror}") from None
     except UnicodeDecodeError:

@@ -78,8 +78,8 @@ def _context(files: TlsFiles) -> ssl.SSLContext:
     except OSError as error:  # OpenSSL's errors are OSErrors too.
         raise ConfigurationError(
             f"--http-tls-cert {files.certificate} and --http-tls-key {files.key} cannot be used"
-            f" ({error.strerror}): they must be PEM files, with the unencrypted key that belongs to"
-            " the certificate"
+            f" ({error.strerror}): they must be PEM files in UTF-8, with the unencrypted key that"
+            " belongs to the certificate"
         ) from None
     if files.client_authority is not None:
         context.verify_mode = ssl.CERT_REQUIRED
@@ -88,6 +88,6 @@ def _context(files: TlsFiles) -> ssl.SSLContext:
         except OSError as error:
             raise ConfigurationError(
                 f"--http-tls-client-ca {files.client_authority} cannot be used ({error.strerror}):"
-                " it must be a PEM file"
+                " it must be a PEM file in UTF-8"
             ) from None
     return context

@@ -129,4 +129,6 @@ def _context(
 
 def _unusable(variable: str, path: str | None, error: OSError) -> ConfigurationError:
     reason = error.strerror or str(error)
+    if isinstance(error, ssl.SSLError):
+        reason += "; it must be a PEM file in UTF-8"
     return ConfigurationError(f"the file {path} (of {variable}) cannot be used: {reason}")

@@ -16,6 +16,7 @@ from typing import Any, NewType
 
 from quorate.cluster.errors import ConfigurationError, StorageDamaged, StorageError
 from quorate.cluster.snapshots.targets import Target, Writing
+from quorate.gateway.wire.saved_text import as_utf8
 
 Recipient = NewType("Recipient", object)  # A public key.
 Identity = NewType("Identity", object)  # A private key.
@@ -54,7 +55,7 @@ def read_identities(path: Path) -> list[Identity]:
         raise ConfigurationError("give the name of a file with the private key, not the key itself")
     try:
         with path.open("rb") as file:
-            text = file.read(_IDENTITY_FILE_BYTES_MAX).decode(errors="replace")
+            text = as_utf8(file.read(_IDENTITY_FILE_BYTES_MAX)).decode(errors="replace")
     except OSError as error:
         raise ConfigurationError(f"cannot read {path}: {error.strerror}") from None
     keys = [line for line in map(str.strip, text.splitlines()) if line and line[0] != "#"]

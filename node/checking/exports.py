@@ -15,6 +15,7 @@ import msgspec
 from quorate.cluster.errors import ConfigurationError
 from quorate.gateway import types
 from quorate.gateway.wire.encoding import Format, Undecodable, decode, encode
+from quorate.gateway.wire.saved_text import as_utf8
 from quorate.node.checking.saved_tasks import SavedTask
 
 FORMAT = "quorate-task"
@@ -80,7 +81,7 @@ def read_export(path: str | os.PathLike[str]) -> SavedTask:
         ConfigurationError: it is unreadable, cut off or damaged, or is no export.
     """
     try:
-        text = Path(path).read_bytes()
+        text = as_utf8(Path(path).read_bytes())
     except OSError as error:
         raise ConfigurationError(f"cannot read {path}: {error.strerror}") from None
     foreign = ConfigurationError(
@@ -89,7 +90,8 @@ def read_export(path: str | os.PathLike[str]) -> SavedTask:
     try:
         contents: Any = decode(text, Format.JSON, around=_LEVELS)
     except Undecodable as error:
-        if not (text.startswith(b"{") and FORMAT.encode() in text[:100]):
+        # UTF-16 that ends within a character still has its zero bytes.
+        if f'"{FORMAT}"'.encode() not in text[:200].replace(b"\0", b""):
             raise foreign from None
         raise ConfigurationError(f"{path} is cut off or damaged: {error}") from None
     if not isinstance(contents, dict) or contents.get("format") != FORMAT:

@@ -23,7 +23,7 @@ from quorate.cluster.system.support import IS_POSIX, require_posix
 from quorate.gateway.client.errors import RequestRefused
 from quorate.node.cli import INTERRUPTED
 from quorate.node.commands.repeats import check_repeats
-from quorate.node.terminal import echo, escaped
+from quorate.node.terminal import echo, echo_text, escaped
 from quorate.node.tracebacks import traceback_text
 
 # Other packages, such as `chaos`, add commands through this entry point group.
@@ -217,7 +217,7 @@ def run() -> int:
     except click.ClickException as error:
         shown = _Verbatim()
         error.show(shown)
-        echo(shown.getvalue().rstrip("\n"), err=True)
+        echo_text(shown.getvalue().rstrip("\n"), err=True)
         return error.exit_code
     except ConfigurationError as error:
         return _complain(error, status=2)
@@ -257,7 +257,7 @@ def _prepare_output() -> None:
 
 
 def _print_traceback(_kind: object, error: BaseException, _traceback: object) -> None:
-    echo(traceback_text(error), err=True)
+    echo_text(traceback_text(error), err=True)
 
 
 def _run() -> int:

@@ -13,7 +13,7 @@ from quorate.gateway import types
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import TaskUnknown
 from quorate.node.commands.output import as_json
-from quorate.node.terminal import echo, echo_progress, escaped
+from quorate.node.terminal import echo, echo_progress, escaped_line
 
 LOOKUPS_MAX = 200  # How many tasks a command looks up at a time.
 
@@ -77,7 +77,7 @@ def confirm(question: str) -> None:
         click.UsageError: nobody can answer, because standard input has ended.
     """
     try:
-        click.confirm(escaped(question), abort=True, err=True)
+        click.confirm(escaped_line(question), abort=True, err=True)
     except click.Abort as abort:
         if not isinstance(abort.__context__, EOFError):
             raise
@@ -133,7 +133,7 @@ async def operated(
             operation = await client.operation(operation_id)
     except asyncio.CancelledError:  # Ctrl-C.
         advice = f"to stop it, run: quorate operations cancel {operation_id}"
-        echo(f"\nthe operation goes on; {advice}", err=True)
+        echo("", f"the operation goes on; {advice}", err=True)
         raise
     _show_progress(operation, done)
     told = f"{number_of_tasks(operation['done'])} {done}"

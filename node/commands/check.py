@@ -26,7 +26,7 @@ from quorate.node.commands.apply import application_option
 from quorate.node.commands.calls import with_client
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import as_json
-from quorate.node.terminal import echo, echo_heading, echo_progress
+from quorate.node.terminal import echo, echo_heading, echo_progress, echo_text
 from quorate.node.worker.loading.declared import load_objects
 from quorate.node.worker.loading.handlers import load_handlers
 
@@ -164,30 +164,30 @@ def _report(survey: Survey, accepted: Collection[str], *, wants_json: bool) -> i
         for level, groups in by_level.items():
             _print_section(_HEADINGS[level], [_lines_of(each) for each in groups])
         _print_section("Former names and patches", [_advice_on(each) for each in leftovers])
-        echo(_summary(survey, by_level))
+        echo_text(_summary(survey, by_level))
     return PROBLEMS if by_level["problem"] else INCOMPLETE if by_level["unchecked"] else 0
 
 
-def _print_section(heading: str, entries: list[str]) -> None:
+def _print_section(heading: str, entries: list[list[str]]) -> None:
     if entries:
         echo_heading(heading)
-        echo("\n".join(entries) + "\n")
+        echo(*(line for each in entries for line in each), "")
 
 
-def _lines_of(group: Group) -> str:
+def _lines_of(group: Group) -> list[str]:
     text = " ".join(group.text.split())
     head = f"{group.type}: {group.kind}, {_counted(group.count, group.of)}"
-    return f"  {head}\n    {text}\n    {_examples(group.examples, group.count)}"
+    return [f"  {head}", f"    {text}", f"    {_examples(group.examples, group.count)}"]
 
 
-def _advice_on(leftover: Leftover) -> str:
+def _advice_on(leftover: Leftover) -> list[str]:
     what = f"  {leftover.type}: the {_MEANS[leftover.kind]} {leftover.name!r}"
     if leftover.count:
         examples = _examples(leftover.examples, leftover.count)
-        return f"{what} is still needed, by {leftover.count:,}\n    {examples}"
+        return [f"{what} is still needed, by {leftover.count:,}", f"    {examples}"]
     if leftover.removable:
-        return f"{what} can be removed"
-    return f"{what} may still be needed: {'; '.join(leftover.unknown_because)}"
+        return [f"{what} can be removed"]
+    return [f"{what} may still be needed: {'; '.join(leftover.unknown_because)}"]
 
 
 def _examples(examples: list[str], count: int) -> str:

@@ -218,9 +218,10 @@ def _exception(view: Object) -> tuple[str, ...]:
         return ()
     *frames, kind = trouble["traceback"].splitlines()
     return (
-        f"\nLog entry {trouble['index']} has the commands: {', '.join(trouble['commands'])}",
+        "",
+        f"Log entry {trouble['index']} has the commands: {', '.join(trouble['commands'])}",
         *frames,
-        trouble["error"] or kind,
+        *(trouble["error"] or kind).splitlines(),
         *(f"It was working on the {each}" for each in trouble["suspects"]),
         "",
     )

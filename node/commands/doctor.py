@@ -77,7 +77,7 @@ def _show(findings: Sequence[Finding]) -> None:
         sum(finding.level is level for finding in findings)
         for level in (Level.ERROR, Level.WARNING)
     )
-    echo(f"\nerrors: {errors}, warnings: {warnings}")
+    echo("", f"errors: {errors}, warnings: {warnings}")
 
 
 def _wrapped(text: str) -> list[str]:

@@ -8,7 +8,7 @@ from quorate.gateway.client.client import Client
 from quorate.node.commands.calls import with_client
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import as_json
-from quorate.node.terminal import echo
+from quorate.node.terminal import echo, echo_text
 
 
 @click.command("output")
@@ -48,11 +48,11 @@ def follow_output(
             on_gap=lambda missed: warn(f"{missed:,} values are no longer kept"),
         ):
             if wants_text and isinstance(value, str):
-                echo(value, end="")
+                echo_text(value, end="")
                 is_line_open = not value.endswith("\n") if value else is_line_open
             else:
                 end_line()
-                echo(value if isinstance(value, str) and not wants_json else as_json(value))
+                echo_text(value if isinstance(value, str) and not wants_json else as_json(value))
         return 0
 
     try:

@@ -8,7 +8,7 @@ import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
-from quorate.node.terminal import echo, echo_heading, escaped, json_line
+from quorate.node.terminal import echo, echo_heading, escaped_line, json_line
 
 Row = Mapping[str, Any]  # Any object of the API, for code that reads its fields by their names.
 
@@ -24,7 +24,9 @@ def print_object(value: Row, *, wants_json: bool = False) -> None:
         echo(as_json(value))
         return
     shown = {
-        escaped(name): member for name, member in value.items() if member not in (None, [], {}, "")
+        escaped_line(name): member
+        for name, member in value.items()
+        if member not in (None, [], {}, "")
     }
     width = max(map(len, shown), default=0)
     for name, member in shown.items():
@@ -84,10 +86,7 @@ def table_lines(
 
 
 def _laid_out(cells: Sequence[Sequence[str]], columns: Sequence[str]) -> list[str]:
-    table = [
-        [column.replace("_", " ") for column in columns],
-        *([cell.replace("\n", "\\n") for cell in row] for row in cells),  # One line for each row.
-    ]
+    table = [[column.replace("_", " ") for column in columns], *cells]
     widths = [max(map(len, column)) for column in zip(*table, strict=True)]
     return [
         "  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip()
@@ -109,11 +108,11 @@ def _written(value: Any) -> str:
         case None:
             return ""
         case str():
-            return escaped(value)
+            return escaped_line(value)
         case list() if all(isinstance(item, str) for item in value):
-            return escaped(", ".join(value))
+            return escaped_line(", ".join(value))
         case _:
-            return escaped(as_json(value))
+            return escaped_line(as_json(value))
 
 
 def _tagged(value: object) -> dict[str, str]:

@@ -262,7 +262,7 @@ class Rolling:
         words = (*self._options, "--restart", self._restart, *(node.id for node in left))
         command = f"quorate cluster roll {shlex.join(words)}"
         return Stopped(
-            f"stopped at {left[0].id}: {error}\nSolve this, then continue with: {command}"
+            f"stopped at {left[0].id}: {error}. Solve this, then continue with: {command}"
         )
 
     def _say(self, text: str, node: MemberStatus, event: str, command: str | None = None) -> None:

@@ -17,6 +17,7 @@ from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import InvalidRequest, RequestRefused
 from quorate.gateway.client.failover import Object
 from quorate.gateway.client.submissions import Submission, requested
+from quorate.gateway.wire.saved_text import as_utf8
 from quorate.node.commands.batches import Batch, PlacedTask, batches, tasks_of_type, whole_tasks
 from quorate.node.commands.calls import with_client
 from quorate.node.commands.cells import DATE_ORDERS, Notation
@@ -106,7 +107,7 @@ def submit(
     if type_ is None:
         raise click.UsageError("give a task TYPE or --batch FILE")
     if data == "-":
-        data = sys.stdin.buffer.read().decode(errors="surrogateescape")
+        data = as_utf8(sys.stdin.buffer.read()).decode(errors="surrogateescape")
     body = Submission(type_, json_value(data), **chosen).body()
     if modules:
         with _application(modules) as application:

@@ -21,7 +21,7 @@ from quorate.node.commands.options import FILE, client_options
 from quorate.node.commands.output import Row, as_json, print_object, print_table
 from quorate.node.commands.waiting import finished, wait_options
 from quorate.node.commands.workflows import print_steps, print_tree
-from quorate.node.terminal import echo
+from quorate.node.terminal import echo, echo_text, escaped_line
 
 LIMIT_MAX = 1_000_000_000
 COLUMNS = ("id", "type", "queue", "priority", "status", "attempts", "created_at", "error")
@@ -127,23 +127,25 @@ def _print_logs(logs: types.Logs | None) -> None:
     if logs is None:
         return
     if logs["dropped"]:
-        echo(f"\n{logs['dropped']:,} earlier lines of the logs are no longer kept")
+        echo("", f"{logs['dropped']:,} earlier lines of the logs are no longer kept")
     # A run that is interrupted, or that asks to run again, uses no attempt.
     for (attempt, run), lines in groupby(logs["lines"], key=itemgetter("attempt", "run")):
-        echo(f"\nattempt {attempt} logged" + ("" if run == attempt else f" in run {run}"))
+        echo("", f"attempt {attempt} logged" + ("" if run == attempt else f" in run {run}"))
         for line in lines:
-            echo(f"{line['time']} {line['level'].upper()} {line['logger']} {line['message']}")
+            head = escaped_line(f"{line['time']} {line['level'].upper()} {line['logger']}")
+            # No line of a message may look like another record.
+            echo_text(f"{head} {line['message']}".replace("\n", "\n    "))
 
 
 def _print_task(task: Row) -> None:
     """Print the task's fields, its warnings, and the exceptions of its failed attempts."""
     print_object({name: task[name] for name in task if name not in ("exceptions", "warnings")})
     for text in task.get("warnings", []):
-        echo(f"\nwarning: {text}")
+        echo("", f"warning: {text}")
     for raised in task.get("exceptions", []):  # Nodes that run an older version do not send them.
-        echo(f"\nattempt {raised['attempt']} failed with {raised['type'] or 'an exception'}")
+        echo("", f"attempt {raised['attempt']} failed with {raised['type'] or 'an exception'}")
         print_object(raised["attributes"])
-        echo((raised["traceback"] or "").rstrip())
+        echo_text((raised["traceback"] or "").rstrip())
 
 
 @click.command("tasks")

@@ -19,7 +19,7 @@ from quorate.node.commands.calls import (
 )
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import as_json
-from quorate.node.terminal import echo
+from quorate.node.terminal import echo, echo_text
 
 _STAGES = {
     "tasks": "deleting tasks",
@@ -67,9 +67,9 @@ def erase(*, name: str, yes: bool, waits: bool, url: str, patience: float, wants
         try:
             erasure = await _follow(client, operation_id, patience)
         except asyncio.CancelledError:  # Ctrl-C.
-            echo(f"\nthe erasure goes on as the operation {operation_id}", err=True)
+            echo("", f"the erasure goes on as the operation {operation_id}", err=True)
             raise
-        echo(as_json(erasure) if wants_json else _report(erasure))
+        echo_text(as_json(erasure) if wants_json else _report(erasure))
         if not erasure["deleted"]:
             echo(f"quorate: no task had the tenant {name!r}. Is the name right?", err=True)
         return int(erasure["stage"] != "finished" or any(each["kept"] for each in erasure["nodes"]))

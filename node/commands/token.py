@@ -9,7 +9,7 @@ import click
 from quorate.gateway.access.roles import Role, with_included
 from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
 from quorate.gateway.wire.ids import wall_ms
-from quorate.node.terminal import echo
+from quorate.node.terminal import echo_text
 
 
 @click.group()
@@ -55,10 +55,10 @@ def new(*, name: str, roles: tuple[str, ...], queues: tuple[str, ...], expires: 
     if entry.has_expired(wall_ms()):
         raise click.BadParameter(f"{expires} is in the past", param_hint="--expires")
     lines = described(entry)
-    echo(f"The token of {name}, which is shown only once:\n\n{secret}\n", err=True)
+    echo_text(f"The token of {name}, which is shown only once:\n\n{secret}\n", err=True)
     if Role.WORK in roles and Role.SUBMIT not in with_included(map(Role, roles)):
-        echo("If your handlers submit tasks, the token needs --role submit too.\n", err=True)
+        echo_text("If your handlers submit tasks, the token needs --role submit too.\n", err=True)
     if sys.stdout.isatty():
-        echo("Add these lines to the --tokens-file on every node:\n", err=True)
-    echo(f"{lines}\n")
+        echo_text("Add these lines to the --tokens-file on every node:\n", err=True)
+    echo_text(f"{lines}\n")
     return 0

@@ -108,3 +108,25 @@ def test_a_dash_is_not_taken_for_the_name_of_a_file(command_line, option) -> Non
 
     assert f"Invalid value for '{option}'" in done.stderr
     assert "write ./-" in done.stderr
+
+
+@pytest.mark.slow
+def test_a_line_feed_in_a_name_starts_no_line(command_line, quorate_cluster) -> None:
+    name = "a\nforged\tline"
+    with BlockingClient(quorate_cluster.url) as client:
+        task_id = client.submit(name, name, tenant=name, key=name).id
+        client.call("register", {"name": name, "queues": ["other"]})
+    commands = [
+        ("check", "quorate.node.worker.builtin_tasks"),
+        ("task", task_id),
+        ("tasks",),
+        ("workers",),
+        ("maintenance", "refuse", name, "--reason", name),
+        ("replay", task_id, "quorate.node.worker.builtin_tasks", "--dry-run"),
+    ]
+
+    for command in commands:
+        done = command_line.run(*command, "--url", quorate_cluster.url)
+
+        assert "a\\nforged\\tline" in done.stdout + done.stderr, command
+        assert "\nforged" not in done.stdout + done.stderr, command

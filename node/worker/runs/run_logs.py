@@ -20,7 +20,7 @@ from functools import partial
 from quorate.gateway.client.current_run import current_run, log_fields
 from quorate.gateway.conversion.scrubbing import NO_RUN, RunSecrets, run_secrets
 from quorate.node.logs import TASK_FIELDS, extra_fields, formatter_for, may_block
-from quorate.node.terminal import echo
+from quorate.node.terminal import echo_text
 from quorate.node.worker.context import SECRETS_FIELD, Context
 from quorate.node.worker.exceptions import RaisedInProcess
 from quorate.node.worker.outcomes import CANCELLED, STOPPED, Completed, Failed, Outcome, Suspended
@@ -145,7 +145,7 @@ def _guarded(handle: _Job, record: logging.LogRecord) -> None:
         with contextlib.suppress(Exception):
             message = f"a log handler raised {error!r} for the next record"
             note = log.makeRecord(log.name, logging.ERROR, __file__, 0, message, (), None)
-            echo("\n".join(map(formatter_for("worker").format, (note, record))), err=True)
+            echo_text("\n".join(map(formatter_for("worker").format, (note, record))), err=True)
 
 
 def _work_off(backlog: queue.SimpleQueue[_Job | None]) -> None:
