@@ -149,3 +149,8 @@ class EncryptionError(QuorateError):
 
 class ConfigurationError(QuorateError, ValueError):
     """An option is invalid or missing. The message says which one and how to correct it."""
+
+
+def how_to_install(extra: str) -> str:
+    """The advice for a missing extra. The package `quorate` on PyPI is another project."""
+    return f"in Quorate's clone, run pip install '.[{extra}]', or add [{extra}] to its wheel's path"

@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 
 from quorate.chaos.targets import compose
 from quorate.chaos.targets.target import Unsupported
-from quorate.cluster.errors import QuorateError
+from quorate.cluster.errors import QuorateError, how_to_install
 
 PROJECT, SERVICE, NUMBER = (
     f"com.docker.compose.{name}" for name in ("project", "service", "container-number")
@@ -319,7 +319,7 @@ def _docker() -> Any:
         import docker  # noqa: PLC0415 - optional; the local target does not need it.
     except ImportError:
         raise Unsupported(
-            f"the Docker SDK is not installed: pip install 'quorate[chaos]'; {INSTEAD}"
+            f"the Docker SDK is not installed: {how_to_install('chaos')}; {INSTEAD}"
         ) from None
     return docker
 

@@ -16,6 +16,8 @@ from collections.abc import Mapping
 from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING, Any
 
+from quorate.cluster.errors import how_to_install
+
 if TYPE_CHECKING:
     from quorate.gateway.tracing.spans import Spans
 
@@ -159,7 +161,7 @@ def _created(service: str | None, instance: str | None) -> Spans | None:
     try:
         spans: Spans = _load("provider").create(service, instance)
     except ImportError as error:
-        log.warning("no traces are recorded: %s; install quorate[tracing]", error)
+        log.warning("no traces are recorded: %s; %s", error, how_to_install("tracing"))
         return None
     except Exception as error:  # noqa: BLE001 - Invalid tracing settings must not stop a task.
         log.warning("no traces are recorded: %s", error)

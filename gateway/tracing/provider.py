@@ -10,6 +10,7 @@ from opentelemetry.sdk.resources import SERVICE_INSTANCE_ID, SERVICE_NAME, Resou
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SpanExporter
 
+from quorate.cluster.errors import how_to_install
 from quorate.gateway.tracing.export import Export
 from quorate.gateway.tracing.spans import Spans
 
@@ -21,7 +22,7 @@ WAITING_MAX = 8_192
 
 _PROTOCOLS = {"http/protobuf": "otlp_proto_http", "grpc": "otlp_proto_grpc"}
 _ADVICE = {
-    "otlp_proto_http": "install quorate[tracing]",
+    "otlp_proto_http": how_to_install("tracing"),
     "otlp_proto_grpc": "install opentelemetry-exporter-otlp-proto-grpc, or use http/protobuf",
 }
 

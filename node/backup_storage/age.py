@@ -14,7 +14,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any, NewType
 
-from quorate.cluster.errors import ConfigurationError, StorageDamaged, StorageError
+from quorate.cluster.errors import ConfigurationError, StorageDamaged, StorageError, how_to_install
 from quorate.cluster.snapshots.targets import Target, Writing
 from quorate.gateway.wire.saved_text import as_utf8
 
@@ -208,5 +208,5 @@ def _pyrage() -> Any:
     try:
         import pyrage  # noqa: PLC0415 - It is optional.
     except ImportError:
-        raise ConfigurationError("encryption needs pyrage: pip install 'quorate[age]'") from None
+        raise ConfigurationError(f"encryption needs pyrage: {how_to_install('age')}") from None
     return pyrage

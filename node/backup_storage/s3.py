@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, TypeVar
 
-from quorate.cluster.errors import ConfigurationError, StorageError
+from quorate.cluster.errors import ConfigurationError, StorageError, how_to_install
 from quorate.cluster.snapshots.file import READ_BYTES
 from quorate.cluster.snapshots.targets import Target, Writing
 from quorate.gateway.wire.ids import new_id
@@ -79,7 +79,7 @@ class S3Path:
                 " AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_ENDPOINT_URL"
             )
         if importlib.util.find_spec("boto3") is None:
-            raise ConfigurationError("s3:// URLs need boto3: pip install 'quorate[s3]'")
+            raise ConfigurationError(f"s3:// URLs need boto3: {how_to_install('s3')}")
         return cls(bucket, key)
 
     def __str__(self) -> str:

@@ -117,4 +117,4 @@ def test_a_missing_exporter_is_only_logged(variable, value, message):
 
     assert said.count("\n") == 1
     assert message in said
-    assert "quorate[tracing]" not in said
+    assert "[tracing]" not in said

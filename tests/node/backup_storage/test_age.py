@@ -169,7 +169,7 @@ def test_a_node_that_lacks_an_extra_says_so_at_its_start(command_line, library, 
     )
 
     assert done.returncode == 2
-    assert f"pip install 'quorate[{extra}]'" in done.stderr
+    assert f"pip install '.[{extra}]'" in done.stderr
 
 
 async def test_a_stream_with_archived_tasks_is_checked_and_restored(cluster, command_line):
