@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from functools import lru_cache
 
-from quorate.cluster.errors import EncryptionError
+from quorate.cluster.errors import EncryptionError, how_to_install
 
 VARIABLE = "QUORATE_ENCRYPTION_KEYS"
 NONCE_BYTES = 12
@@ -31,7 +31,7 @@ class Key:
             from cryptography.hazmat.primitives.ciphers.aead import AESGCM, AESSIV  # noqa: PLC0415
         except ImportError:
             raise EncryptionError(
-                "encrypted values need the library cryptography: install quorate[encryption]"
+                f"encrypted values need cryptography: {how_to_install('encryption')}"
             ) from None
         self.id = key_id
         self._invalid: type[Exception] = InvalidTag
