@@ -74,6 +74,15 @@ def test_the_nodes_can_get_credentials_for_backups() -> None:
     assert pod["containers"][0]["envFrom"] == [{"secretRef": {"name": "s3"}}]
 
 
+def test_the_workers_can_get_their_encryption_keys_from_a_secret() -> None:
+    values = "--set=workers.envSecret=keys"
+
+    rendered = helm("template", str(CHART), "--show-only=templates/workers.yaml", values)
+
+    (worker,) = yaml.safe_load(rendered)["spec"]["template"]["spec"]["containers"]
+    assert worker["envFrom"] == [{"secretRef": {"name": "keys"}}]
+
+
 @pytest.mark.slow
 def test_stopped_pods_are_neither_killed_by_probes_nor_replaced(tmp_path):
     helm("version")

@@ -57,6 +57,9 @@ workers:
   # QUORATE_MODULES names your modules. All settings are in docs/reference/configuration.md.
   env:
     QUORATE_SLOTS: "4"
+  # The name of a Secret whose keys become environment variables of the workers, such as
+  # QUORATE_ENCRYPTION_KEYS. A variable in `env` takes precedence.
+  envSecret: ""
   resources:
     requests: {cpu: 250m, memory: 256Mi}
     limits: {memory: 1Gi}

@@ -39,6 +39,10 @@ spec:
             - name: {{ $key | quote }}
               value: {{ include "quorate.text" $value | quote }}
             {{- end }}
+          {{- with .Values.workers.envSecret }}
+          envFrom:
+            - secretRef: {name: {{ . | quote }}}
+          {{- end }}
           resources: {{- toYaml .Values.workers.resources | nindent 12 }}
           volumeMounts:
             - {name: tmp, mountPath: /tmp}
