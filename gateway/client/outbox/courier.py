@@ -193,7 +193,7 @@ class _Sending:
         by_trace: dict[str | None, tuple[dict[str, str], list[_Task]]] = {}
         for row in rows:
             try:
-                task = _Task(row, Submission.from_json(row.submission).body())
+                task = _Task(row, _body_of(row))
                 if row.trace not in by_trace:
                     by_trace[row.trace] = (dict(json.loads(row.trace or "{}")), [])
             except (TypeError, ValueError) as error:
@@ -265,9 +265,19 @@ def _is_early(error: RequestRefused | None) -> bool:
     return error is not None and error.code == "invalid"
 
 
+def _body_of(row: Row) -> dict[str, Any]:
+    """The request, with the data as it was stored.
+
+    The outbox has added an id and a key, for which `body` would encrypt equal values alike.
+    """
+    submission = Submission.from_json(row.submission)
+    data, submission.data = submission.data, None
+    return submission.body() | {"data": data}
+
+
 def _dependencies_of(row: Row) -> list[str]:
     with contextlib.suppress(TypeError, ValueError):  # The row is refused when it is sent.
-        ids = Submission.from_json(row.submission).body().get("depends_on") or ()
+        ids = _body_of(row).get("depends_on") or ()
         return [str(each).lower() for each in ids]
     return []
 

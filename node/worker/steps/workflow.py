@@ -7,10 +7,11 @@ import hashlib
 import threading
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Generator, Iterable, Sequence
+from copy import copy
 from datetime import datetime
 from functools import cached_property
 from types import FunctionType
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NoReturn, TypeVar, cast
 
 from quorate.cluster.constants import LARGE_BYTES_MAX
 from quorate.cluster.errors import EncryptionError
@@ -24,7 +25,13 @@ from quorate.cluster.state_machine.step_values import (
 )
 from quorate.gateway.client.before_submit import prepared
 from quorate.gateway.client.mistakes import suggestion
-from quorate.gateway.client.submissions import Submission, Submittable, check_data, requested
+from quorate.gateway.client.submissions import (
+    Submission,
+    SubmitOptions,
+    Submittable,
+    check_data,
+    requested,
+)
 from quorate.gateway.conversion import results
 from quorate.gateway.conversion.annotations import shown
 from quorate.gateway.conversion.encryption.places import is_in_use
@@ -378,9 +385,12 @@ def _child_fields(name: str, submission: Submission[Any]) -> tuple[Object, int]:
     for option in _NOT_FOR_CHILDREN:
         if submission.options.get(option) is not None:
             raise ValueError(f"step {name!r} is a child, which cannot have the option {option!r}")
-    body = prepared(submission).body()
-    for option in _NOT_FOR_CHILDREN:  # `body` adds an id, and `before_submit` may add the others.
-        body.pop(option, None)
+    child = copy(prepared(submission))
+    # `before_submit` may add these. With some of them, `body` would encrypt equal values alike.
+    options = {key: each for key, each in child.options.items() if key not in _NOT_FOR_CHILDREN}
+    child.options = cast("SubmitOptions", options)
+    body = child.body()
+    del body["id"]
     try:
         body["data"], size = kept_with_size(body["data"], LARGE_BYTES_MAX)
     except TypeError:
