@@ -50,7 +50,9 @@ class Hold(Enum):
     RUNNING = auto()
     # The cluster must be told that the task has ended, or that the worker is giving it back.
     REPORTING = auto()
-    LOST = auto()  # The cluster revoked the lease. The handler is stopping; its outcome is ignored.
+    # The cluster revoked the lease. The handler is stopping; its outcome is ignored. The worker
+    # still lists the token, so that the run keeps its key and its limits, and an erasure waits.
+    LOST = auto()
 
 
 # Module-level aliases, because they are faster to look up than the attributes of an `Enum`.
@@ -106,17 +108,6 @@ class HeldLease:
         self.is_reporting = False
         self.failures = 0  # How many times nodes answered this report with an internal error.
 
-    @property
-    def is_overrun(self) -> bool:
-        """Whether the handler may be running past its timeout, or with a key after `force`.
-
-        The cluster keeps the task's key and limits for as long as the worker lists such a lease.
-        A child may keep the key of an ancestor.
-        """
-        return self.hold is LOST and any(
-            self.lease.get(name) is not None for name in ("timeout", "key", "parent")
-        )
-
 
 class Tokens(Protocol):
     """A set of lease tokens."""
@@ -166,11 +157,6 @@ class HeldLeases:
         leases = [self._by_token[token] for token in self.with_hold(*holds)]
         return frozenset([held.batch.tokens[0] if held.batch else held.token for held in leases])
 
-    def listed(self) -> tuple[int, ...]:
-        """The tokens to list for the cluster: of all leases that are not lost, and of overruns."""
-        leases = self._by_token.values()
-        return tuple([held.token for held in leases if held.hold is not LOST or held.is_overrun])
-
     # Starting and stopping.
 
     def accept(self, leases: Iterable[Object]) -> None:
@@ -213,11 +199,7 @@ class HeldLeases:
             self._report(held, may_batch=self.takes_batches)
         else:
             self._remove(token)
-            if (
-                held.is_overrun
-                and not self.is_draining
-                and (batch is None or len(batch.tokens) == 1)
-            ):
+            if not self.is_draining and (batch is None or len(batch.tokens) == 1):
                 # The cluster refuses this call, but learns from it that the handler has stopped,
                 # sooner than from the next heartbeat. That frees the limits of a batch all at once.
                 self._calls.ask("release", {"id": held.task_id, "lease_token": token})
@@ -270,8 +252,6 @@ class HeldLeases:
                 self._remove(token)
             elif held is not None and held.hold is RUNNING:
                 held.hold = LOST
-                if not held.is_overrun:
-                    self.renewed.discard(token)
                 self._calls.actions.append(Stop(token))
                 stopped.append(token)
         return tuple(stopped)

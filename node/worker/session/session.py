@@ -74,8 +74,8 @@ class Session:
 
     @property
     def tokens(self) -> tuple[int, ...]:
-        """The tokens of the leases that are not lost, or whose handlers run past their timeout."""
-        return self.leases.listed()
+        """The tokens of the leases that it holds, and of lost ones whose handlers still run."""
+        return tuple(self.leases)
 
     @property
     def blocked(self) -> frozenset[int]:

@@ -247,23 +247,11 @@ def test_a_cancelled_run_is_stopped_and_its_outcome_still_reported(wire: Wire) -
     assert wire.said() == [("fail", "t7", 7, "stopped", True)]
 
 
-def test_a_lost_run_is_stopped_unreported_and_keeps_its_slot_until_it_ends(wire: Wire) -> None:
+def test_a_lost_run_is_listed_and_keeps_its_slot_until_its_handler_has_stopped(wire: Wire) -> None:
     wire.lease(7)
     wire.actions()
 
     wire.order(lost=[7, 99])
-    assert wire.said() == [("stop", 7), ("offer", "w1", 2, 1, ())]
-    assert wire.session.tokens == ()
-
-    wire.session.finished(7, Completed("too late"))
-    assert wire.said() == [("offer", "w1", 3, 2, ())]
-
-
-def test_a_run_past_its_timeout_is_listed_until_its_handler_has_stopped(wire: Wire) -> None:
-    wire.lease(7, timeout=2)
-    wire.actions()
-
-    wire.order(lost=[7])
     wire.order(lost=[7])  # The node says so again each time that the worker lists the lease.
     assert wire.said() == [("stop", 7), ("offer", "w1", 2, 1, (7,))]
     assert wire.session.leases.renewed == {7}
@@ -560,7 +548,7 @@ def test_when_the_session_is_over_its_runs_stop_and_another_begins(wire: Wire, h
         wire.answer("offer", *OVER)
 
     assert wire.said() == [("stop", 7), ("register", "w2", "w", 2, ("default",), ("t",), ())]
-    assert wire.session.tokens == (8,), "the work was done: its report may still be taken"
+    assert wire.session.tokens == (7, 8), "one still runs, and the other's report may be taken"
 
 
 def test_the_end_of_an_earlier_session_is_no_news(wire: Wire) -> None:
@@ -657,7 +645,7 @@ def test_who_gave_up_between_connections_leaves_on_the_next(wire: Wire) -> None:
 
     wire.session.connected()
 
-    assert wire.said() == [("offer", "w1", 3, 0, ()), ("leave", "w1")]
+    assert wire.said() == [("offer", "w1", 3, 0, (7,)), ("leave", "w1")]
 
 
 def test_who_gave_up_leaves_again_where_the_first_answer_was_lost(wire: Wire) -> None:
@@ -667,7 +655,7 @@ def test_who_gave_up_leaves_again_where_the_first_answer_was_lost(wire: Wire) ->
 
     wire.reconnect()
 
-    assert wire.said() == [("offer", "w1", 3, 0, ()), ("leave", "w1")]
+    assert wire.said() == [("offer", "w1", 3, 0, (7,)), ("leave", "w1")]
 
 
 def test_the_news_that_it_is_gone_is_as_good_as_an_answer_to_a_leaving_worker(wire: Wire) -> None:
