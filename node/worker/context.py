@@ -284,6 +284,7 @@ class Context:
     signals: Mapping[Any, Sequence[Any]] = field(default_factory=dict, repr=False)
     # Only the worker uses these five. They are fields so that `dataclasses.replace` copies them.
     _is_origin: bool = field(default=True, repr=False, compare=False)
+    _origin_tenant: str | None = field(default=None, repr=False, compare=False)
     _source: WorkflowSource | None = field(default=None, repr=False, compare=False)
     _workflow: Workflow | None = field(default=None, repr=False, compare=False)
     _secrets: RunSecrets | None = field(default=None, repr=False, compare=False)

@@ -443,6 +443,7 @@ def _fields_of(context: Context) -> dict[str, Any]:
         "scheduled_for": context.scheduled_for and context.scheduled_for.isoformat(),
         "last_checkpoint": context.last_checkpoint,
         "_is_origin": context._is_origin,
+        "_origin_tenant": context._origin_tenant,
     }
 
 

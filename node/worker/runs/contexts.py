@@ -65,6 +65,7 @@ def context_of(
     context.max_attempts = lease.get("max_attempts", _ATTEMPTS_MAX)
     context.deliveries = lease.get("deliveries") or context.attempt
     context.tenant = lease.get("tenant")
+    context._origin_tenant = lease.get("origin_tenant")
     context.key = lease.get("key")
     context.parent = lease.get("parent")
     context.tracestate = lease.get("tracestate")
