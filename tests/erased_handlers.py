@@ -2,6 +2,8 @@
 
 import contextlib
 import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 from quorate import Context, GiveUp, Retry, StepFailed, task
 from quorate.gateway.client.errors import RequestRefused
@@ -28,6 +30,8 @@ def spread(context: Context, text: str) -> str:
     context.emit(f"{text}-output" * 100)
     context.log.warning("%s-log", text)
     workflow.submit(f"{text}-derived")
+    with ThreadPoolExecutor() as pool:
+        pool.submit(echo.submit, f"{text}-pool").result()
     return f"{text}-large " * 100_000
 
 
@@ -51,3 +55,13 @@ def busy(context: Context, text: str) -> str:
             echo.submit(f"{text}-late")
         time.sleep(0.05)
     return text
+
+
+@task("long")
+def long(text: str, until_file: str) -> None:
+    """Ignore a cancellation until a file exists, and then submit the text."""
+    while not Path(until_file).exists():
+        time.sleep(0.05)
+    with ThreadPoolExecutor() as pool, contextlib.suppress(RequestRefused):
+        pool.submit(echo.submit, text)
+        echo.submit(text)

@@ -21,7 +21,7 @@ GONE, KEPT = "zqgone", "zqkept"  # Each text of a tenant is one of these, and th
 PLACES = {
     "name", "data", "result", "error", "meta", "label", "key", "tag", "progress", "checkpoint",
     "output", "log", "step", "saved", "signal", "large", "upload", "child", "derived", "late",
-    "retry", "old", "schedule", "note", "expired",
+    "retry", "old", "schedule", "note", "expired", "pool", "long",
 }  # fmt: skip
 
 
@@ -59,7 +59,7 @@ async def quorate(cluster, *arguments):
     return process.returncode, output.decode()
 
 
-async def fill(client, marker):
+async def fill(client, marker, until_file):
     """Leave a tenant"s texts everywhere."""
     tenant = f"{marker}-name"
     submit = partial(client.submit, tenant=tenant, meta={f"{marker}-label": f"{marker}-meta"})
@@ -75,6 +75,7 @@ async def fill(client, marker):
     spread = await submit("spread", marker)
     await client.submit("unserved", depends_on=[spread.id])
     await submit("busy", marker, key=f"{marker}-key")
+    await submit("long", {"text": f"{marker}-long", "until_file": str(until_file)})
     await client.put_schedule(
         f"{marker}-schedule", Submission("echo", marker, tenant=tenant), every=DECADE
     )
@@ -94,6 +95,18 @@ async def keep_submitting(client, accepted):
         handle = await client.submit("echo", "load " * 200, tenant="load")
         accepted.append(handle.id)
         await handle.ended(timeout=120)
+
+
+async def past_a_heartbeat_with_a_blocked_slot(client):
+    """By then, the cluster has forgotten each lost run that its worker does not list."""
+    heartbeats = set()
+
+    async def two_heartbeats():
+        workers = await client.workers()
+        heartbeats.update(each["last_heartbeat"] for each in workers if each["blocked_slots"])
+        return len(heartbeats) > 1
+
+    await until(two_heartbeats)
 
 
 async def shown(client):
@@ -126,7 +139,7 @@ async def cluster(tmp_path):
     settings = LocalSettings(
         data=tmp_path / "data", workers=1, slots=8, http_port=next_base(), raft_port=next_base(),
         modules=("tests.erased_handlers",), keep_logs=True, node_program=("tests.archiving_node",),
-        lease_seconds=120,
+        lease_seconds=30,
     )  # fmt: skip
     async with LocalCluster(settings) as started:
         await started.start()
@@ -140,7 +153,9 @@ async def test_an_erasure_under_load_and_through_a_killed_leader_leaves_nothing(
     async with Client(cluster.urls, patience_seconds=120) as client, asyncio.TaskGroup() as group:
         await client.set_limit("api", rate="1/h", per="tenant")
         await client.set_queue("default", tenant_weights={f"{GONE}-name": 2, f"{KEPT}-name": 2})
-        await asyncio.gather(fill(client, GONE), fill(client, KEPT))
+        await asyncio.gather(
+            fill(client, GONE, tmp_path / "go"), fill(client, KEPT, tmp_path / "no")
+        )
         load = [group.create_task(keep_submitting(client, accepted)) for _ in range(2)]
 
         async def everything_stored():
@@ -161,6 +176,9 @@ async def test_an_erasure_under_load_and_through_a_killed_leader_leaves_nothing(
         (operation,) = await until(client.operations)
         await cluster.kill(leader)
         cluster.thaw("worker1")
+        await past_a_heartbeat_with_a_blocked_slot(client)
+        assert (await client.erasure(operation["id"]))["stage"] in ("tasks", "handlers")
+        (tmp_path / "go").touch()
         status, said = await erasing
 
         assert (status, f"{leader}: NOT erased" in said, said.count(": erased")) == (1, True, 2)
@@ -182,6 +200,10 @@ async def test_an_erasure_under_load_and_through_a_killed_leader_leaves_nothing(
         for name, content in left.items():
             assert places(content, GONE) <= {"name", "schedule"}, name
             assert places(content, KEPT) >= PLACES - {"expired"}, name
+        for name in cluster.places:
+            assert GONE not in (data / "logs" / f"{name}.log").read_text(), name
+        # The worker's log has what handlers have logged or raised themselves.
+        assert not places(files_of(data / "logs"), GONE) & {"pool", "long"}
         sections = dump(read_backup(backup).machine)
         assert [each[1] for each in sections if GONE in repr(each)] == ["audit_records"]
         (record,) = [each async for each in client.audit(action="erase_tenant")]

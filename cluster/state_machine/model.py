@@ -160,3 +160,4 @@ class Lease(NamedTuple):
     # The first token of its batch, and whether the worker has a later lease of that batch.
     batch: tuple[int, bool] | None = None
     other_code_was_cut_off: bool = False  # See `Run`.
+    origin_tenant: str | None = None  # The task's tenant, or the one from which it is derived.

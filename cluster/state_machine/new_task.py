@@ -266,7 +266,7 @@ class Extras(NamedTuple):
     step: str | None = None
     depends_on: tuple[str, ...] = ()
     runs_anyway: bool = False  # Whether the task runs even if a dependency does not complete.
-    # Only the state machine sets this, for a derived task without a tenant: see `origins.py`.
+    # The tenant from which a task without one of its own is derived: see `origins.py`.
     origin_tenant: str | None = None
     forwards_output: bool = False  # Whether a child's output is copied into its parent's.
     debounce: Debounce | None = None

@@ -114,6 +114,9 @@ WAKING_FROM: Final = 5
 
 # A task type can require encrypted data (`tasks/required_encryption.py`).
 REQUIRED_ENCRYPTION_FROM: Final = 6
+# A lease names the tenant from which its run's submissions derive, and these can name it too, so
+# that it counts even if their origin has gone (`tasks/origins.py`).
+ORIGIN_TENANTS_FROM: Final = 6
 # Workflows can have the third version of replays. `step_values.py` says what it changes.
 THIRD_REPLAY_FROM: Final = 6
 

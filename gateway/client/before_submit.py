@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from copy import copy
-from typing import TypeVar
+from typing import TypeVar, cast
 
-from quorate.gateway.client.current_run import current_run
+from quorate.gateway.client.current_run import origin_fields
 from quorate.gateway.client.defaults import sources
 from quorate.gateway.client.middleware import Outgoing
-from quorate.gateway.client.submissions import Submission
+from quorate.gateway.client.submissions import Submission, SubmitOptions
 
 R = TypeVar("R")
 
@@ -17,9 +17,10 @@ def before_submit(outgoing: Outgoing) -> None:
     """Change the tasks as `prepared` does. This must be the first middleware."""
     if sources.before_submit:
         outgoing.tasks = [prepared(submission).body() for submission in outgoing.submissions]
-    elif (run := current_run.get()) is not None and run._is_origin:
+    elif origin := origin_fields():
         for task in outgoing.tasks:
-            task.setdefault("origin", run.task_id)
+            if task.setdefault("origin", origin["origin"]) == origin["origin"]:
+                task.update(origin)
 
 
 def prepared(submission: Submission[R]) -> Submission[R]:
@@ -31,9 +32,9 @@ def prepared(submission: Submission[R]) -> Submission[R]:
     Raises:
         TypeError: a function returned something other than a submission or None.
     """
-    if (run := current_run.get()) is not None and run._is_origin:
+    if origin := origin_fields():
         submission = _copied(submission)
-        submission.options.setdefault("origin", run.task_id)
+        submission.options.setdefault("origin", origin["origin"])
     for function in sources.before_submit:
         submission = _copied(submission)
         result = function(submission)
@@ -43,6 +44,9 @@ def prepared(submission: Submission[R]) -> Submission[R]:
             raise TypeError(
                 f"{function!r} in before_submit returned {result!r}, expected a Submission or None"
             )
+    if "origin_tenant" in origin and submission.options.get("origin") == origin["origin"]:
+        submission = _copied(submission)
+        submission.options.update(cast("SubmitOptions", origin))
     return submission
 
 

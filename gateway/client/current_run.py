@@ -5,6 +5,7 @@ It imports nothing of the worker, so that the client and the logs can read it ch
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from contextvars import ContextVar
 from typing import Protocol
 
@@ -22,9 +23,27 @@ class Run(Protocol):
     def _is_origin(self) -> bool:
         """Whether the tasks that the run submits derive from `task_id`."""
 
+    @property
+    def _origin_tenant(self) -> str | None:
+        """The tenant from which they then derive."""
+
 
 # The worker sets this to the `Context` of each run, in the run's own context variables.
 current_run: ContextVar[Run | None] = ContextVar("quorate.current_run", default=None)
+# On the thread of a pool, the `origin_fields` of the code that has given the work to the pool.
+pooled_origin: ContextVar[Mapping[str, str] | None] = ContextVar("quorate.origin", default=None)
+
+
+def origin_fields() -> Mapping[str, str]:
+    """The fields that say from which task and tenant a submission of the caller derives."""
+    if (pooled := pooled_origin.get()) is not None:
+        return pooled
+    run = current_run.get()
+    if run is None or not run._is_origin:
+        return {}
+    if run._origin_tenant is None:
+        return {"origin": run.task_id}
+    return {"origin": run.task_id, "origin_tenant": run._origin_tenant}
 
 
 def current_task_id() -> str | None:

@@ -62,6 +62,7 @@ _LEFT_TO_CALLER = ("queue_full", "steps_full")
 # Error codes that concern the whole cluster. If one call gets such an error, others would too.
 _OF_THE_CLUSTER = frozenset({_OVERLOADED, "cluster_full", "in_maintenance"})
 _UNKNOWN_FIELD = ("unknown field", "is not a field that is known here")  # Of 0.2.0 and of 0.1.0.
+_ORIGIN_FIELDS = frozenset({"origin", "origin_tenant"})
 _NOTHING: Mapping[str, object] = {}
 _RETRIED = frozenset({UNREACHED, _FULL, 503, LOST})
 
@@ -385,14 +386,18 @@ def _is_retried(answer: Answer) -> bool:
 
 
 def _without_unknown_origin(call: _Call, problem: Object) -> Mapping[str, object] | None:
-    """The body without `origin`, if an old node has refused that field. Otherwise None.
+    """The body without the fields of its origin that an old node has refused, if any.
 
-    The client adds the field by itself, so it must not make a submission fail.
+    The client adds these fields by itself, so they must not make a submission fail.
     """
-    if call.name not in ("submit", "submit_batch") or not any(
-        error["field"].rpartition(".")[2] == "origin" and error["message"] in _UNKNOWN_FIELD
-        for error in problem.get("errors", ())
-    ):
+    if call.name not in ("submit", "submit_batch"):
         return None
-    body = without_members(call.name, call.body, {"submit": frozenset({"origin"})})
+    unknown = _ORIGIN_FIELDS.intersection(
+        error["field"].rpartition(".")[2]
+        for error in problem.get("errors", ())
+        if error["message"] in _UNKNOWN_FIELD
+    )
+    if not unknown:
+        return None
+    body = without_members(call.name, call.body, {"submit": unknown})
     return None if body == call.body else body

@@ -114,7 +114,7 @@ class SubmitOptions(TaskOptions, total=False):
 
 
 # A node also accepts the request's other fields, as in `client.submit("add", data=[1, 2])`.
-_ACCEPTED = frozenset({*SubmitOptions.__annotations__, "argument", "data", "type"})
+_ACCEPTED = frozenset({*SubmitOptions.__annotations__, "argument", "data", "origin_tenant", "type"})
 
 
 def warn_of_unknown(type_: str, options: Mapping[str, object]) -> None:

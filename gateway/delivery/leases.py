@@ -27,7 +27,7 @@ def leases_fitting(leases: Sequence[Lease], bytes_max: int) -> int:
 
 # Copying this is much quicker than building so large a dict for each task.
 _EMPTY = cast("types.LeasedTask", dict.fromkeys(types.LeasedTask.__annotations__))
-del _EMPTY["data_bytes"], _EMPTY["batch"], _EMPTY["other_code_was_cut_off"]
+del _EMPTY["data_bytes"], _EMPTY["batch"], _EMPTY["other_code_was_cut_off"], _EMPTY["origin_tenant"]
 
 
 def shown_lease(given: Lease) -> types.LeasedTask:
@@ -56,6 +56,8 @@ def shown_lease(given: Lease) -> types.LeasedTask:
         shown["batch"] = {"id": given.batch[0], "more": given.batch[1]}
     if given.other_code_was_cut_off:
         shown["other_code_was_cut_off"] = True
+    if given.origin_tenant is not None:
+        shown["origin_tenant"] = given.origin_tenant
     if given.traceparent:
         shown["traceparent"], shown["tracestate"] = trace_context.parts(given.traceparent)
         shown["waited"] = number(given.waited_ms)
@@ -71,8 +73,8 @@ def shown_lease(given: Lease) -> types.LeasedTask:
 
 def _lease_bytes_max(lease: Lease) -> int:
     size = AROUND_BYTES_MAX + text_bytes_max(lease.type) + len(lease.payload)
-    if lease.meta or lease.tenant or lease.key:
-        size += len(pack((lease.meta, lease.tenant, lease.key)))
+    if lease.meta or lease.tenant or lease.key or lease.origin_tenant:
+        size += len(pack((lease.meta, lease.tenant, lease.key, lease.origin_tenant)))
     if lease.progress:
         size += len(lease.progress)
     if lease.steps is not None:

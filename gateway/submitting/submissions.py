@@ -31,6 +31,7 @@ from quorate.cluster.state_machine.new_task import (
     TypeOptions,
     Unique,
     spec_as_submitted,
+    with_origin_tenant,
     without_defaults,
 )
 from quorate.cluster.state_machine.payloads import read_ticket
@@ -112,6 +113,8 @@ class _Template:
             if name in _OWN_CHECKS and name not in ("id", UPLOAD.name)
         ]
         own = [each for each in own if _is_kept(each, rules)]
+        if "tenant" in members.values:  # Such a task is not derived.
+            own = [each for each in own if each.name != "origin_tenant"]
         self.is_plain = not own
         # The names of the unshared options that each record stores, with their indexes in it.
         self.in_spec = [(each.name, each.place) for each in own if each.record is TaskSpec]
@@ -391,7 +394,7 @@ def _key_of(body: object, header: str, rules: int) -> str:
 
 def _keyed(new: NewTask, key: str, data: object) -> NewTask:
     """Add *key* and a digest of the task to *new*. The digest ignores its id and its source."""
-    extras = new.extras or NO_EXTRAS
+    extras = with_origin_tenant(new.extras or NO_EXTRAS, None)
     type_, _content_type, *rest = spec_as_submitted(new.spec)
     described = [type_, "", *rest]
     body = [plain(data), described, new.delay_ms, new.run_at_ms, extras.meta]
@@ -411,8 +414,9 @@ def _debounced(new: NewTask, own: Mapping[str, Any], key: str | None, data: obje
     made_us = own.get("debounce_at")
     if key is None and "id" in own and made_us is None and options.version is None:
         key = debounce.KEY_PREFIX + new.id  # Nothing else would tell a repetition from a change.
-    if key is not None:  # The digest has no time, because a repeated call sends a later one.
-        new = _keyed(new._replace(extras=extras), key, data)
+    if key is not None:  # A repeated call sends a later time, and may have another origin.
+        shared_key = debounce.ordering_key(new.spec.type, {**own, "origin_tenant": None}, data)
+        new = _keyed(new._replace(extras=extras._replace(key=shared_key)), key, data)
     extras = extras._replace(debounce=options._replace(made_us=made_us))
     return new._replace(delay_ms=options.wait_ms, extras=extras)
 

@@ -102,6 +102,7 @@ class LeasedTask(TypedDict):
     deliveries: Annotated[Count, "How often the task was leased, including this lease."]
     max_attempts: Count
     tenant: str | None
+    origin_tenant: NotRequired[Annotated[str, "Send it with each task that the handler submits."]]
     key: str | None
     steps: Annotated[StepPage | None, "The first page of the task's steps, if it has any."]
     depends_on: list[Id] | None

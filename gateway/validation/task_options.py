@@ -30,7 +30,11 @@ from quorate.cluster.state_machine.new_task import (
     Unique,
     UniqueAmong,
 )
-from quorate.cluster.state_machine.rule_versions import DEBOUNCE_FROM, STEPS_FROM
+from quorate.cluster.state_machine.rule_versions import (
+    DEBOUNCE_FROM,
+    ORIGIN_TENANTS_FROM,
+    STEPS_FROM,
+)
 from quorate.cluster.state_machine.step_values import DEPENDENCIES_MAX
 from quorate.gateway.validation import field_types
 from quorate.gateway.validation.field_types import (
@@ -339,6 +343,11 @@ _TABLE: tuple[Option[Any], ...] = (
     Option("origin", field_types.uuid, "extras.origin", since=4, is_hint=True,
         description="Id of the task whose handler submits this task. A repeated submission may "
         "have another origin; the task keeps the first."),
+    Option("origin_tenant", check_tenant, "extras.origin_tenant", since=ORIGIN_TENANTS_FROM,
+        is_returned=False, is_hint=True,
+        description="The `origin_tenant` in the lease of the task whose handler submits this task. "
+        "Unless this task has a `tenant`, it is erased with that tenant, and a `unique_key` for "
+        "`debounce` counts within that tenant."),
     Option("depends_on", _check_dependencies, "extras.depends_on", default=[], since=STEPS_FROM,
         show=list,
         description="The task is blocked until the tasks with these ids have completed. They must "
@@ -355,8 +364,8 @@ _TABLE: tuple[Option[Any], ...] = (
 OPTIONS: Mapping[str, Option[Any]] = {option.name: option for option in _TABLE}
 STORED = tuple(option for option in _TABLE if option.record is not None)
 OF_TYPE = tuple(option for option in _TABLE if option.bit)
-# The options that people set. Clients set `argument` themselves.
-OF_USERS = tuple(option for option in _TABLE if option.name != "argument")
+# The options that people set. Clients set the others themselves.
+OF_USERS = tuple(option for option in _TABLE if option.name not in ("argument", "origin_tenant"))
 # The first state machine version that refuses no option.
 ALL_OPTIONS_FROM = max(option.since for option in _TABLE if not option.is_hint)
 _LATER_THAN = [[each for each in STORED if each.since > rules] for rules in range(ALL_OPTIONS_FROM)]
@@ -424,8 +433,8 @@ SUBMISSION = Shape(
     },
 )
 NOT_OF_CHILD = frozenset(
-    {"id", "idempotency_key", "unique", "unique_key", "key_on_failure", *DEBOUNCE_OPTIONS}
-)
+    {"id", "idempotency_key", "unique", "unique_key", "key_on_failure", "origin_tenant"}
+).union(DEBOUNCE_OPTIONS)
 _OF_CHILD = [option for option in _TABLE if option.name not in NOT_OF_CHILD]
 CHILD_TASK = Shape(
     "ChildTask",
@@ -437,7 +446,7 @@ CHILD_TASK = Shape(
 _OF_SCHEDULE = [
     option
     for option in STORED
-    if option.name not in ("origin", "depends_on", "on_dependency", "debounce")
+    if option.name not in ("origin", "origin_tenant", "depends_on", "on_dependency", "debounce")
 ]
 SCHEDULED_TASK = Shape(
     "ScheduledTask",

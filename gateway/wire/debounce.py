@@ -12,7 +12,14 @@ KEY_PREFIX = "debounce:"
 
 
 def ordering_key(type_: str, options: Mapping[str, Any], data: object) -> str:
-    """The `key` of all tasks with this type, tenant and `unique_key`, or else with this data."""
-    name = options.get("unique_key")
-    identity = [type_, options.get("tenant"), name, plain(data) if name is None else None]
+    """The `key` of all tasks with this type, tenant and `unique_key`, or else with this data.
+
+    A name means something else to each tenant, so it counts within the tenant of a derived task
+    too. Equal data is the same work, whoever has caused it.
+    """
+    name, tenant = options.get("unique_key"), options.get("tenant")
+    if name is None:
+        identity = [type_, tenant, None, plain(data)]
+    else:
+        identity = [type_, tenant or options.get("origin_tenant"), name, None]
     return KEY_PREFIX + blake2b(canonical(identity).encode(), digest_size=16).hexdigest()

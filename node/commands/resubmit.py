@@ -263,6 +263,7 @@ def _submission(machine: StateMachine, task: Task) -> Object:
     view = machine.answer(GetTask(task.id))
     assert view is not None
     exact = {"argument": task.spec.argument, "depends_on": _dependencies(task) or None}
+    exact["origin_tenant"] = (task.extras or NO_EXTRAS).origin_tenant  # Its origin may be gone.
     shown = dict(shown_task(view)) | exact
     if _is_debounced(task):
         shown["run_at"] = None  # While it waited, a newer task of its key could overtake it.

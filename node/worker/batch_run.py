@@ -86,7 +86,8 @@ class BatchRun:
         whole = _lease_for_all(leases)
         self._run = self._new_run(whole, self)
         # Otherwise, erasing the first item's tenant would delete what was submitted for others.
-        self._run.context._is_origin = len(leases) == 1 or whole["tenant"] is not None
+        has_one_tenant = bool(whole["tenant"] or whole.get("origin_tenant"))
+        self._run.context._is_origin = len(leases) == 1 or has_one_tenant
         self._run.start()
         outcomes = _split(await self._ended, leases)
         for lease, outcome, span in zip(leases, outcomes, spans, strict=True):
@@ -138,8 +139,9 @@ def _lease_for_all(leases: Sequence[Object]) -> Object:
         whole["batch_size"] = len(leases)
         whole["key"] = whole["scheduled_for"] = None
         whole["max_attempts"] = max(first["max_attempts"], first["attempt"] + 1)
-        if any(lease["tenant"] != first["tenant"] for lease in leases):
-            whole["tenant"] = None
+        for name in ("tenant", "origin_tenant"):
+            if any(lease.get(name) != first.get(name) for lease in leases):
+                whole[name] = None
         if any(lease["meta"] != first["meta"] for lease in leases):
             whole["meta"] = {}
     return whole

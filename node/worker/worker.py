@@ -45,6 +45,7 @@ from quorate.node.worker.runs.open_resources import Resources, WorkerResources
 from quorate.node.worker.runs.run_logs import log_end, mark_records
 from quorate.node.worker.runs.run_variables import has_decimal_context, own_decimal_context
 from quorate.node.worker.runs.sentry_scopes import in_own_scopes, modules_that_set_up
+from quorate.node.worker.runs.thread_pools import pass_origin_to_pools
 from quorate.node.worker.runs.traces import traced
 from quorate.node.worker.runs.waits import Waiting
 from quorate.node.worker.session.description import Description
@@ -256,6 +257,7 @@ class _Runner(SessionDriver):
         """Open the resources, create the limits, and work until the session has drained."""
         self._loop = asyncio.get_running_loop()
         mark_records()
+        pass_origin_to_pools()
         self._log_contents()
         self._end_level = logging.INFO if is_on_terminal() else logging.DEBUG
         # This wraps the wait for a handler's process. The program's middleware runs in the process.

@@ -79,6 +79,9 @@ async def test_a_handler_submits_to_a_released_node_that_knows_no_origin(
         handle = await client.submit(hand_on)
 
         assert await handle.result(timeout=20) == ["1 EUR", "2 EUR"]
+        # As from an outbox, or from a handler whose own task is in a newer cluster.
+        derived = await client.submit("t", origin=handle.id, origin_tenant="acme")
+        assert await derived.status() == "pending"
 
 
 @pytest.mark.parametrize("release", ["0.2.0"], indirect=True)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import ExitStack
+from typing import Any
 
 from quorate.chaos.simulation.bugs.patching import constant, planted, replace, skip_sections
 from quorate.chaos.simulation.invariants import erasing as rules
@@ -10,6 +11,7 @@ from quorate.cluster.bodies.collector import Collector
 from quorate.cluster.raft.log import Log
 from quorate.cluster.state_machine.erasing import erasures, remnants
 from quorate.cluster.state_machine.event_history import Ring
+from quorate.cluster.state_machine.new_task import NewTask, with_origin_tenant
 from quorate.cluster.state_machine.operations import archived_tasks, filtered_actions
 from quorate.cluster.state_machine.operations.records import Operation
 from quorate.cluster.state_machine.records.tasks import Task
@@ -22,6 +24,17 @@ PROFILE = "erased"
 @planted("derived-tasks-not-erased", removes=rules.STATE, profile=PROFILE)
 def _derived_tasks_not_erased(stack: ExitStack) -> None:
     replace(stack, origins, "_inherited", constant(None))
+
+
+@planted("late-tasks-not-erased", removes=rules.STATE, profile=PROFILE)
+def _late_tasks_not_erased(stack: ExitStack) -> None:
+    def without_tenant(new: NewTask) -> NewTask:
+        return new._replace(extras=new.extras and with_origin_tenant(new.extras, None))
+
+    def make(original: Any) -> Any:
+        return lambda state, news: original(state, tuple(map(without_tenant, news)))
+
+    replace(stack, origins, "recorded", make)
 
 
 @planted("submissions-while-erasing", removes=rules.REFUSED, profile=PROFILE)

@@ -13,11 +13,17 @@ from quorate.chaos.simulation.invariants.raft import Applied
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.erasing.erasures import EraseTenant, GetErasure
 from quorate.cluster.state_machine.model import Lease
-from quorate.cluster.state_machine.new_task import NewTask, Policy, Unique, UniqueAmong
+from quorate.cluster.state_machine.new_task import (
+    NewTask,
+    Policy,
+    Unique,
+    UniqueAmong,
+    with_origin_tenant,
+)
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.rule_versions import ERASING_FROM
+from quorate.cluster.state_machine.rule_versions import ERASING_FROM, ORIGIN_TENANTS_FROM
 from quorate.cluster.state_machine.scheduling.commands import Leave, Offer, Register
 from quorate.cluster.state_machine.scheduling.queries import WorkerLeases
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Submit
@@ -67,7 +73,7 @@ class Customer(Client):
         await self._look_at_disks(marker_of(tenant_in(name)).encode(), view.erase_before)
 
     def _tasks(self, name: str, first: int, tag: str) -> tuple[NewTask, ...]:
-        """Every other task has no tenant, and is derived from the one before it."""
+        """Every other task is derived from the one before it, or from one that has gone."""
         tenant, tasks = tenant_in(name), []
         for number in range(first, first + TASKS):
             task_id = f"{name}/{number}"
@@ -75,13 +81,16 @@ class Customer(Client):
             options: dict[str, Any] = {"tenant": tenant, "unique": unique}
             if number % 2:
                 options = {"origin": f"{name}/{number - 1}"}
+            if number % TASKS == TASKS - 1 and self.knows(ORIGIN_TENANTS_FROM):
+                options = {"origin": f"{name}/gone"}
             options["policy"] = Policy(1, retention_ms=1 if number % 4 == 2 else 3_600_000)
             data = self.body(marker_of(tenant) + task_id)
-            tasks.append(
-                NewTask.of(
-                    task_id, "own", data, "text/plain", queue=name, submitted_by=tag, **options
-                )
+            new = NewTask.of(
+                task_id, "own", data, "text/plain", queue=name, submitted_by=tag, **options
             )
+            if new.extras is not None and new.extras.origin == f"{name}/gone":
+                new = new._replace(extras=with_origin_tenant(new.extras, tenant))
+            tasks.append(new)
         return tuple(tasks)
 
     async def _end(self, lease: Lease) -> None:

@@ -36,6 +36,7 @@ from quorate.cluster.state_machine.records.ready.gathering import type_of
 from quorate.cluster.state_machine.records.tasks import Run, Task, batch_of, ends_cancelled, item_of
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.rule_versions import (
+    ORIGIN_TENANTS_FROM,
     PROGRESS_KEPT_FROM,
     REPLAY_FROM,
     THIRD_REPLAY_FROM,
@@ -342,6 +343,9 @@ def lease_of(state: State, task: Task, worker: Worker, token: int, steps: StepPa
         else (max(SECOND_REPLAY, worker.replay)),
         None if run.item is None else _place_in_batch(task, run, token),
         run.other_code_was_cut_off,
+        (spec.tenant or extras.origin_tenant)
+        if state.machine_version >= ORIGIN_TENANTS_FROM
+        else None,
     )
     return _new(Lease, values)
 

@@ -1,9 +1,10 @@
 """Records from which tenant a task is derived, so that it is found and deleted with that tenant.
 
-Scheduling, limits, statistics, `unique` and `debounce` must not read it.
+Scheduling, limits, statistics and `unique` must not read it.
 
 A task without a tenant gets that of its parent, or else that of its `origin`, or else the only
 tenant among its dependencies. `Extras.origin_tenant` keeps it, because those tasks may go first.
+Its origin may even go before it is submitted, so a submission can name that tenant itself.
 """
 
 from __future__ import annotations
@@ -46,7 +47,7 @@ def _recorded(state: State, news: tuple[NewTask, ...]) -> tuple[NewTask, ...]:
     changed = []
     for given in news:
         new, extras = given, given.extras
-        if extras is not None and new.spec.tenant is None:
+        if extras is not None and tenant_of(new) is None:
             tenant = _inherited(state, new.spec.namespace, extras, known)
             if tenant is not None:
                 new = new._replace(extras=with_origin_tenant(extras, tenant))

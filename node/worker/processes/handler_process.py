@@ -52,6 +52,7 @@ from quorate.node.worker.runs.open_resources import ProcessResources
 from quorate.node.worker.runs.run_logs import mark_records
 from quorate.node.worker.runs.run_variables import portable
 from quorate.node.worker.runs.sentry_scopes import in_own_scopes
+from quorate.node.worker.runs.thread_pools import pass_origin_to_pools
 from quorate.node.worker.runs.traces import continued
 from quorate.node.worker.session.output import emitted, step_and_value
 from quorate.node.worker.steps.process_link import Answers, ProcessLink
@@ -71,6 +72,7 @@ def main(descriptor: int, process_name: str, level: str) -> None:
     adopt_parent_cluster()
     configure_logging(f"{process_name}/{os.getpid()}", level=level)
     mark_records(also_outside_runs=True)
+    pass_origin_to_pools()
     with socket.socket(fileno=descriptor) as connection:
         # A handler's child process must not keep the socket open.
         connection.set_inheritable(False)

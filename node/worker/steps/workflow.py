@@ -388,6 +388,7 @@ def _child_fields(name: str, submission: Submission[Any]) -> tuple[Object, int]:
     child = copy(prepared(submission))
     # `before_submit` may add these. With some of them, `body` would encrypt equal values alike.
     options = {key: each for key, each in child.options.items() if key not in _NOT_FOR_CHILDREN}
+    options.pop("origin_tenant", None)  # The cluster takes it from the parent.
     child.options = cast("SubmitOptions", options)
     body = child.body()
     del body["id"]

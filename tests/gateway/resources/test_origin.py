@@ -42,7 +42,11 @@ async def test_tasks_are_cancelled_by_their_origin(http):
 
 
 @pytest.mark.parametrize("name", ["id", "idempotency_key"])
-@pytest.mark.parametrize("again", [{}, {"origin": new_id()}], ids=["none", "another"])
+@pytest.mark.parametrize(
+    "again",
+    [{}, {"origin": new_id()}, {"origin": new_id(), "origin_tenant": "acme"}],
+    ids=["none", "another", "of a tenant"],
+)
 async def test_a_repeated_submission_may_have_another_origin(http, name, again):
     origin, named = new_id(), {name: new_id()}
     _, first = await submit(http, origin=origin, **named)
@@ -50,6 +54,24 @@ async def test_a_repeated_submission_may_have_another_origin(http, name, again):
     status, second = await submit(http, **again, **named)
 
     assert (status, second["id"], second["origin"]) == (200, first["id"], origin)
+
+
+async def test_a_debounced_submission_of_an_older_worker_can_be_repeated(http):
+    named = {"debounce": 600, "unique_key": new_id(), "idempotency_key": new_id()}
+    _, first = await submit(http, **named)
+
+    status, second = await submit(http, origin_tenant="acme", **named)
+
+    assert (status, second["id"]) == (200, first["id"])
+
+
+async def test_the_named_tenant_counts_before_that_of_a_dependency(http, url):
+    tenant = new_id()
+    _, needed = await submit(http, tenant=new_id())
+    _, derived = await submit(http, origin_tenant=tenant, depends_on=[needed["id"]])
+
+    async with Client(url) as client:
+        assert [task["id"] async for task in client.tasks(tenant=tenant)] == [derived["id"]]
 
 
 async def test_an_origin_must_be_an_id(http):

@@ -116,3 +116,19 @@ def test_debounced_tasks_are_reported_and_come_back_only_on_request(command_line
         assert (careful.stdout, asked.stdout) == ("", f"{lost}\n")
         assert careful.stderr.count("left out: 1 task with debounce") == 2
         assert client.task(lost)["status"] == "pending"
+
+
+@pytest.mark.slow
+def test_a_derived_task_keeps_its_tenant_without_its_origin(
+    command_line, small_cluster, quorate_cluster
+):
+    tenant = new_id()
+    with BlockingClient(small_cluster[0]) as client:
+        origin = client.submit("t", queue=new_id(), tenant=tenant)
+        derived = client.submit("t", queue=tenant, origin=origin.id)
+    command_line.run("backup", "b", "--url", small_cluster[0])
+
+    command_line.run("resubmit", "b", "--queue", tenant, "--url", quorate_cluster.url)
+
+    with BlockingClient(quorate_cluster.url) as client:
+        assert [each["id"] for each in client.tasks(tenant=tenant)] == [derived.id]

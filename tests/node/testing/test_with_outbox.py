@@ -3,7 +3,7 @@
 import pytest
 import sqlalchemy as sa
 
-from quorate import task
+from quorate import BlockingClient, task
 from quorate.gateway.client.outbox.relays import stop_relays
 from quorate.sqlalchemy import Outbox
 
@@ -51,3 +51,19 @@ def test_run_until_idle_runs_the_task_that_a_handler_commits(quorate_cluster, ad
 
     (confirmed,) = quorate_cluster.submitted(confirm)
     assert (confirmed.status, confirmed["origin"]) == ("completed", origin)
+
+
+@pytest.mark.slow
+def test_the_id_of_a_debounced_row_leads_to_the_task_of_its_tenant(quorate_cluster, add):
+    @task("place")
+    def place(number: int) -> str:
+        return add(confirm.using(debounce=600, unique_key="order").submission(number))
+
+    quorate_cluster.serve(place)
+    placed = [place.using(tenant=each).submit(number) for number, each in enumerate("ab")]
+    ids = [each.result(timeout=30) for each in placed]
+    ids += [place.using(tenant="a").submit(2).result(timeout=30)]
+    quorate_cluster.run_until_idle()
+
+    with BlockingClient() as client:
+        assert [client.task(each)["data"] for each in ids] == [2, 1, 2]

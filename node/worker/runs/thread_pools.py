@@ -1,0 +1,44 @@
+"""Lets the tasks that a handler submits from a `ThreadPoolExecutor` derive from its run.
+
+Python passes no context variables to a pool, so this module wraps its method `submit`. It passes on
+only the origin. Threads get none, because one that a run starts may go on to serve other tenants.
+"""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable, Mapping
+from concurrent.futures import Future, ThreadPoolExecutor
+from typing import Any
+
+from quorate.gateway.client.current_run import origin_fields, pooled_origin
+
+
+@functools.cache
+def pass_origin_to_pools() -> None:
+    """Wrap the method, once in a process. Outside runs, it works as before."""
+    original: Callable[..., Future[Any]] = ThreadPoolExecutor.submit
+
+    @functools.wraps(original)
+    def submit(
+        pool: ThreadPoolExecutor, work: Callable[..., Any], /, *args: Any, **kwargs: Any
+    ) -> Future[Any]:
+        origin = origin_fields()
+        if origin and not _has_interpreters(pool):
+            work = functools.partial(_call, origin, work)
+        return original(pool, work, *args, **kwargs)
+
+    ThreadPoolExecutor.submit = submit  # type: ignore[method-assign, assignment]
+
+
+def _has_interpreters(pool: ThreadPoolExecutor) -> bool:
+    """Another interpreter would have to import this module, and cannot."""
+    return any(each.__name__ == "InterpreterPoolExecutor" for each in type(pool).__mro__)
+
+
+def _call(origin: Mapping[str, str], work: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+    token = pooled_origin.set(origin)
+    try:
+        return work(*args, **kwargs)
+    finally:
+        pooled_origin.reset(token)
