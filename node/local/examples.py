@@ -46,7 +46,8 @@ def example_task(
 
     - those whose types are *scheduled*, because they often delete or send something;
     - those that need an id, because a made-up one names either no record or somebody's real one;
-    - those that require tags, because the workers of `quorate up` have none.
+    - those that require tags, because the workers of `quorate up` have none;
+    - those with an `Encrypted` parameter, because `curl` would send it in clear.
 
     Those with limits come last, because they usually call another service.
     """
@@ -67,6 +68,8 @@ def _data_for(handler: Handler[..., Any]) -> Iterator[object]:
     is_single = len(handler.parameters) == 1
     needed = [each.name for each in handler.parameters if is_single or each.default is each.empty]
     try:
+        if handler.takes_encrypted:
+            return
         hints = handler.annotations
         members = {name: _sample(hints[name].hint, _DEPTH_MAX) for name in needed}
         data = members[needed[0]] if is_single else members or None

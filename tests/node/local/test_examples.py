@@ -13,7 +13,7 @@ from typing import Literal
 import pydantic
 import pytest
 
-from quorate import BlockingClient, Submission, task
+from quorate import BlockingClient, Encrypted, Submission, task
 from quorate.node.local.application_process import report_on
 from quorate.node.local.demo import curl_commands
 from quorate.node.local.examples import example_task
@@ -123,3 +123,12 @@ def test_a_shell_reads_the_body_as_it_was_meant():
     )
 
     assert json.loads(shlex.split(line)[1]) == body
+
+
+def test_no_example_sends_an_encrypted_parameter_in_clear(caplog):
+    @task("verify")
+    def verify(iban: Encrypted[str]) -> None:
+        pass
+
+    assert example_task([verify]) is None
+    assert caplog.records == []
