@@ -69,16 +69,6 @@ def frames(contents: Iterable[bytes]) -> Iterator[bytes]:
     yield END
 
 
-def read_place(storage: Files, name: str) -> SnapshotPoint:
-    """Read the last log index, the term and the members of the snapshot *name*.
-
-    Raises:
-        StorageDamaged: the file is damaged.
-        UnsupportedVersion: a newer program wrote it.
-    """
-    return parse_place(next(read_contents(storage, name)), source=storage.path(name))
-
-
 def parse_place(content: bytes, *, source: str) -> SnapshotPoint:
     """Parse the first frame of a snapshot.
 

@@ -45,8 +45,8 @@ PARTS = Parts(
     TASKS,
     EVENTS,
     WORKERS,
-    ARCHIVE,  # Its timer must come before eviction. Released versions have none of its work.
-    STORE,  # It decides whether a value is evicted before a task. No released version has it.
+    ARCHIVE,  # Its timer must come before eviction.
+    STORE,  # It decides whether a value is evicted before a task.
     EVICTION,
     OPERATIONS,
     IDEMPOTENCY_KEYS,

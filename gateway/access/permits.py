@@ -102,12 +102,6 @@ def current_caller() -> Caller | None:
     return None if permit is None else permit.caller
 
 
-def is_for_all_queues() -> bool:
-    """Whether the caller may do something that concerns all queues."""
-    caller = current_caller()
-    return caller is None or not caller.is_limited
-
-
 def may_name(queue: str | None) -> bool:
     """Whether a response may tell the caller of *queue*. None names no queue."""
     caller = current_caller()

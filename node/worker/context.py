@@ -336,7 +336,7 @@ class Context:
         return self._source is not None and self._source.is_resumed
 
     def get(self, resource: Resource[T]) -> T:
-        """Return the value of a `@resource`. In a handler's process, the first call opens it.
+        """Return the value of a `@resource`. If it is not open yet, the call opens it.
 
         Args:
             resource: the function that is decorated with `@resource`.
