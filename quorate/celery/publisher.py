@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from contextlib import nullcontext, suppress
+from contextvars import ContextVar
 from functools import partial
 from uuid import UUID, uuid5
 
@@ -29,6 +30,8 @@ FLUSH_SECONDS = 2.0
 _EXTRAS = {"prefer": MINIMAL}
 
 log = logging.getLogger(__name__)
+# The task for which a worker's main process submits a retry. No task is running there.
+retried: ContextVar[str | None] = ContextVar("retried", default=None)
 
 
 class Publisher:
@@ -68,7 +71,8 @@ class Publisher:
     def _submit(self, envelope: Envelope, queue: str, spare_id: str) -> None:
         task = submission_of(envelope, queue, self._link.address)
         running = get_current_worker_task()
-        if running is not None and (origin := (running.request.properties or {}).get(RUNS_AS)):
+        properties = None if running is None else running.request.properties
+        if origin := retried.get() or (properties or {}).get(RUNS_AS):
             task["origin"] = origin
         link, headers = self._link, envelope.headers
         # Concurrent requests may change their order when a node fails.

@@ -22,6 +22,7 @@ from quorate.celery.backend import Backend
 from quorate.celery.deliveries import REJECTED, RETURNED, REVOKED, Delivery, Obstacle
 from quorate.celery.link import ClusterUnavailable
 from quorate.celery.messages import encodable
+from quorate.celery.publisher import retried
 from quorate.gateway.conversion.scrubbing import scrubbed
 from quorate.node.worker.outcomes import Completed, Failed, Outcome
 
@@ -77,6 +78,7 @@ def outcome_without_request(delivery: Delivery, *, is_readable: bool) -> Outcome
 class _Reporting(Request):
     delivery: Delivery
     _is_requeued = _is_revoking = False
+    _despite_loss: Outcome | None = None  # Its process was lost, but Celery reports no failure.
 
     def execute_using_pool(self, pool: Any, **options: Any) -> Any:
         match self.delivery.obstacle:
@@ -107,8 +109,7 @@ class _Reporting(Request):
             raise
         has_failed, shown, _ = ended
         if not has_failed:
-            result = encodable(shown)[:RESULT_CHARACTERS_MAX]
-            self._end(Completed(result, 4 * len(result)))
+            self._end(_completed(shown))
 
     def on_failure(self, exc_info: Any, *args: Any, **options: Any) -> None:
         error = exc_info.exception
@@ -120,7 +121,7 @@ class _Reporting(Request):
             raise
         finally:
             if self.acknowledged or not isinstance(error, TimeLimitExceeded):
-                self._end(_outcome_of(error, exc_info.traceback))
+                self._end(self._despite_loss or _outcome_of(error, exc_info.traceback))
 
     def on_timeout(self, soft: bool, timeout: float) -> None:
         try:
@@ -146,6 +147,23 @@ class _Reporting(Request):
         finally:
             self.delivery.end(REVOKED if self.acknowledged else RETURNED)
 
+    def _retry_worker_lost(self, exc: BaseException, *args: Any) -> bool:
+        """Celery 5.7 calls this for a task with `retry_on_worker_lost`."""
+        token = retried.set(self.delivery.lease["id"])
+        try:
+            is_retried: bool = super()._retry_worker_lost(exc, *args)
+        finally:
+            retried.reset(token)
+        if is_retried:
+            self._despite_loss = _outcome_of(Retry(exc=exc, when=self.task.default_retry_delay))
+        return is_retried
+
+    def _success_was_stored(self) -> Any:
+        """Celery 5.7 asks this when it has lost the task's process."""
+        if stored := super()._success_was_stored():
+            self._despite_loss = _completed(self._finish_success(stored["result"]))
+        return stored
+
     def __del__(self) -> None:
         """Free the slot of a request that Celery has dropped without an outcome."""
         if not self.delivery.has_ended:
@@ -164,15 +182,26 @@ class _Reporting(Request):
         backend = self.task.backend
         stored = backend.get_task_meta(self.id) if isinstance(backend, Backend) else {}
         if stored.get("status") == states.SUCCESS:
-            backend.mark_as_done(self.id, stored["result"], self._context, store_result=False)
+            shown = self._finish_success(stored["result"])
             self.acknowledge()
-            self.on_success((False, repr(stored["result"])[: self.task.resultrepr_maxsize], 0.0))
+            self.on_success((False, shown, 0.0))
             return
         self.acknowledge()
         try:
             raise WorkerLostError("the worker was lost while it ran this task")  # noqa: TRY301
         except WorkerLostError:
             self.on_failure(ExceptionInfo())
+
+    def _finish_success(self, result: object) -> str:
+        """Tell the chord, which a lost run may not have done. Returns the result as text."""
+        if isinstance(backend := self.task.backend, Backend):  # Others would count it twice.
+            backend.mark_as_done(self.id, result, self._context, store_result=False)
+        return repr(result)[: self.task.resultrepr_maxsize]
+
+
+def _completed(shown: object) -> Outcome:
+    result = encodable(shown)[:RESULT_CHARACTERS_MAX]
+    return Completed(result, 4 * len(result))
 
 
 def _outcome_of(error: BaseException, traceback: str | None = None) -> Outcome:

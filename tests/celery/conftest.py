@@ -9,7 +9,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import pytest
-from celery import Celery
+from celery import VERSION, Celery
 
 from quorate import BlockingClient
 from quorate.gateway.client.portal import Portal
@@ -21,6 +21,8 @@ from tests.waiting import until
 POOLS = ("prefork", "threads", "gevent", "solo")
 LEASE_SECONDS = 3
 WAIT = 120
+
+needs_celery_5_7 = pytest.mark.skipif(VERSION < (5, 7), reason="new in Celery 5.7")
 
 
 class Site(ExitStack):

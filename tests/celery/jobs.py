@@ -126,3 +126,15 @@ def hold_with(name, _ballast):
     is_first(name)
     while not Path(f"{name}.go").exists():
         time.sleep(0.02)
+
+
+@app.task(bind=True, retry_on_worker_lost=True, max_retries=1, default_retry_delay=0)
+def die(self, times):
+    if self.request.retries < times:
+        os.kill(os.getpid(), signal.SIGKILL)
+    return "survived"
+
+
+@app.task(on_success=lambda *_: os.kill(os.getpid(), signal.SIGKILL))
+def die_after_success():
+    return 7

@@ -7,7 +7,7 @@ import time
 import pytest
 from celery import chord, exceptions
 
-from tests.celery.conftest import LEASE_SECONDS, POOLS, WAIT, kill
+from tests.celery.conftest import LEASE_SECONDS, POOLS, WAIT, kill, needs_celery_5_7
 from tests.waiting import until
 
 pytestmark = pytest.mark.integration
@@ -73,6 +73,35 @@ def test_a_task_that_was_acknowledged_early_does_not_run_again(cluster, make_sit
     site.release("once")
     site.client.retry(result.id)
     assert site.ended(result)["status"] == "completed"
+
+
+@needs_celery_5_7
+@pytest.mark.parametrize("is_late", [False, True], ids=["early", "late"])
+def test_a_lost_process_leaves_a_dead_letter_only_if_its_task_has_failed(make_site, is_late):
+    site = make_site(task_acks_late=is_late, worker_lost_wait=0.1)
+    site.worker()
+    retried, hopeless = site.job("die", 1).delay(), site.job("die", 2).delay()
+    done = site.job("die_after_success").delay()
+
+    assert (retried.get(WAIT), done.get(WAIT)) == ("survived", 7)
+    assert [site.ended(each)["status"] for each in (retried, hopeless, done)] == ["completed"] * 3
+    assert site.ended(done)["result"] == "7"
+    (dead,) = until(lambda: site.tasks(status="failed"))
+    assert (dead["origin"], dead["exceptions"][0]["type"]) == (hopeless.id, "WorkerLostError")
+
+
+@needs_celery_5_7
+def test_a_task_of_a_lost_worker_is_retried_if_it_asks_for_that(cluster, make_site):
+    site = make_site(cluster.urls, task_retry_on_worker_lost=True)
+    site.settings["task_annotations"] = {"*": {"default_retry_delay": 0}}
+    worker, result = site.worker(), site.holding("twice")
+    until(lambda: site.client.task(result.id)["progress"])
+    kill(worker)
+    site.release("twice")
+    site.worker()
+
+    assert result.get(WAIT) == "twice"
+    assert (site.ended(result)["status"], site.runs("twice")) == ("completed", 2)
 
 
 @pytest.mark.parametrize("pool", POOLS)
