@@ -18,13 +18,13 @@ from celery.utils.functional import _regen
 from kombu.utils.compat import detect_environment
 
 from quorate.celery.address import address_of, valid_name
-from quorate.celery.chords import KEPT_SECONDS, Chord
+from quorate.celery.chords import Chord
 from quorate.celery.groups import Send, leaves_of, read_ahead, send_soon
 from quorate.celery.link import OUTAGES, ClusterUnavailable, link_to, retrying
 from quorate.celery.messages import Object
 from quorate.celery.patience import Wishes, of_backend, wishes
 from quorate.celery.settings import report_for_backend
-from quorate.celery.values import Value, Values
+from quorate.celery.values import Value, Values, ttl_of
 from quorate.celery.watches import LATE_SECONDS, Watch
 
 INTERVAL_SECONDS = 1.0  # How often `get` calls `on_interval`, which looks for failed parents.
@@ -94,9 +94,8 @@ class Backend(KeyValueStoreBackend):
         return result
 
     def _putting(self, key: str, value: Value, seconds: float | None, **options: bool) -> Send:
-        ttl = float(seconds or 0) or None
         options.setdefault("evictable", True)
-        return partial(self._results.put, valid_name(key), value, ttl=ttl, **options)
+        return partial(self._results.put, valid_name(key), value, ttl=ttl_of(seconds), **options)
 
     def _write(self, send: Callable[..., Any], *args: object) -> Any:
         """As with Redis, the retry policy is for writes, and a read fails at once."""
@@ -178,18 +177,18 @@ class Backend(KeyValueStoreBackend):
         if not isinstance(members, _regen) and any(isinstance(m, GroupResult) for m in members):
             saved = self.encode({"result": self.app.GroupResult(group_id, members).as_tuple()})
             key = self.get_key_for_group(group_id)
-            self._write(self._putting(key, saved, KEPT_SECONDS, evictable=False))
+            self._write(self._putting(key, saved, self._chord(group_id).ttl, evictable=False))
 
     def set_chord_size(self, group_id: str, chord_size: int) -> None:
-        self._write(Chord(self._link, group_id).set_size, chord_size)
+        self._write(self._chord(group_id).set_size, chord_size)
 
     def add_to_chord(self, group_id: str, result: Any) -> None:
-        self._link.run(Chord(self._link, group_id).add_member, str(result.id))
+        self._link.run(self._chord(group_id).add_member, str(result.id))
 
     def on_chord_part_return(self, request: Any, state: str, result: object, **_: object) -> None:
         if not request.group or not request.id:
             return
-        chord = Chord(self._link, request.group)
+        chord = self._chord(request.group)
         outcome = [request.group_index, request.id, state, self.encode_result(result, state)]
         outcomes = self._write(chord.end_member, str(request.id), self.encode(outcome))
         if outcomes is None:
@@ -206,6 +205,10 @@ class Backend(KeyValueStoreBackend):
         self._write(chord.delete)
         if header is not None:
             self.save_group(request.group, header)  # From now on, it expires like a result.
+
+    def _chord(self, group_id: str) -> Chord:
+        expires = self.prepare_expires(self.app.conf.get("result_chord_expires"))
+        return Chord(self._link, group_id, expires)
 
     def _in_order(self, outcomes: list[Value | None]) -> list[object]:
         members = sorted(map(self.decode, outcomes), key=lambda m: (m[0] is None, m[0] or 0))

@@ -8,13 +8,16 @@ from __future__ import annotations
 
 from quorate.celery.address import valid_name
 from quorate.celery.link import Link
-from quorate.celery.values import Value, Values
+from quorate.celery.values import Value, Values, ttl_of
 
-KEPT_SECONDS = 30 * 86_400  # For chords that never end. Nothing of a chord is evicted.
+KEPT_SECONDS_MIN = 30 * 86_400  # For chords that never end. Nothing of a chord is evicted.
 
 
 class Chord:
-    def __init__(self, link: Link, group_id: str) -> None:
+    def __init__(self, link: Link, group_id: str, expires: float | None) -> None:
+        """*expires* is the time that Celery's settings give a chord, in seconds."""
+        ttl = ttl_of(expires)
+        self.ttl = ttl and max(ttl, KEPT_SECONDS_MIN)
         self._key = valid_name(str(group_id))
         self._chords = link.bucket("chords")
         self._ended = Values(link, f"chord.{group_id}")
@@ -22,15 +25,15 @@ class Chord:
 
     async def set_size(self, size: int) -> None:
         """Celery calls this before it submits the last member."""
-        await self._chords.put(self._key, {"size": size}, ttl=KEPT_SECONDS)
+        await self._chords.put(self._key, {"size": size}, ttl=self.ttl)
 
     async def add_member(self, task_id: str) -> None:
-        await self._added.put(valid_name(task_id), None, ttl=KEPT_SECONDS)
+        await self._added.put(valid_name(task_id), None, ttl=self.ttl)
 
     async def end_member(self, task_id: str, outcome: Value) -> list[Value | None] | None:
         """Store a member's first outcome. If it must submit the body, return all outcomes."""
         ended = self._ended
-        count = (await ended.put(valid_name(task_id), outcome, ttl=KEPT_SECONDS, final=True)).count
+        count = (await ended.put(valid_name(task_id), outcome, ttl=self.ttl, final=True)).count
         chord = await self._chords.get(self._key)
         if chord is None or count < chord.value["size"]:
             return None
@@ -41,7 +44,7 @@ class Chord:
         entries = sorted([each async for each in ended.bucket.entries()], key=lambda e: e.version)
         outcomes = [await ended.whole(each) for each in entries]
         claim = chord.value | {"claimed_by": task_id}
-        won = await self._chords.put(self._key, claim, ttl=KEPT_SECONDS, if_version=chord.version)
+        won = await self._chords.put(self._key, claim, ttl=self.ttl, if_version=chord.version)
         return outcomes if won else None
 
     async def delete(self) -> None:

@@ -25,6 +25,7 @@ RUNS_AS = "quorate_task"  # A property of a delivered message: the id of its tas
 OPTIONS = ("key", "key_on_failure", "tenant", "limits", "meta", "retention")
 PRIORITY_MAX = 9
 TYPE_CHARACTERS_MAX = 255  # A longer name stays whole in the headers.
+_LATEST = datetime(9999, 12, 30, tzinfo=UTC)  # Rounding `datetime.max` up would overflow.
 
 # Values that are left out of a stored task. Waiting tasks depend on them, so they never change.
 _USUAL_HEADERS: Object = {
@@ -175,4 +176,4 @@ def _options_of(options: object) -> Object:
 
 def _moment_of(text: str) -> datetime:
     moment: datetime = maybe_make_aware(datetime.fromisoformat(text), current_app.timezone)
-    return moment.astimezone(UTC)
+    return min(moment, _LATEST).astimezone(UTC)

@@ -36,7 +36,6 @@ OF_BROKER = {
 OF_BACKEND = {
     "redis_backend_use_ssl": _TLS,
     "redis_retry_on_timeout": "use retry_policy of result_backend_transport_options",
-    "result_chord_expires": "a chord has 30 days to end",
     **dict.fromkeys(("result_exchange", "result_exchange_type", "result_persistent"), _RPC),
     **dict.fromkeys(("redis_host", "redis_port", "redis_db", "redis_client_name"), _URL),
     **dict.fromkeys(("redis_username", "redis_password"), _URL),

@@ -5,12 +5,20 @@ from __future__ import annotations
 from typing import Any
 
 from quorate.celery.link import Link
+from quorate.cluster.state_machine.store.commands import TTL_SECONDS_MAX
 from quorate.gateway.client.store import Entry, Written
 from quorate.gateway.wire.ids import new_id
 
 PART_BYTES = 1_000_000
+TTL_SECONDS_MIN = 0.001
 
 Value = str | bytes
+
+
+def ttl_of(expires: float | str | None) -> float | None:
+    """The `ttl` for one of Celery's expiry settings. Beyond the store's limit, a key has none."""
+    seconds = float(expires or 0)
+    return max(seconds, TTL_SECONDS_MIN) if 0 < seconds <= TTL_SECONDS_MAX else None
 
 
 class Values:

@@ -2,6 +2,7 @@
 
 import re
 import subprocess
+from datetime import UTC, datetime, timedelta
 
 import pytest
 from celery.app.defaults import DEFAULTS
@@ -20,7 +21,7 @@ HONOURED = {
     "event": "exchange queue_prefix",
     "redis": "socket_timeout socket_connect_timeout",
     "result": """backend backend_transport_options expires failure_expires compression extended
-        chord_join_timeout backend_always_retry backend_max_retries
+        chord_expires chord_join_timeout backend_always_retry backend_max_retries
         backend_base_sleep_between_retries_ms backend_max_sleep_between_retries_ms""",
     "task": """acks_late acks_on_failure acks_on_timeout acks_on_failure_or_timeout protocol queues
         reject_on_worker_lost retry_on_worker_lost default_priority queue_max_priority
@@ -61,6 +62,46 @@ def test_each_setting_of_celery_is_classified_once():
     settings = [name for name in DEFAULTS if name.split("_")[0] not in OTHER_BACKENDS.split()]
 
     assert [name for name in settings if classified.count(name) != 1] == []
+
+
+def days_left(site, bucket):
+    (entry,) = site.client.bucket(f"{site.prefix}.celery.{bucket}").entries()
+    return entry.expires_at and round((entry.expires_at - datetime.now(UTC)) / timedelta(days=1))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("settings", "days"),
+    [
+        ({}, (1, 30)),
+        ({"result_expires": timedelta(days=90)}, (90, 90)),
+        ({"result_chord_expires": timedelta(days=90)}, (1, 90)),
+        ({"result_expires": timedelta(days=20 * 365)}, (None, None)),
+        ({"result_expires": float("inf")}, (None, None)),
+        ({"result_expires": None}, (None, None)),
+    ],
+)
+def test_results_and_chords_are_kept_at_least_as_long_as_the_settings_say(
+    make_site, settings, days
+):
+    site = make_site(**settings)
+
+    site.app.backend.store_result("task", 1, "SUCCESS")
+    site.app.backend.set_chord_size("chord", 2)
+
+    assert (days_left(site, "results"), days_left(site, "chords")) == days
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("option", ["eta", "expires"])
+def test_a_task_with_the_last_possible_time_waits_in_the_cluster(make_site, option):
+    site = make_site()
+    last = datetime.max.replace(tzinfo=UTC)
+    times = {"eta": datetime.now(UTC) + timedelta(days=1), option: last}
+
+    result = site.job("add", 1, 2, **times).delay()
+
+    assert site.client.task(result.id)["status"] == "scheduled"
 
 
 PRODUCER = """
