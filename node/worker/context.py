@@ -288,6 +288,8 @@ class Context:
     _source: WorkflowSource | None = field(default=None, repr=False, compare=False)
     _workflow: Workflow | None = field(default=None, repr=False, compare=False)
     _secrets: RunSecrets | None = field(default=None, repr=False, compare=False)
+    # See `Around` in steps/functions.py.
+    _around_step: Callable[..., Any] | None = field(default=None, repr=False, compare=False)
     _reports: ReportTypes = field(default=UNDECLARED, repr=False, compare=False)
     if TYPE_CHECKING:
         dependencies: _Dependencies = field(default=_Dependencies())
