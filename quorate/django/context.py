@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from quorate.django.threads import DatabaseThread
 from quorate.gateway.client.current_run import current_run
 from quorate.node.worker.context import Context
 
@@ -13,4 +14,6 @@ def current_context() -> Context:
     their functions, and its sleeps end at once.
     """
     run = current_run.get()
-    return run if isinstance(run, Context) else Context()
+    if isinstance(run, Context):
+        return run
+    return Context(_around_step=DatabaseThread().around_step)

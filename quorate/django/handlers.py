@@ -2,17 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
 from inspect import iscoroutinefunction
 from typing import Any
 
 from django.apps import apps
 from django.conf import settings
-from django.core.cache import caches, close_caches
-from django.db import connections
 from django.urls import get_resolver
 from django.utils.module_loading import autodiscover_modules
 
@@ -22,12 +18,12 @@ from quorate.django.interface import Task
 from quorate.django.results import as_call
 from quorate.django.runs import Run
 from quorate.django.task import options_of
+from quorate.django.threads import moved_here
 from quorate.gateway.client.submissions import ALL_ARGUMENTS
 from quorate.node.worker.context import Context
 from quorate.node.worker.handler import Handler
 from quorate.node.worker.loading.handlers import handlers_in
 from quorate.node.worker.middleware import middleware
-from quorate.node.worker.steps.functions import around_thread
 from quorate.node.worker.webhooks import is_webhook
 
 PROCESSES = "quorate.django.processes"  # The module in which a handler's process finds it.
@@ -41,30 +37,11 @@ class _TaskHandler(Handler[..., Any]):
         return super().bind(as_call(payload), argument or ALL_ARGUMENTS)
 
 
-@middleware
+@middleware  # A cluster in a test finds it here, in the module of the handlers' functions.
 def own_connections(_context: Context) -> Iterator[None]:
-    """Give each run its own connections, and close them afterwards, as Django does for a request.
-
-    The same goes for each step that runs on a thread of its own.
-    """
-    around_thread.set(_new_connections)
-    with _new_connections():
+    """Give each run its own connections, and close them at its end, as for a request."""
+    with moved_here():
         yield
-
-
-@contextmanager
-def _new_connections() -> Iterator[None]:
-    # Runs and steps inherit context variables, and Django keeps its caches in them.
-    for alias in caches:
-        # Deleting alone would miss another thread's cache, which `sync_to_async` brings back.
-        caches[alias] = None
-        del caches[alias]
-    try:
-        yield
-    finally:
-        close_caches()
-        if asyncio._get_running_loop() is None:  # An async task uses databases on another thread.
-            connections.close_all()
 
 
 def project_tasks() -> list[Task[..., Any]]:

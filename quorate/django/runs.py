@@ -11,8 +11,7 @@ import weakref
 from types import TracebackType
 from typing import Any
 
-from asgiref.sync import ThreadSensitiveContext, sync_to_async
-from django.db import connections
+from asgiref.sync import sync_to_async
 from django.utils import timezone
 
 from quorate.cluster.errors import QuorateError
@@ -28,6 +27,7 @@ from quorate.django.interface import (
     task_finished,
     task_started,
 )
+from quorate.django.threads import DatabaseThread
 from quorate.gateway.client.blocking import BlockingClient
 from quorate.gateway.client.errors import Forbidden
 from quorate.node.worker.context import Context, GiveUp, NotStarted
@@ -71,25 +71,24 @@ class Run:
         self._context = context
         self._args = args
         self._kwargs = kwargs
+        self._thread = DatabaseThread()
+        context._around_step = self._thread.around_step
 
     def call(self) -> Any:
         """Run a plain task, and return its result as JSON."""
-        self._begin()
-        try:
-            return self._complete(self._task.func(*self._positional(), **self._result.kwargs))
-        except BaseException as error:
-            self._fail(error)
-            raise
+        with self._thread.around_task():
+            self._begin()
+            try:
+                return self._complete(self._task.func(*self._positional(), **self._result.kwargs))
+            except BaseException as error:
+                self._fail(error)
+                raise
 
     async def call_async(self) -> Any:
         """Run an async task, and return its result as JSON."""
         try:
-            # Give this task's database calls their own thread, as Django does for an async request.
-            async with ThreadSensitiveContext():
-                try:
-                    return await self._call_async()
-                finally:
-                    await sync_to_async(connections.close_all)()
+            async with self._thread.around_async_task():
+                return await self._call_async()
         except Exception as error:
             # Remove the frames that were added while the exception passed between threads.
             error.__traceback__ = _frames_of_task(error)

@@ -1,9 +1,11 @@
 """Django's tasks with dependencies, notifications and steps."""
 
 import pytest
+from django.utils import translation
 from shop import tasks
 
 from quorate import BlockingClient, webhook
+from quorate.django import current_context
 from quorate.django.handlers import own_connections, project_handlers
 
 pytestmark = pytest.mark.integration
@@ -67,3 +69,11 @@ def test_steps_on_threads_have_their_own_connections_and_close_them(work, finish
 @pytest.mark.usefixtures("database")
 def test_steps_run_without_a_worker():
     assert tasks.remind.call(30) == 0
+
+
+def test_an_async_step_sees_the_state_of_its_task_without_a_worker():
+    async def language():
+        return translation.get_language()
+
+    with translation.override("de"):
+        assert current_context().step("language", language).result() == "de"

@@ -16,7 +16,14 @@ from quorate.node.worker.context import Context, GiveUp
 from quorate.node.worker.handler import Handler
 from quorate.node.worker.kept_values import kept
 from quorate.node.worker.outcomes import Completed
-from quorate.node.worker.steps.functions import Ended, awaited, called, failure_fields, running_step
+from quorate.node.worker.steps.functions import (
+    Ended,
+    awaited,
+    called,
+    failure_fields,
+    moved,
+    running_step,
+)
 from quorate.node.worker.steps.journal import Journal, Saved
 from quorate.node.worker.steps.kinds import Part, Signal, Single
 from quorate.node.worker.steps.replay import Replay
@@ -149,7 +156,7 @@ def _on_new_loop(step: Single, work: Awaitable[Any]) -> Ended:
     """Await *work* on another thread, because this one may be running an event loop."""
     variables = contextvars.copy_context()
     with ThreadPoolExecutor(1) as thread:
-        return thread.submit(lambda: variables.run(asyncio.run, awaited(step, work))).result()
+        return thread.submit(lambda: variables.run(asyncio.run, moved(step, work))).result()
 
 
 @contextmanager

@@ -7,9 +7,9 @@ import contextlib
 import contextvars
 import inspect
 import threading
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine
 from contextvars import ContextVar
-from typing import Any
+from typing import Any, Protocol
 
 from quorate.cluster.constants import LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
 from quorate.node.worker.context import Cancellation, StopReason
@@ -21,12 +21,15 @@ from quorate.node.worker.steps.kinds import Single
 # The step whose function is calling, also on its thread and in a handler's process.
 running_step: ContextVar[Single | None] = ContextVar("quorate.running_step", default=None)
 running_function: ContextVar[Attempt | None] = ContextVar("quorate.function", default=None)
-# Wraps each function that gets a thread of its own. Django closes that thread's connections in it.
-around_thread: ContextVar[Callable[[], contextlib.AbstractContextManager[object]]] = ContextVar(
-    "quorate.around_thread", default=contextlib.nullcontext
-)
 
 Ended = Completed | BaseException
+
+
+class Around(Protocol):
+    """Wraps each call of a function. Django passes its state on and closes connections in it."""
+
+    def __call__(self, *, is_moved: bool) -> contextlib.AbstractContextManager[object]:
+        """*is_moved* says that the function has a thread or an asyncio task of its own."""
 
 
 class Attempt:
@@ -77,13 +80,18 @@ class FunctionRun:
             return
         try:
             name = f"step {self.step.name}"
-            threading.Thread(target=self.run, args=(_wrapped,), name=name, daemon=True).start()
+            threading.Thread(
+                target=self.run, kwargs={"is_moved": True}, name=name, daemon=True
+            ).start()
         except RuntimeError as error:
             self._on_end(self, error)
 
-    def run(self, call: Callable[[Single], Ended | Awaitable[Any]] | None = None) -> None:
+    def run(self, *, is_moved: bool = False) -> None:
         """Call a plain function on this thread."""
-        ended = self.variables.run(call or called, self.step)
+        if (around := self.step.workflow.context._around_step) is None:
+            ended = self.variables.run(called, self.step)
+        else:
+            ended = self.variables.run(_called_inside, around(is_moved=is_moved), self.step)
         self.has_returned = True
         if isinstance(ended, Completed | BaseException):
             self._on_end(self, ended)
@@ -102,7 +110,7 @@ class FunctionRun:
             call_on(self._loop, self._task.cancel)
 
     def _start_task(self, work: Awaitable[Any] | None) -> None:
-        self._task = self._loop.create_task(awaited(self.step, work), context=self.variables)
+        self._task = self._loop.create_task(moved(self.step, work), context=self.variables)
         self._task.add_done_callback(self._on_done, context=contextvars.Context())
         if self.is_interrupted:
             self._loop.call_soon(self._task.cancel)
@@ -142,6 +150,12 @@ async def awaited(step: Single, work: Awaitable[Any] | None) -> Ended:
     return _completed(step, result)
 
 
+def moved(step: Single, work: Awaitable[Any] | None) -> Coroutine[Any, Any, Ended]:
+    """`awaited`, for an asyncio task of its own."""
+    around = step.workflow.context._around_step
+    return awaited(step, work) if around is None else _awaited_inside(around, step, work)
+
+
 def failure_fields(error: BaseException) -> Object:
     """The fields with which `add_steps` saves *error*."""
     failed = failure(error)
@@ -149,10 +163,20 @@ def failure_fields(error: BaseException) -> Object:
     return fields if failed.exception is None else {**fields, "exception": failed.exception}
 
 
-def _wrapped(step: Single) -> Ended | Awaitable[Any]:
+def _called_inside(
+    around: contextlib.AbstractContextManager[object], step: Single
+) -> Ended | Awaitable[Any]:
     try:
-        with around_thread.get()():
+        with around:
             return called(step)
+    except Exception as error:  # noqa: BLE001 - Otherwise the step would never end.
+        return error
+
+
+async def _awaited_inside(around: Around, step: Single, work: Awaitable[Any] | None) -> Ended:
+    try:
+        with around(is_moved=True):
+            return await awaited(step, work)
     except Exception as error:  # noqa: BLE001 - Otherwise the step would never end.
         return error
 

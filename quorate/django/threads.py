@@ -1,0 +1,113 @@
+"""Django's state on the threads of a run: each sees the run's values, and has its own connections.
+
+The values of an `asgiref.Local`, such as the language or a tenant, are in context variables. But
+newer versions of asgiref hide them on another thread, unless asgiref has moved them there. It has
+no public way to ask for that, so this module uses a private one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import threading
+from collections.abc import AsyncIterator, Iterator
+from concurrent.futures import Executor, Future
+from contextlib import asynccontextmanager, contextmanager
+
+from asgiref.sync import AsyncToSync, SyncToAsync, ThreadSensitiveContext, _restore_context
+from django.core.cache import caches, close_caches
+from django.db import connections
+
+
+class DatabaseThread:
+    """The thread on which the async code of one run uses databases, as for an async request.
+
+    The task and its async steps share it, so that a thousand steps need one connection. It starts
+    at its first use. It ends with its last user, which may be a step that outlives the task.
+    """
+
+    def __init__(self) -> None:
+        self._key = ThreadSensitiveContext()  # asgiref keeps a thread for each of these.
+        self._lock = threading.Lock()
+        self._users = 0
+
+    @contextmanager
+    def around_task(self) -> Iterator[None]:
+        """Wrap a plain task."""
+        self._enter()
+        try:
+            yield
+        finally:
+            if (closing := self._leave()) is not None:
+                closing.result()
+
+    @asynccontextmanager
+    async def around_async_task(self) -> AsyncIterator[None]:
+        """Wrap an async task."""
+        self._enter()
+        try:
+            yield
+        finally:
+            if (closing := self._leave()) is not None:
+                await asyncio.shield(asyncio.wrap_future(closing))
+
+    @contextmanager
+    def around_step(self, *, is_moved: bool) -> Iterator[None]:
+        """Wrap the function of a step. Unless it *is_moved*, it runs where its caller waits."""
+        if not is_moved:
+            try:
+                yield
+            finally:
+                _close_broken()
+            return
+        self._enter()
+        try:
+            with moved_here():
+                AsyncToSync.executors.current = None  # That thread may be waiting for this step.
+                yield
+        finally:
+            self._leave()
+
+    def _enter(self) -> None:
+        SyncToAsync.thread_sensitive_context.set(self._key)
+        with self._lock:
+            self._users += 1
+
+    def _leave(self) -> Future[None] | None:
+        """Returns the closing of the thread's connections, if the caller was its last user."""
+        with self._lock:
+            self._users -= 1
+            thread: Executor | None = SyncToAsync.context_to_thread_executor.get(self._key)
+            if thread is None:
+                return None
+            if self._users:
+                thread.submit(_close_broken)
+                return None
+            del SyncToAsync.context_to_thread_executor[self._key]
+        closing = thread.submit(connections.close_all)
+        thread.shutdown(wait=False)
+        return closing
+
+
+@contextmanager
+def moved_here() -> Iterator[None]:
+    """Show the inherited values on this thread or asyncio task, but not the connections."""
+    _restore_context(contextvars.copy_context())
+    for alias in caches:
+        # Deleting alone would miss another thread's cache, which `sync_to_async` brings back.
+        caches[alias] = None
+        del caches[alias]
+    try:
+        yield
+    finally:
+        close_caches()
+        if asyncio._get_running_loop() is None:  # Async code uses databases on another thread.
+            connections.close_all()
+
+
+def _close_broken() -> None:
+    """Let the step's next attempt, or the next step, connect again."""
+    for each in connections.all(initialized_only=True):
+        is_suspect = each.errors_occurred and each.connection and not each.in_atomic_block
+        if is_suspect and not each.is_usable():
+            each.close()
