@@ -18,7 +18,7 @@ unexport PYTHONDONTWRITEBYTECODE
 export COMPILE_LIBRARIES := $(PYTHONDONTWRITEBYTECODE)
 
 .DEFAULT_GOAL := help
-.PHONY: help demo test integrations pythons search cover check docs reference bench picture compiled wheel release clean
+.PHONY: help demo test integrations newest pythons search cover check docs reference bench picture compiled wheel release clean
 
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
@@ -37,8 +37,14 @@ integrations: $(VENV)/.for-development ## Run the long tests with Docker, Kubern
 		scripts/timed 'make integrations' \
 		scripts/docker-engine $(bin)/python -m pytest --suite=integration $(TEST_FLAGS)
 	@scripts/timed 'Airflow' scripts/test-airflow '$(VENV)'
-	@scripts/timed 'The oldest Celery' scripts/test-celery '$(VENV)' 5.5.0
-	@$(MAKE) --no-print-directory cover pythons
+	@scripts/timed 'The oldest Celery' scripts/test-with '$(VENV)' celery==5.5.0 tests/celery
+	@scripts/timed 'The oldest asgiref' scripts/test-with '$(VENV)' asgiref==3.9.1 tests/django
+	@$(MAKE) --no-print-directory newest cover pythons
+
+newest: $(VENV)/.for-development ## Test each extra, or EXTRAS='celery s3', with the versions that pip gives today
+	@scripts/install-programs '$(VENV)' integrations
+	@PATH="$$PATH:$(abspath $(VENV))/programs" QUORATE_TEST_DOCKER=1 scripts/timed 'make newest' \
+		scripts/docker-engine $(bin)/python -m scripts.extras $(EXTRAS)
 
 # 3.14 is the newest Python for which releases have compiled wheels.
 pythons: ## Run the worker's and the end-to-end tests on Python 3.15, and compiled on 3.14

@@ -10,6 +10,7 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.version import Version
 
+from scripts import extras
 from tests.manual.pages import ROOT, code
 
 pytestmark = pytest.mark.integration
@@ -68,6 +69,14 @@ def follow_the_readme(laptop):
     assert "Hello World" in laptop.run("curl", f"{url}/tasks/{posted['task_id']}?wait=30").stdout
     assert "quorate_" in laptop.run("curl", "--fail", f"{url}/metrics").stdout
     return told
+
+
+@pytest.mark.scan
+def test_each_extra_is_tested_with_its_newest_versions():
+    paths = [each.removeprefix("--ignore=") for tests in extras.TESTS.values() for each in tests]
+
+    assert extras.TESTS.keys() | extras.NOT_FOR_USERS == PROJECT["optional-dependencies"].keys()
+    assert [each for each in paths if not (ROOT / each).exists()] == []
 
 
 @pytest.mark.parametrize("kind", ["wheel", "sdist"])
