@@ -79,3 +79,10 @@ def test_a_step_sees_what_its_task_saw_and_leaves_no_connection(
         seen |= {"prefix": "/agency/", "own": language, "customers": [tenant]}
         assert run.result(timeout=60) == [[seen, {}] if company == "beside" else seen, seen]
         until(lambda: not server.execute(CONNECTIONS).fetchall())
+
+
+def test_a_step_that_outlives_its_task_closes_its_connection(client, server):
+    for task in ("leave_a_loser", "let_the_loser_end"):
+        client.submit(f"agency.tasks.{task}", {}, queue="agency", tenant="acme").result(timeout=60)
+
+    until(lambda: not server.execute(CONNECTIONS).fetchall())

@@ -1,10 +1,11 @@
-"""One workflow, as each kind of task. It breaks a connection, and then looks at its state."""
+"""Mainly one workflow, as each kind of task. It breaks a connection, then looks at its state."""
 
 try:
     from django.tasks import task
 except ImportError:  # Before Django 6.
     from django_tasks import task
 
+import asyncio
 from contextlib import suppress
 
 from asgiref.local import Local
@@ -22,6 +23,7 @@ from quorate.django import current_context, options
 
 own = Local()
 opened = []
+has_begun, may_clean_up, has_cleaned_up = (asyncio.Event() for _ in range(3))
 
 
 @receiver(connection_created)
@@ -111,3 +113,25 @@ async def on_loop(step, company, language, zone):
     with suppress(StepFailed):
         await steps(breaking, company)
     return [await steps(looking, company), await look_async()]
+
+
+async def lose():
+    has_begun.set()
+    try:
+        await asyncio.Event().wait()
+    finally:
+        await may_clean_up.wait()
+        await look_async()
+        has_cleaned_up.set()
+
+
+@task
+async def leave_a_loser():
+    context = current_context()
+    await context.first(context.step("lose", lose), context.step("win", has_begun.wait))
+
+
+@task
+async def let_the_loser_end():
+    may_clean_up.set()
+    await has_cleaned_up.wait()
