@@ -27,28 +27,40 @@ def options(
     match_steps: MatchSteps | None = None,
     former_names: Sequence[str] | None = None,
     renamed_steps: Mapping[str, str] | None = None,
+    output: object = None,
+    progress: object = None,
+    checkpoint: object = None,
+    require_encryption: bool | None = None,
     **given: Any,
 ) -> Callable[[T], T]:
     """Give a task options that only Quorate has, such as `timeout`. Write it above `@task`.
 
     With *process*, a plain task runs in a process of its own, which is killed at its `timeout`.
-    *match_steps*, *former_names* and *renamed_steps* are as in `quorate.task`.
+    The other named parameters are as in `quorate.task`.
 
     Raises:
         TypeError: an option is unknown.
         InvalidTask: a value is invalid.
     """
+    own: dict[str, Any] = {
+        "process": process,
+        "match_steps": match_steps,
+        "former_names": former_names,
+        "renamed_steps": renamed_steps,
+        "output": output,
+        "progress": progress,
+        "checkpoint": checkpoint,
+        "require_encryption": require_encryption,
+    }
     if unknown := given.keys() - OPTIONS:
-        known = sorted({*OPTIONS, "process", "match_steps", "former_names", "renamed_steps"})
+        known = sorted({*OPTIONS, *own})
         raise TypeError(
             f"{min(unknown)} is not an option; the options are: {', '.join(known)}"
             + suggestion([min(unknown)], known)
         )
 
     def decorate(task: T) -> T:
-        converted = _converted(task, "options").using(process=process, match_steps=match_steps)
-        renamed = converted.using(former_names=former_names, renamed_steps=renamed_steps)
-        return cast("T", renamed.using(**given))
+        return cast("T", _converted(task, "options").using(**own, **given))
 
     return decorate
 

@@ -20,6 +20,7 @@ from quorate.django.runs import Run
 from quorate.django.task import options_of
 from quorate.django.threads import moved_here
 from quorate.gateway.client.submissions import ALL_ARGUMENTS
+from quorate.gateway.conversion.reports import UNDECLARED
 from quorate.node.worker.context import Context
 from quorate.node.worker.handler import Handler
 from quorate.node.worker.loading.handlers import handlers_in
@@ -94,7 +95,7 @@ def handler_of(task: Task[..., Any], backend: QuorateBackend) -> Handler[..., An
     if in_process:  # A process imports a handler by these names, and splits the second at dots.
         function.__module__ = PROCESSES
         function.__qualname__ = f"{backend.alias}:{task.module_path}".replace(".", "/")
-    options = options_of(task, backend.options)
+    options, reports = options_of(task, backend.options), getattr(task, "reports", UNDECLARED)
     handler = _TaskHandler(
         task.module_path,
         function,
@@ -103,6 +104,8 @@ def handler_of(task: Task[..., Any], backend: QuorateBackend) -> Handler[..., An
         match_steps=getattr(task, "match_steps", None),
         former_names=getattr(task, "former_names", ()),
         renamed_steps=getattr(task, "renamed_steps", {}),
+        report_hints={kind: each.declared for kind, each in reports.annotations.items()},
+        require_encryption=getattr(task, "require_encryption", False),
     )
     handler.schedules = getattr(task, "schedules", ())
     return handler

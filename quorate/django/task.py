@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
-from typing import Any, Literal, Self, cast
+from typing import Any, Literal, Self, cast, get_args
 
 from django.utils import timezone
 
@@ -24,6 +24,7 @@ from quorate.gateway.client.submissions import (
     requested,
 )
 from quorate.gateway.conversion.encryption.envelopes import ARGUMENT
+from quorate.gateway.conversion.reports import UNDECLARED, Report, ReportTypes
 from quorate.gateway.conversion.values import from_text, to_text
 from quorate.gateway.validation.fields import Shape
 from quorate.gateway.validation.task_options import OF_TYPE, OF_USERS
@@ -68,6 +69,10 @@ class QuorateTask(Task):  # type: ignore[type-arg]  # Django's own class has no 
     match_steps: Literal["inputs", "number"] | None = None
     former_names: Sequence[str] = field(default=(), hash=False)
     renamed_steps: Mapping[str, str] = field(default_factory=dict, hash=False)
+    output: object = field(default=None, hash=False)
+    progress: object = field(default=None, hash=False)
+    checkpoint: object = field(default=None, hash=False)
+    require_encryption: bool = False
     schedules: tuple[Any, ...] = field(default=(), hash=False, repr=False)
 
     def using(self, *, run_after: datetime | timedelta | None = None, **options: Any) -> Self:
@@ -78,6 +83,12 @@ class QuorateTask(Task):  # type: ignore[type-arg]  # Django's own class has no 
         return replace(
             self, **{name: value for name, value in changes.items() if value is not None}
         )
+
+    @property
+    def reports(self) -> ReportTypes:
+        """The types of the output, the progress and the checkpoint, for `Client.handle`."""
+        hints = {kind: hint for kind in get_args(Report) if (hint := getattr(self, kind))}
+        return ReportTypes.of(self.module_path, self.func, hints) if hints else UNDECLARED
 
     def submission(self, /, *args: Any, **kwargs: Any) -> Submission[Any]:
         """Return what `enqueue` would submit. `context.step` uses it to run the task as a child."""
@@ -140,7 +151,7 @@ def submission_of(
         data = {name: annotation.encrypted(each) for name, each in data.items()}
         data[ARGUMENT] = ALL_ARGUMENTS
     submission = Submission(task.module_path, data, **options)
-    submission.returns = of_result(task)
+    submission.returns, submission.reports = of_result(task), getattr(task, "reports", UNDECLARED)
     submission.argument = ALL_ARGUMENTS  # `enqueue` has already validated the arguments.
     return submission
 

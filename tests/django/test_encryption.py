@@ -6,8 +6,8 @@ from django.db import transaction
 from django.test import override_settings
 from shop import tasks
 
-from quorate import BlockingClient
-from quorate.django import QuorateBackend, schedule
+from quorate import BlockingClient, RequestRefused
+from quorate.django import QuorateBackend, options, schedule
 from quorate.django.handlers import handler_of
 from quorate.django.models import OutboxRow
 from quorate.gateway.client.outbox.relays import flush_relays
@@ -40,6 +40,18 @@ def test_only_the_project_sees_arguments_and_results(shop, work, finish, caplog)
     assert "cannot verify ***" in finish(failed).errors[0].traceback
     with BlockingClient(shop.url) as client:
         assert not shows([row, client.task(done.id), client.task(failed.id), caplog.text])
+        assert list(client.handle(done.id, tasks.verify).output()) == [MARKER]
+        assert [opened(each) for each in client.handle(done.id).output()] == [MARKER]
+
+
+def test_a_task_can_require_encryption(quorate_cluster):
+    strict = options(require_encryption=True)(tasks.verify)
+    quorate_cluster.serve(handler_of(strict, QuorateBackend("default", settings.TASKS["default"])))
+
+    with BlockingClient(quorate_cluster.url) as client:
+        client.submit_many([tasks.verify.submission("north", MARKER)])
+        with pytest.raises(RequestRefused, match="args is not encrypted"):
+            client.submit(tasks.verify.module_path, {"args": ["north", MARKER]})
 
 
 def test_the_arguments_of_a_schedule_are_encrypted():

@@ -193,8 +193,10 @@ async def count_connections():
     return [len(to_cache), sum(each.connection is not None for each in to_database)]
 
 
+@options(output=Encrypted[str])
 @task
 def verify(shop: str, iban: Encrypted[str]) -> Encrypted[list[str]]:
     if shop == "closed":
         raise GiveUp(f"cannot verify {iban}")
+    current_context().emit(iban)
     return [shop, iban]
