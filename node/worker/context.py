@@ -282,7 +282,7 @@ class Context:
     on_checkpoint: Callable[[Any], None] = ignore
     on_emit: Callable[[Any], None] = ignore
     signals: Mapping[Any, Sequence[Any]] = field(default_factory=dict, repr=False)
-    # Only the worker uses these five. They are fields so that `dataclasses.replace` copies them.
+    # Only the worker uses these. They are fields so that `dataclasses.replace` copies them.
     _is_origin: bool = field(default=True, repr=False, compare=False)
     _origin_tenant: str | None = field(default=None, repr=False, compare=False)
     _source: WorkflowSource | None = field(default=None, repr=False, compare=False)
