@@ -40,7 +40,7 @@ STATE_MACHINE = (
     "memory.disk_quota", "memory.quota", "records.disk_use",
     "operations.bulk_operations", "operations.records",
     "records.dead_letters", "records.durations", "records.idempotency", "records.keys",
-    "records.limit_registry", "records.limiters", "records.namespaces", "records.queues",
+    "records.limit_registry", "records.limiters", "records.queues", "records.tables",
     "records.ready.partitions", "records.turns", "records.sizes", "records.ready.sub_queues",
     "records.task_filter", "records.task_index", "records.tasks", "records.type_options",
     "records.unique_tasks", "records.ready.worker_groups", "records.workers",

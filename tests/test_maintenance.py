@@ -77,7 +77,9 @@ def running(driver, **fields):
 def scheduled(driver):
     driver.do(PutSchedule("culprit", definition("culprit")))
     (each,) = driver.machine.answer(ListUnplanned(1))
-    driver.do(PlanSchedules((Plan(*each[:4], (driver.wall_ms + 60_000,), is_last_known=True),)))
+    driver.do(
+        PlanSchedules((Plan("default", *each[:3], (driver.wall_ms + 60_000,), is_last_known=True),))
+    )
 
 
 def notifying(driver):

@@ -54,7 +54,7 @@ class IdleHeartbeats:
 
     def _is_routine(self, heartbeat: Heartbeat) -> bool:
         state = self._machine.state
-        worker = state.namespace(heartbeat.namespace).workers.get(heartbeat.worker_id)
+        worker = state.tables.workers.get(heartbeat.worker_id)
         if worker is None or state.machine_version < WHOLE_LEASES_FROM:
             return False
         return self._is_punctual(worker) and not self._has_news(worker, heartbeat)

@@ -20,12 +20,12 @@ from quorate.cluster.clock import MajorityClock
 from quorate.cluster.replication.leader import Duty, Sequencer
 from quorate.cluster.schedule_times import moments
 from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.schedules.commands import Plan, PlanSchedules
 from quorate.cluster.state_machine.schedules.due_occurrences import CAUGHT_UP_MAX, ON_TIME_MS
 from quorate.cluster.state_machine.schedules.queries import ListUnplanned, ListZoned, Unplanned
 from quorate.cluster.state_machine.schedules.records import (
     OCCURRENCES_MIN,
-    ScheduleKey,
     Schedules,
     Timing,
 )
@@ -67,11 +67,11 @@ class SchedulePlanner:
         self._failed: set[_Version] = set()
         # The last schedule that was rechecked against this host's time zone data. None once all
         # schedules have been rechecked.
-        self._compares_next: ScheduleKey | None = None
+        self._compares_next: str | None = None
 
     def begin(self) -> None:
         """Start to plan, because this node has become the leader. Call `stop` first."""
-        self._compares_next = ("", "")
+        self._compares_next = ""
 
     def look(self) -> None:
         """On the leader, schedule a planning step if there is work to do. Called often."""
@@ -164,7 +164,9 @@ def _plan(schedule: Unplanned, now_ms: int) -> _Work:
             is_last_known = False
             break
         yield None
-    yield Plan(*schedule[:4], tuple(found), is_last_known, missed, missed_until_ms)
+    yield Plan(
+        DEFAULT_NAMESPACE, *schedule[:3], tuple(found), is_last_known, missed, missed_until_ms
+    )
 
 
 def _late_intervals(timing: Timing, after_ms: int, until_ms: int) -> range:

@@ -7,7 +7,6 @@ from typing import NamedTuple
 
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.events import Event, Position
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.rule_versions import ERASING_FROM
@@ -77,6 +76,6 @@ def as_kept(state: State, event: Event) -> Event:
         return event
     if event.position > state.ring.dropped:
         return state.ring.at(event.position)
-    task = state.task(DEFAULT_NAMESPACE, event.task_id or "")
+    task = state.task(event.task_id or "")
     is_kept = task is not None and task.created.index <= event.index
     return event if is_kept else event._replace(error=event_history.ERASED)

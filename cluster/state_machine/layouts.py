@@ -11,6 +11,7 @@ from itertools import repeat, starmap
 from operator import attrgetter
 from typing import Any, Generic, TypeVar
 
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.parts import Loading, Row
 from quorate.cluster.state_machine.state import State
 
@@ -28,27 +29,32 @@ class Layout(Generic[R]):
         last: Mapping[int, str],
         derived: tuple[str, ...] = (),
         shared: tuple[str, ...] = (),
+        namespace_at: int | None = None,
     ) -> None:
         """Describe *record*.
 
         *last* names the last field that released programs can read, up to each state machine
         version. *derived* are the fields that are not stored; they must be declared last. *shared*
         fields have few distinct values: a column stores each only once, and loaded records with
-        equal values share one object.
+        equal values share one object. The stored form has the namespace at index *namespace_at*.
         """
         declared: Any = record
         self._record = record
         self._names = tuple(each.name for each in fields(declared) if each.name not in derived)
         self._counts = {version: self._names.index(name) + 1 for version, name in last.items()}
         self._shared = shared
+        self._namespace_at = namespace_at
 
     def rows(self, state: State, records: Iterable[R], **pack: Convert) -> list[Row]:
         """One row for each of *records*. *pack* converts the fields that it names."""
         names = self._stored(state)
         return [
-            tuple(
-                pack[name](value) if name in pack else value
-                for name, value in zip(names, values, strict=True)
+            self._with_namespace(
+                [
+                    pack[name](value) if name in pack else value
+                    for name, value in zip(names, values, strict=True)
+                ],
+                DEFAULT_NAMESPACE,
             )
             for values in map(attrgetter(*names), records)
         ]
@@ -67,7 +73,7 @@ class Layout(Generic[R]):
             if name in pack:
                 column = tuple(map(pack[name], column))
             columns.append(_numbered(column) if name in self._shared else column)
-        return tuple(columns)
+        return self._with_namespace(columns, _numbered((DEFAULT_NAMESPACE,)))
 
     def records(
         self, loading: Loading, columns: Sequence[Any], count: int, **unpack: Convert
@@ -75,6 +81,8 @@ class Layout(Generic[R]):
         """The inverse of `columns`. Fields that the snapshot does not have get their defaults."""
         if count == 0:
             return iter(())
+        if (at := self._namespace_at) is not None:
+            columns = (*columns[:at], *columns[at + 1 :])
         read: list[Iterable[Any]] = []
         for name, column in zip(self._names[: len(columns)], columns, strict=True):
             values, convert = column, unpack.get(name)
@@ -85,6 +93,11 @@ class Layout(Generic[R]):
                 values = repeat(values[0], count)
             read.append(values if convert is None else map(convert, values))
         return starmap(self._record, zip(*read, strict=True))
+
+    def _with_namespace(self, values: list[Any], namespace: object) -> tuple[Any, ...]:
+        if self._namespace_at is not None:
+            values.insert(self._namespace_at, namespace)
+        return tuple(values)
 
     def _stored(self, state: State) -> tuple[str, ...]:
         counts = [count for last, count in self._counts.items() if state.machine_version <= last]

@@ -14,6 +14,8 @@ from typing import Any, Final, NamedTuple
 from quorate.cluster.constants import DEFAULT_QUEUE
 from quorate.cluster.state_machine.step_values import FIRST_REPLAY
 
+# Commands, snapshots and digests have a field for a namespace. It always has this value, and no
+# rule reads it.
 DEFAULT_NAMESPACE = "default"
 UNKNOWN_CONTENT_TYPE = "application/octet-stream"
 PRIORITY_NORMAL = 4
@@ -373,7 +375,6 @@ class NewTask(NamedTuple):
         meta: tuple[tuple[str, str], ...] = (),
         traceparent: str | None = None,
         submitted_by: str | None = None,
-        namespace: str = DEFAULT_NAMESPACE,
         idempotency: Idempotency | None = None,
         left_out: int = 0,
         argument: str | None = None,
@@ -389,8 +390,9 @@ class NewTask(NamedTuple):
     ) -> NewTask:
         """Build a task from individual options."""
         spec = TaskSpec(
-            type, content_type, queue, priority, policy, requires, namespace, left_out, argument
-        )
+            type, content_type, queue, priority, policy, requires, DEFAULT_NAMESPACE, left_out,
+            argument,
+        )  # fmt: skip
         if tenant is not None or limits or holds_key or notify:
             spec = spec._replace(tenant=tenant, limits=limits, holds_key=holds_key, notify=notify)
         given = Extras(

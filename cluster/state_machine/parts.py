@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.packing import Packer
-from quorate.cluster.state_machine.records.namespaces import Namespace
+from quorate.cluster.state_machine.records.tables import Tables
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
 
 if TYPE_CHECKING:
@@ -45,7 +45,7 @@ class Part:
     # The class of the part's own records, which `State.of` returns. None if they are attributes
     # of `State`, because every task passes through them.
     records: type | None
-    sections: tuple[Section | NamespaceSection, ...]
+    sections: tuple[Section | TablesSection, ...]
     # Empties the large collections of a replaced state and breaks their reference cycles, a few
     # milliseconds' work per step. None if the records can be dropped in one step.
     free: Callable[[State], Iterator[None]] | None
@@ -98,11 +98,11 @@ class Section:
 
 
 @dataclass(frozen=True, slots=True)
-class NamespaceSection:
-    """Like `Section`, but stored once for each namespace."""
+class TablesSection:
+    """Like `Section`, but for what is in `State.tables`. These follow the section `space`."""
 
     name: str
-    dump: Callable[[State, Namespace], Contents]
+    dump: Callable[[State, Tables], Contents]
     load: Callable[..., None]
 
 
@@ -165,10 +165,6 @@ class Parts:
 
 class Loading:
     """A state that is being loaded from a snapshot."""
-
-    # The namespace that is being read; not set before the first one.
-    namespace: str
-    namespace_record: Namespace
 
     def __init__(self, state: State) -> None:
         self.state = state

@@ -26,11 +26,11 @@ from quorate.cluster.state_machine.records.disk_use import DiskUse
 from quorate.cluster.state_machine.records.idempotency import Keys
 from quorate.cluster.state_machine.records.limit_registry import FlowControl
 from quorate.cluster.state_machine.records.maintenance import Maintenance
-from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.ready.partitions import Ready
 from quorate.cluster.state_machine.records.ready.worker_groups import WorkerGroups
 from quorate.cluster.state_machine.records.sizes import UNBOUNDED_BYTES
 from quorate.cluster.state_machine.records.statistics import Statistics
+from quorate.cluster.state_machine.records.tables import Tables
 from quorate.cluster.state_machine.records.tasks import EntryStamp, SharedSpec, SharedSpecs, Task
 from quorate.cluster.state_machine.records.type_options import OptionsByType
 from quorate.cluster.state_machine.records.unique_tasks import UniqueTasks
@@ -69,6 +69,7 @@ class State:
         "flow",
         "grace_until_ms",
         "groups",
+        "has_opened_tables",
         "heartbeat_ms",
         "keys",
         "last_schedule",
@@ -79,7 +80,6 @@ class State:
         "machine_version",
         "maintenance",
         "memory_bytes_max",
-        "namespaces",
         "newest_arrival",
         "newest_body",
         "newest_number",
@@ -93,6 +93,7 @@ class State:
         "set_backs",
         "specs",
         "statistics",
+        "tables",
         "term_starts",
         "timeouts",
         "timers",
@@ -128,9 +129,9 @@ class State:
         self.wall_leads: tuple[tuple[int, int], ...] = ()  # See `event_dates.py`.
         self.set_backs: tuple[tuple[int, int, bool], ...] = ()  # See `calendar.SetBack`.
         self.machine_version = 1  # The state machine version in use: see `rule_versions.py`.
-        self.namespaces: dict[str, Namespace] = {}
-        self.specs = SharedSpecs()
-        self.flow = FlowControl()
+        self.tables = Tables()
+        self.has_opened_tables = False  # Until then, a snapshot has none of their sections.
+        self.specs, self.flow = SharedSpecs(), FlowControl()
         self.ready = Ready(self.flow)
         self.groups = WorkerGroups()
         # These counters only increase.
@@ -215,38 +216,29 @@ class State:
         """Whether the current query has missed a body, and so will be asked again."""
         return self._reader is not None and bool(self._reader.missing)
 
-    def namespace(self, namespace: str) -> Namespace:
-        """The namespace's data. An unknown namespace gets a temporary empty record."""
-        return self.namespaces.get(namespace) or Namespace()
-
-    def open_namespace(self, namespace: str) -> Namespace:
-        """The namespace's data, created if there is none."""
-        namespace_record = self.namespaces.get(namespace)
-        if namespace_record is None:
-            namespace_record = self.namespaces[namespace] = Namespace()
-        return namespace_record
+    def open_tables(self) -> Tables:
+        """The tables, for a change that a snapshot must keep."""
+        self.has_opened_tables = True
+        return self.tables
 
     def open_spec(self, plain: TaskSpec) -> SharedSpec:
         """Create the `SharedSpec` for *plain*, which must not have one yet."""
-        namespace = self.open_namespace(plain.namespace)
-        spec = SharedSpec(plain, namespace, namespace.queues.open(plain.queue))
+        tables = self.open_tables()
+        spec = SharedSpec(plain, tables, tables.queues.open(plain.queue))
         self.specs.add(spec)
         return spec
 
-    def task(self, namespace: str, task_id: str) -> Task | None:
+    def task(self, task_id: str) -> Task | None:
         """The task, if it is in memory. `archive/lookups.py` also finds archived ones."""
-        namespace_record = self.namespaces.get(namespace)
-        return None if namespace_record is None else namespace_record.tasks.get(task_id)
+        return self.tables.tasks.get(task_id)
 
     def all_tasks(self) -> Iterator[Task]:
         """All tasks. Their order differs between nodes, so use this only to check invariants."""
-        for namespace in self.namespaces.values():
-            yield from namespace.tasks.values()
+        yield from self.tables.tasks.values()
 
     def all_workers(self) -> Iterator[Worker]:
         """All workers, including the lost ones."""
-        for namespace in self.namespaces.values():
-            yield from namespace.workers.values()
+        yield from self.tables.workers.values()
 
     def task_opened(self, task: Task) -> None:
         """Tell the parts that a task was submitted or is retried."""

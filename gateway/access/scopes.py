@@ -24,7 +24,6 @@ from quorate.cluster.results import Answered, Consistency
 from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.handlers import COMMANDS, QUERIES
 from quorate.cluster.state_machine.new_task import (
-    DEFAULT_NAMESPACE,
     NewTask,
     Notify,
     TaskSpec,
@@ -81,7 +80,7 @@ def is_allowed_as_given(replica: Replica, caller: Caller, command: Command[Any])
 
 
 def _notify_of_type(types: OptionsByType, spec: TaskSpec) -> Notify | None:
-    options = types.get(spec.namespace, spec.type)
+    options = types.get(spec.type)
     return None if options is None else options.notify
 
 
@@ -159,7 +158,7 @@ def _allowed_notify(types: OptionsByType, caller: Caller, notify: Notify) -> Not
     """Return *notify* with its queue, or refuse it."""
     if not notify.on:
         return notify
-    queue = types.queue_of_notification(DEFAULT_NAMESPACE, notify)
+    queue = types.queue_of_notification(notify)
     spec = TaskSpec(notify.type, "", left_out=META_LEFT_OUT)
     if notify.queue is not None:
         caller.check_queue(queue)
@@ -228,7 +227,7 @@ async def check_task(replica: Replica, caller: Caller, task_id: str) -> None:
 async def _check_tasks(replica: Replica, caller: Caller, task_ids: list[str]) -> None:
     visible: set[str] = set()
     for task_id in task_ids:
-        task = replica.machine.state.task(DEFAULT_NAMESPACE, task_id)
+        task = replica.machine.state.task(task_id)
         if task is not None and (task.spec.queue in visible or caller.may_use(task.spec.queue)):
             visible.add(task.spec.queue)
         else:

@@ -20,7 +20,6 @@ from quorate.cluster.constants import EVENT_KINDS, KEY_EVENT_KINDS
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.gateway.delivery.evictions import Evictions
 
 _log = logging.getLogger(__name__)
@@ -159,7 +158,7 @@ class Notifier:
     def _is_dead_letter(self, event: Event) -> bool:
         if event.kind != "failed" or self._replica is None:
             return False
-        task = self._replica.machine.state.task(DEFAULT_NAMESPACE, event.task_id or "")
+        task = self._replica.machine.state.task(event.task_id or "")
         return task is None or not task.spec.is_child
 
     def take_flows(self) -> Counter[tuple[str | None, str]]:

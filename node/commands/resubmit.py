@@ -16,7 +16,7 @@ from quorate.cluster.errors import StorageDamaged
 from quorate.cluster.snapshots.offline import read_directory
 from quorate.cluster.state_machine.archive.search import Search
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, NO_EXTRAS
+from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.queries import EXAMINED_MAX
 from quorate.cluster.state_machine.queue_patterns import matches
 from quorate.cluster.state_machine.records.steps import StepOutcome
@@ -158,7 +158,7 @@ def _tasks_of(machine: StateMachine, *, has_archived: bool) -> Iterator[Task]:
     """The tasks in the order of their submission."""
 
     def after(state: State, number: int) -> list[Look]:
-        search = Search(state, DEFAULT_NAMESPACE, ANY_TASK, among=lambda _: has_archived)
+        search = Search(state, ANY_TASK, among=lambda _: has_archived)
         return list(islice(search.oldest_first(number), EXAMINED_MAX))
 
     number = 0

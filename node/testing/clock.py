@@ -83,8 +83,7 @@ class Clock:
 def _limiters(state: State) -> Iterator[Limiter]:
     for limit in state.flow.listing:
         yield from limit.limiters.values()
-    for namespace in state.namespaces.values():
-        for queue in namespace.queues:
-            if queue.limiter is not None:
-                yield queue.limiter
-            yield from (queue.tenant_limiters or {}).values()
+    for queue in state.tables.queues:
+        if queue.limiter is not None:
+            yield queue.limiter
+        yield from (queue.tenant_limiters or {}).values()

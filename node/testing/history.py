@@ -16,7 +16,6 @@ from quorate.cluster.state_machine.bodies import Bodies
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import FAILED, RETRYING
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.searches.queries import task_view
@@ -101,7 +100,7 @@ class History:
     def dispatch(self, *events: Event) -> None:
         """Handle the next events."""
         for event in events:
-            task = self._machine.state.task(DEFAULT_NAMESPACE, event.task_id or "")
+            task = self._machine.state.task(event.task_id or "")
             if task is None:
                 continue
             self.changes += event.kind in ("submitted", "leased")
@@ -139,7 +138,7 @@ class History:
         self._retried = {
             task_id: task
             for task_id, task in self._retried.items()
-            if not task.status.is_final and state.task(DEFAULT_NAMESPACE, task_id) is task
+            if not task.status.is_final and state.task(task_id) is task
         }
         return list(self._retried.values())
 

@@ -13,7 +13,6 @@ from collections.abc import Collection
 from quorate.cluster.errors import NotCaughtUp
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.model import PENDING, PROCESSING
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.schedules.records import Schedules
 from quorate.node.testing.clock import Clock
@@ -79,7 +78,7 @@ class Idleness:
         state = self._machine.state
         if state.of(Schedules).unplanned:
             return "a schedule's next times are not known"
-        has_pending = state.namespace(DEFAULT_NAMESPACE).tally.by_status[PENDING] > 0
+        has_pending = state.tables.tally.by_status[PENDING] > 0
         for worker in state.sessions.values():
             if worker.name not in self._names:
                 continue
@@ -93,7 +92,7 @@ class Idleness:
         return None
 
     def _run_of(self, worker: Worker, *, skips_long_runs: bool) -> str | None:
-        tasks = self._machine.state.namespace(worker.namespace).tasks
+        tasks = self._machine.state.tables.tasks
         now_ms = self._replica.cluster_now_ms()
         for task in map(tasks.__getitem__, worker.leases.values()):
             leased_at_ms = 0 if task.run is None else task.run.leased_at_ms or 0

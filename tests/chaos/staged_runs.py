@@ -166,7 +166,7 @@ class StagedRun:
         self.do(*(Heartbeat(name, tokens, "node1") for name, tokens in held.items()))
 
     def _leases(self, worker: str) -> list[tuple[int, str]]:
-        return list(self.machine.state.namespaces["default"].workers[worker].leases.items())
+        return list(self.machine.state.tables.workers[worker].leases.items())
 
     def work(self) -> None:
         """Report on one leased task. If there is none, wait for tasks that are to be retried."""

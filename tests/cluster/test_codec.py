@@ -469,15 +469,16 @@ def test_what_was_not_written_leaves_no_trace():
 
 
 def a_machine():
+    task = TASK._replace(spec=TASK.spec._replace(namespace="default"))
     machine = StateMachine()
     machine.apply_entry(
         [
-            Register("w", "me", ("images",), (), ("gpu", "ssd"), 4, "n1", "theirs"),
-            Offer("w", 1, 1, is_standing=True, namespace="theirs"),
-            Submit((TASK._replace(delay_ms=0, run_at_ms=None),)),
-            Submit((TASK._replace(id="0191", idempotency=None),)),
-            PauseQueue("images", "theirs"),
-            PurgeQueue("operation", "none", "theirs"),
+            Register("w", "me", ("images",), (), ("gpu", "ssd"), 4, "n1"),
+            Offer("w", 1, 1, is_standing=True),
+            Submit((task._replace(delay_ms=0, run_at_ms=None),)),
+            Submit((task._replace(id="0191", idempotency=None),)),
+            PauseQueue("images"),
+            PurgeQueue("operation", "none"),
         ],
         index=1,
         term=2,
@@ -499,22 +500,22 @@ def load(packed):
 SNAPSHOT = (
     (
         "dc001200a668656164657201c410bb69e6eb79501af9658b2fc5e796ab3201020304cd3a98cd13880003ce"
-        "0030000001cf7fffffffffffffffcd17c30001"
+        "0030000001cf7fffffffffffffffcd17c40001"
     ),
-    "9601a57370616365a6746865697273020000",
+    "9601a57370616365a764656661756c74020000",
     "9302a6706175736564a6696d61676573",
     (
         "9503a57461736b739a92a430313930a43031393191c40200ff929197a6726573697a65b06170706c696361"
-        "74696f6e2f6a736f6ea6696d61676573099502940102030407080992a3677075a3737364a6746865697273"
-        "c401009291939192a16ba176a430302d31a26d65c401009292aa70726f63657373696e67a9736368656475"
-        "6c6564c402000192919401020304c4010092020392d3fffffd6cd22ffff70092c006920c0ec40100dc0012"
-        "9291a177c40100910191c091c0910491c091c0910391009101910091c291c09291c0c4010091c09291c0c4"
-        "010091c0919900010203a66c6561736564a1770101c0"
+        "74696f6e2f6a736f6ea6696d61676573099502940102030407080992a3677075a3737364a764656661756c"
+        "74c401009291939192a16ba176a430302d31a26d65c401009292aa70726f63657373696e67a97363686564"
+        "756c6564c402000192919401020304c4010092020392d3fffffd6cd22ffff70092c006920c0ec40100dc00"
+        "129291a177c40100910191c091c0910491c091c0910391009101910091c291c09291c0c4010091c09291c0"
+        "c4010091c0919900010203a66c6561736564a1770101c0"
     ),
     (
-        "dc001704a7776f726b65727391a17791a26d659291a6746865697273c40100929191a6696d61676573c401"
-        "00929190c40100929192a3677075a3737364c4010091049291a26e31c401009291a6616374697665c40100"
-        "9104910491cd3a9b91919201a4303139309101910091c391009101910191009101"
+        "dc001704a7776f726b65727391a17791a26d659291a764656661756c74c40100929191a6696d61676573c4"
+        "0100929190c40100929192a3677075a3737364c4010091049291a26e31c401009291a6616374697665c401"
+        "009104910491cd3a9b91919201a4303139309101910091c391009101910191009101"
     ),
     "9505a472696e67000005",
     (
@@ -526,11 +527,11 @@ SNAPSHOT = (
     ),
     "9307a873657373696f6e7301",
     (
-        "9308aa6f7065726174696f6e739aa96f7065726174696f6ea6746865697273a57075726765a46e6f6e65c0"
-        "0000000003"
+        "9308aa6f7065726174696f6e739aa96f7065726174696f6ea764656661756c74a57075726765a46e6f6e65"
+        "c00000000003"
     ),
     (
-        "9309a46b65797394d9206565613634666333306662326138613366373666636339636161396663643766c4"
+        "9309a46b65797394d9206538336133316138373261303430343465326239373362333364623032613537c4"
         "0164a430313930ce05265c04"
     ),
     "920aa3656e64",
@@ -545,9 +546,7 @@ def test_a_snapshot_is_read_as_it_was_written():
     machine = load(map(bytes.fromhex, SNAPSHOT))
 
     assert tuple(raw.hex() for raw in codec.dump_state_machine(machine)) == SNAPSHOT
-    assert machine.answer(GetTask("0190", "theirs")) == a_machine().answer(
-        GetTask("0190", "theirs")
-    )
+    assert machine.answer(GetTask("0190")) == a_machine().answer(GetTask("0190"))
     assert machine.state_hash == a_machine().state_hash
 
 

@@ -74,9 +74,11 @@ async def test_a_new_leader_corrects_moments_by_its_time_zone_data(cluster: Make
         zone = "UTC" if name == "utc" else "Europe/Berlin"
         await create(leader, name, Timing(("0 9 * * *",), None, zone))
     right = (await planned(leader, "daily")).occurrences
-    schedule = leader.machine.state.of(Schedules).by_key["default", "daily"]
+    schedule = leader.machine.state.of(Schedules).by_key["daily"]
     wrong = tuple(moment + HOUR_MS for moment in right)
-    plan = Plan(*schedule.key, schedule.number, schedule.after_ms, wrong, is_last_known=False)
+    plan = Plan(
+        "default", schedule.name, schedule.number, schedule.after_ms, wrong, is_last_known=False
+    )
     await leader.propose(PlanSchedules((plan,)))
     before = leader.machine.answer(GetSchedule("daily"))
 
@@ -115,7 +117,7 @@ def plan_of(
     every_ms: int, *, now_ms: int, catch_up: CatchUp = CatchUp.LATEST, **fields: int
 ) -> Plan:
     timing = Timing(every_ms=every_ms, ends_at_ms=fields.get("ends_at_ms"))
-    schedule = Unplanned("default", "s", 1, 0, (), timing, catch_up, fields.get("jitter_ms", 0))
+    schedule = Unplanned("s", 1, 0, (), timing, catch_up, fields.get("jitter_ms", 0))
     plans = [plan for plan in _plan(schedule, now_ms) if plan is not None]
     assert len(plans) == 1
     return plans[0]

@@ -38,9 +38,7 @@ def _stale_rows_accepted(stack: ExitStack) -> None:
 @planted("newer-blocks-unchecked", removes="a lookup covers only older blocks", profile=_PROFILE)
 def _newer_blocks_unchecked(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
-        return lambda state, space, name: (
-            name not in state.looked_up and original(state, space, name)
-        )
+        return lambda state, name: name not in state.looked_up and original(state, name)
 
     replace(stack, lookups, "is_undecided", make)
 
@@ -48,7 +46,7 @@ def _newer_blocks_unchecked(stack: ExitStack) -> None:
 @planted("dated-ids-taken-for-new", removes="an old UUIDv7 is looked up", profile=_PROFILE)
 def _dated_ids_taken_for_new(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
-        return lambda state, space, name: not terms.is_dated(name) and original(state, space, name)
+        return lambda state, name: not terms.is_dated(name) and original(state, name)
 
     replace(stack, lookups, "is_undecided", make)
 

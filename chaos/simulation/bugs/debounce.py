@@ -54,7 +54,7 @@ def _adds_each_task(stack: ExitStack) -> None:
 @planted("debounce-changes-running-tasks", removes=rules.UNCHANGED, profile=PROFILE)
 def _changes_running_tasks(stack: ExitStack) -> None:
     def unfinished(state: State, record: DebounceKey) -> Task | None:
-        return state.task(record.slot[0], record.task_id) if record.until_ms is None else None
+        return state.task(record.task_id) if record.until_ms is None else None
 
     replace(stack, debouncing, "_unstarted", lambda _original: unfinished)
 

@@ -53,7 +53,7 @@ def _deaths_charged_to_all(stack: ExitStack) -> None:
         def charge(state: State, worker: Worker) -> None:
             original(state, worker)
             for task_id in worker.leases.values():
-                run = state.namespaces[worker.namespace].tasks[task_id].run
+                run = state.tables.tasks[task_id].run
                 assert run is not None, "a running task must have `run` set"
                 run.killed = run.losses
 
@@ -138,9 +138,9 @@ def _late_crashes_forgiven(stack: ExitStack) -> None:
 )
 def _witnesses_unheard(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
-        def count(state: State, worker: Worker, run: Run) -> None:
+        def count(state: State, run: Run) -> None:
             run.witness_of = None
-            original(state, worker, run)
+            original(state, run)
 
         return count
 

@@ -40,7 +40,7 @@ def _gaps_hidden(stack: ExitStack) -> None:
 def _output_unfenced(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
         def open_run(state: Any, command: Any) -> Any:
-            task = state.task(command.namespace, command.task_id)
+            task = state.task(command.task_id)
             is_running = task is not None and task.status == "processing"
             return (task, task.run) if is_running else original(state, command)
 
@@ -53,7 +53,7 @@ def _output_unfenced(stack: ExitStack) -> None:
 def _late_output_refused(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
         def open_run(state: Any, command: Any) -> Any:
-            task = state.task(command.namespace, command.task_id)
+            task = state.task(command.task_id)
             if task is not None and not leases.is_current(task, command.lease_token):
                 return leases.lost(task, command.lease_token)
             return original(state, command)
@@ -121,7 +121,7 @@ def _before_first_batch(
 
     def make(original: Any) -> Any:
         def handle(state: Any, command: Any) -> Any:
-            task, token = state.task(command.namespace, command.task_id), command.lease_token
+            task, token = state.task(command.task_id), command.lease_token
             if task is not None and leases.is_current(task, token):
                 stream = getattr(task.run, name)
                 if stream is not None and stream.lease_token != token:
@@ -139,7 +139,7 @@ def _change_pages(stack: ExitStack, change: Callable[[OutputPage, Task], OutputP
     def make(declared: Any) -> Any:
         def answer(state: Any, query: GetOutput) -> OutputPage | None:
             page = declared.handler(state, query)
-            return page and change(page, state.task(query.namespace, query.task_id))
+            return page and change(page, state.task(query.task_id))
 
         return declared._replace(handler=answer)
 

@@ -76,7 +76,7 @@ def _paused_queues_served(stack: ExitStack) -> None:
 def _draining_workers_served(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
         def drain(state: State, command: Drain) -> Any:
-            worker = state.namespace(command.namespace).workers.get(command.worker_id)
+            worker = state.tables.workers.get(command.worker_id)
             if worker is None:
                 return original(state, command)
             return Draining(tuple(worker.leases.values()))

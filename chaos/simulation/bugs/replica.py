@@ -162,7 +162,7 @@ def _lease_token_reused(stack: ExitStack) -> None:
 def _late_completion_accepted(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
         def complete(state: State, command: Complete) -> Any:
-            task = state.task(command.namespace, command.task_id)
+            task = state.task(command.task_id)
             run = None if task is None else task.run
             if run is not None and run.worker_id is not None and run.lease_token is not None:
                 command = dataclasses.replace(command, lease_token=run.lease_token)
@@ -177,10 +177,9 @@ def _late_completion_accepted(stack: ExitStack) -> None:
 def _submit_ids_forgotten(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
         def submit(state: State, command: Submit) -> Any:
-            known = state.namespaces.get("default")
-            for new in command.tasks if known is not None else ():
-                if known.tasks.get(new.id) is not None:  # type: ignore[union-attr]
-                    del known.tasks[new.id]  # type: ignore[union-attr]
+            for new in command.tasks:
+                if state.task(new.id) is not None:
+                    del state.tables.tasks[new.id]
             return original(state, command)
 
         return submit

@@ -32,7 +32,7 @@ def _moments_repeated(stack: ExitStack) -> None:
         return lambda timing, *, after_ms: original(timing, after_ms=after_ms - 1)
 
     def submit(state: State, schedule: Schedule, moment_ms: int, _now_ms: int) -> bool:
-        task_id = records.task_id_of(schedule.key, state.newest_number)
+        task_id = records.task_id_of(schedule.name, state.newest_number)
         return not isinstance(due_occurrences.submit(state, schedule, moment_ms, task_id), Refused)
 
     replace(stack, schedule_planner, "moments", make)

@@ -125,7 +125,7 @@ def _steps_lost_in_snapshots(stack: ExitStack) -> None:
 @_handling(AddSteps, "steps-unfenced", "a superseded lease cannot add steps")
 @_handling(Suspend, "suspensions-unfenced", "a superseded lease cannot suspend the task")
 def _unfenced(original: Any, state: Any, command: Any) -> Any:
-    task = state.task(command.namespace, command.task_id)
+    task = state.task(command.task_id)
     if task is not None and task.status is PROCESSING:
         command = dataclasses.replace(command, lease_token=task.run.lease_token)
     return original(state, command)
@@ -154,7 +154,7 @@ _overridden(Restart, "signals-read-again", "a restart discards the signals it ha
 def _children_doubled(original: Any, state: Any, command: AddSteps) -> Any:
     reply = original(state, command)
     if isinstance(reply, Accepted) and reply.is_duplicate and command.tasks:
-        task = state.task(command.namespace, command.task_id)
+        task = state.task(command.task_id)
         own = steps.of(state, task).by_name
         earlier = [own[new.name] for new in command.steps if new.task is not None]
         cancellation.cancel_children(state, task, children_of(earlier), force=False)
@@ -199,7 +199,7 @@ def _expired_children_missed(original: Any, state: Any, child: Any) -> None:
 def _suspensions_use_attempts(original: Any, state: Any, command: Suspend) -> Any:
     reply = original(state, command)
     if isinstance(reply, Accepted) and not reply.is_duplicate:
-        state.task(command.namespace, command.task_id).run.attempts += 1
+        state.task(command.task_id).run.attempts += 1
     return reply
 
 
@@ -282,7 +282,7 @@ def _checkpoints_lost(original: Any, state: Any, run: Any) -> None:
 
 @_handling(Retry, "children-retried", "a child cannot be retried")
 def _children_retried(original: Any, state: Any, command: Retry) -> Any:
-    task = state.task(command.namespace, command.task_id)
+    task = state.task(command.task_id)
     if task is None or not task.spec.is_child or task.status not in retries.RETRYABLE:
         return original(state, command)
     retries.begin_anew(state, task)

@@ -66,7 +66,7 @@ class IdleFleet(Client):
     async def _beat(self, worker_id: str, replica: Replica) -> bool:
         """Do what the gateway does with a heartbeat. Return whether the session goes on."""
         heartbeat, arrived_at = Heartbeat(worker_id, (), replica.node_id), self.world.now
-        worker = replica.machine.state.namespace(heartbeat.namespace).workers.get(worker_id)
+        worker = replica.machine.state.tables.workers.get(worker_id)
         is_urgent = (
             worker is None
             or worker.node != replica.node_id

@@ -16,7 +16,7 @@ from quorate.cluster.state_machine.commands import Command, Refusal, Refused
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, NO_EXTRAS, TaskSpec
+from quorate.cluster.state_machine.new_task import NO_EXTRAS, TaskSpec
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.searches.queries import (
@@ -102,7 +102,7 @@ class ArchivePromises:
             self._tasks[task_id] = self._tasks.pop(task_id)._replace(status=event.status)
 
     def _new(self, task_id: str) -> _Task:
-        task = self._machine.state.task(DEFAULT_NAMESPACE, task_id)
+        task = self._machine.state.task(task_id)
         if task is None:
             return _Task()  # The same entry has removed it.
         return _Task(task.number, task.spec.plain, (task.extras or NO_EXTRAS).meta)

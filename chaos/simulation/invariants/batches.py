@@ -14,7 +14,7 @@ from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import PENDING
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, Batching
+from quorate.cluster.state_machine.new_task import Batching
 from quorate.cluster.state_machine.records.tasks import Task, batch_of
 from quorate.cluster.state_machine.scheduling.commands import Offer
 from quorate.cluster.state_machine.tasks.commands import Fail
@@ -25,7 +25,7 @@ Answered = Sequence[tuple[Command[Any], Any]]  # An entry's commands with their 
 
 def slot_of(machine: StateMachine, task_id: str) -> int | str:
     """A value that a leased task shares only with the others of its batch."""
-    task = machine.state.task(DEFAULT_NAMESPACE, task_id)
+    task = machine.state.task(task_id)
     item = None if task is None else batch_of(task)
     return task_id if item is None else item.first_token
 
@@ -58,7 +58,7 @@ class BatchPromises:
             yield from self._happened(
                 event, is_shared=event.lease_token in shared or event.error == "timeout"
             )
-            task = self._machine.state.task(DEFAULT_NAMESPACE, event.task_id or "")
+            task = self._machine.state.task(event.task_id or "")
             is_new = event.kind == "leased" and event.worker_id in self._workers
             if is_new and task and task.run and task.run.lease_token == event.lease_token:
                 batches[slot_of(self._machine, task.id)].append(task)

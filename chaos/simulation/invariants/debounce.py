@@ -15,7 +15,7 @@ from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import FINAL
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, Debounce, NewTask
+from quorate.cluster.state_machine.new_task import Debounce, NewTask
 from quorate.cluster.state_machine.tasks.commands import Submit, Submitted
 
 NEWEST = "a debounced task has the newest data of its key"
@@ -101,7 +101,7 @@ class DebouncePromises:
         self._leased.add(task_id)
 
     def _compare(self, task_id: str) -> Iterator[Finding]:
-        task, edit = self._machine.state.task(DEFAULT_NAMESPACE, task_id), self._edits.get(task_id)
+        task, edit = self._machine.state.task(task_id), self._edits.get(task_id)
         if edit is None:
             yield NEWEST, f"{task_id} was added for an old edit"
         elif task is not None and not payloads.is_same(task.payload, edit.new.payload):

@@ -16,7 +16,7 @@ from quorate.cluster.state_machine.erasing.erasures import EraseTenant
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import COMPLETED, FINAL
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, NO_EXTRAS
+from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, Started
 from quorate.cluster.state_machine.operations.records import OperationKind, Operations
 from quorate.cluster.state_machine.queue_patterns import matches
@@ -121,7 +121,7 @@ class DescendantPromises:
             _expose(known.children)
 
     def _add(self, event: Event) -> None:
-        task = self._machine.state.task(DEFAULT_NAMESPACE, event.task_id or "")
+        task = self._machine.state.task(event.task_id or "")
         if task is None:  # It came and went in one entry.
             return
         extras = task.extras or NO_EXTRAS
@@ -136,7 +136,7 @@ class DescendantPromises:
             parent.children.append(known)
 
     def _steps_of(self, task_id: str | None) -> Any:
-        task = self._machine.state.task(DEFAULT_NAMESPACE, task_id or "")
+        task = self._machine.state.task(task_id or "")
         return None if task is None else steps_of(task)
 
     def _check_stop(self, known: _Known, event: Event) -> Iterator[Finding]:
@@ -170,7 +170,7 @@ class DescendantPromises:
             known.has_ended_as_tree = self._machine.version >= TREES_FROM
             _expose(known.children)
         elif event.status not in FINAL and known.ended_ms is not None:
-            task = self._machine.state.task(DEFAULT_NAMESPACE, known.id)
+            task = self._machine.state.task(known.id)
             known.ended_ms = None
             known.is_cancelling = task is None or bool(task.run and task.run.cancel_requested)
             _expose(known.children)
@@ -220,7 +220,7 @@ class DescendantPromises:
         for known in self._tasks.values():
             if known.parent is None or known.ended_ms is None or not known.has_ended_as_tree:
                 continue
-            task, parent = (state.task(DEFAULT_NAMESPACE, at.id) for at in (known, known.parent))
+            task, parent = (state.task(at.id) for at in (known, known.parent))
             if task is None or parent is None:
                 continue
             expected = max(known.ended_ms + known.retention_ms, _kept_until(parent, task))

@@ -74,7 +74,7 @@ class _Scan:
         self.unended = self.used - history + state.archive.key_bytes
         self.used += state.archive.task_bytes + state.archive.key_bytes
         # How many characters a task may get from the options of its type.
-        self.options = max((len(repr(each)) for each in state.type_options.items()), default=0)
+        self.options = max((len(repr(each)) for each in state.type_options), default=0)
         self.undoing = {
             task.id
             for task in state.all_tasks()

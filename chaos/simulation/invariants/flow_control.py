@@ -23,7 +23,6 @@ from quorate.cluster.state_machine.flow_control.commands import (
 )
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.new_task import (
-    DEFAULT_NAMESPACE,
     NO_EXTRAS,
     TaskSpec,
     Unique,
@@ -132,7 +131,7 @@ class FlowPromises:
 
     def _happened(self, event: Event, *, is_certain: bool) -> Iterator[Finding]:
         if event.kind == "submitted":
-            task = self._machine.state.task(DEFAULT_NAMESPACE, event.task_id or "")
+            task = self._machine.state.task(event.task_id or "")
             if task is None:
                 return  # The task was submitted and removed by the same log entry.
             extras = task.extras or NO_EXTRAS
@@ -241,7 +240,7 @@ class FlowPromises:
     def _check_prefetch(self, task: _Submitted, leased: Event) -> Iterator[Finding]:
         """Check that a task does not wait in a busy worker while others wait for its key."""
         behind = [] if task.key is None else self._lines[task.spec.queue, task.key][1:]
-        workers = self._machine.state.namespace(DEFAULT_NAMESPACE).workers
+        workers = self._machine.state.tables.workers
         worker = workers.get(leased.worker_id or "")
         if behind and worker and leased.lease_token in list(worker.leases)[worker.slots :]:
             yield "a task whose key is awaited is not prefetched", f"{behind} wait for {task.id}"

@@ -16,7 +16,6 @@ from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import Deadline, StateMachine
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance, EndMaintenance
 from quorate.cluster.state_machine.maintenance.refused_types import AcceptType, RefuseType
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.operations.commands import CancelOperation, Started
 from quorate.cluster.state_machine.operations.records import Operations
 from quorate.cluster.state_machine.schedules.commands import PlanSchedules
@@ -109,7 +108,7 @@ class MaintenancePromises:
 
     def _happened(self, event: Event, refused: set[str]) -> Iterator[Finding]:
         state = self._machine.state
-        task = state.task(DEFAULT_NAMESPACE, event.task_id or "")
+        task = state.task(event.task_id or "")
         if task is not None and event.kind == "submitted" and task.spec.type in refused:
             yield TYPES_REFUSED, f"{task.id} has the type {task.spec.type}"
         if self._ended_ms is None:
@@ -124,12 +123,12 @@ class MaintenancePromises:
     def _operations(self, answered: Answered, *, began: bool) -> Iterator[Finding]:
         operations = self._machine.state.of(Operations)
         for name, done in self._stopped.items():
-            operation = operations.find(DEFAULT_NAMESPACE, name)
+            operation = operations.find(name)
             if operation is not None and operation.done - operation.children != done:
                 yield OPERATIONS_WAIT, f"{name} went on from {done} to {operation.done} tasks"
         names = [each.operation_id for each, _ in answered if isinstance(each, CancelOperation)]
         for name in names:
-            operation = operations.find(DEFAULT_NAMESPACE, name)
+            operation = operations.find(name)
             if operation is not None and operation.finished_ms is None:
                 yield OPERATIONS_WAIT, f"{name} is unfinished after it was cancelled"
         if began and self._is_on:

@@ -33,7 +33,7 @@ from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, TaskSpec
+from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.operations.commands import (
     ActOnTasks,
     PurgeQueue,
@@ -284,7 +284,7 @@ class Promises:
         if event.kind == "removed":
             self._places.pop(event.task_id, None)
         elif event.kind == "submitted":
-            task = self._machine.state.task(DEFAULT_NAMESPACE, event.task_id)
+            task = self._machine.state.task(event.task_id)
             spec = TaskSpec("", "") if task is None else task.spec.plain
             payload = self._machine.state.answer(State.read, task.payload if task else b"", {})
             meta = task.extras.meta if task and task.extras else ()
@@ -307,7 +307,7 @@ class Promises:
         """Check that each finished bulk operation has changed every task that it selected."""
         operations = self._machine.state.of(Operations)
         for id_, begun in list(self._begun.items()):
-            known = operations.find(DEFAULT_NAMESPACE, id_)
+            known = operations.find(id_)
             if known is not None and known.finished_ms is None:
                 continue
             del self._begun[id_]
@@ -339,5 +339,4 @@ class Promises:
         )
 
     def _workers(self) -> Iterator[Worker]:
-        for space in self._machine.state.namespaces.values():
-            yield from space.workers.values()
+        yield from self._machine.state.tables.workers.values()

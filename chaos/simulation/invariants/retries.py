@@ -14,7 +14,7 @@ from quorate.cluster.state_machine.flow_control import savers, usage
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, ResumeLimit, SetLimit
 from quorate.cluster.state_machine.flow_control.queries import GetLimit
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, TaskSpec
+from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.tasks.backoff import backoff_ms
 from quorate.cluster.state_machine.tasks.commands import Accepted, Fail
 
@@ -112,7 +112,7 @@ class RetryPromises:
             return
         due_ms = self._due_ms.pop(task_id, None)
         if event.kind == "submitted":
-            task = self._machine.state.task(DEFAULT_NAMESPACE, task_id)
+            task = self._machine.state.task(task_id)
             if task is not None:
                 self._specs[task_id] = task.spec.plain
         elif event.kind == "ready" and due_ms is not None and due_ms > self._machine.wall_time_ms:
@@ -144,7 +144,7 @@ class RetryPromises:
 
     def _check_savings(self) -> Iterator[Finding]:
         state = self._machine.state
-        for task in state.namespace(DEFAULT_NAMESPACE).listing:
+        for task in state.tables.listing:
             head = task.spec.task_list
             if head is None or head.tasks.first is not task or not usage.is_free(state, task.spec):
                 continue

@@ -277,9 +277,7 @@ class SchedulePromises:
     def _is_queue_full(self, definition: Definition) -> bool:
         spec = definition.spec
         state = self._machine.state
-        queue = state.namespace(spec.namespace).queues.by_name.get(
-            state.type_options.queue_of(spec)
-        )
+        queue = state.tables.queues.by_name.get(state.type_options.queue_of(spec))
         if queue is None or queue.settings.max_length is None:
             return False
         return queue.waiting >= queue.settings.max_length

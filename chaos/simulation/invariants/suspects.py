@@ -16,7 +16,6 @@ from quorate.chaos.simulation.invariants.batches import slot_of
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import SLOTS_MAX
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.records.tasks import Run
 from quorate.cluster.state_machine.scheduling.commands import Register
 from quorate.cluster.state_machine.tasks.commands import Accepted
@@ -82,7 +81,7 @@ class Suspicions:
         if self._machine.version >= HALVING_FROM:
             return
         # Whatever the former rules have counted against a task stays valid.
-        for task in self._machine.state.namespace(DEFAULT_NAMESPACE).tasks.values():
+        for task in self._machine.state.tables.tasks.values():
             if task.run is not None and task.run.is_suspect:
                 self._losses[task.id] = _Losses(alone=task.run.killed, is_suspected=True)
             else:
@@ -111,7 +110,7 @@ class Suspicions:
         """Check the state after an entry."""
         returned, self._returned = self._returned, []
         for task_id in returned:
-            task = self._machine.state.task(DEFAULT_NAMESPACE, task_id)
+            task = self._machine.state.task(task_id)
             run = (task and task.run) or Run()
             losses = self._losses[task_id]
             if run.is_suspect and run.suspects_max < SLOTS_MAX and not losses.is_suspected:
@@ -120,9 +119,7 @@ class Suspicions:
                     f"{task_id} is a suspect after {losses.count} lost workers",
                 )
         for worker, task_id, since_ms in self._trials():
-            is_reserved = (
-                self._machine.state.namespace(DEFAULT_NAMESPACE).workers[worker].is_reserved
-            )
+            is_reserved = self._machine.state.tables.workers[worker].is_reserved
             if is_reserved and since_ms + MINUTE_MS <= self._machine.cluster_time_ms:
                 yield (
                     "a task runs alone for a minute at most",
@@ -131,7 +128,7 @@ class Suspicions:
 
     def _trials(self) -> Iterator[tuple[str, str, int]]:
         """Yield the worker, the task and the start time of each trial that is running."""
-        space = self._machine.state.namespace(DEFAULT_NAMESPACE)
+        space = self._machine.state.tables
         for session in self._machine.state.sessions.values():
             for task in session.leases.values():
                 run = space.tasks[task].run or Run()

@@ -17,7 +17,6 @@ from quorate.chaos.checkers.events import KEEPS_STATUS, shows_steps
 from quorate.chaos.simulation.clients import tagged_fleet
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS
 
 Finding = tuple[str, str]  # The violated rule, and a description of the violation.
@@ -73,7 +72,7 @@ class TenantTurns:
                 del self._tasks[event.task_id]
 
     def _submitted(self, event: Event) -> None:
-        task = self._machine.state.task(DEFAULT_NAMESPACE, event.task_id or "")
+        task = self._machine.state.task(event.task_id or "")
         if task is None:
             return  # The task was submitted and removed by the same log entry.
         if task.spec.notify is not None:
@@ -84,7 +83,7 @@ class TenantTurns:
         self._tasks[task.id] = _Task(task.spec.queue, task.spec.tenant, is_free)
 
     def _is_suspect(self, task_id: str) -> bool:
-        task = self._machine.state.task(DEFAULT_NAMESPACE, task_id)
+        task = self._machine.state.task(task_id)
         return task is not None and task.run is not None and task.run.is_suspect
 
     def _leave(self, task_id: str, task: _Task) -> None:
@@ -95,7 +94,7 @@ class TenantTurns:
 
     def _could_any_start(self, name: str) -> bool:
         """Whether each waiting task of a queue could have started in place of the one that did."""
-        queue = self._machine.state.namespace(DEFAULT_NAMESPACE).queues.by_name.get(name)
+        queue = self._machine.state.tables.queues.by_name.get(name)
         return queue is not None and queue.settings == NO_SETTINGS and name != tagged_fleet.QUEUE
 
     def _started(self, task: _Task) -> Iterator[Finding]:
@@ -138,9 +137,7 @@ class TaggedTurns(TenantTurns):
 
     def after_entry(self, commands: int, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry. With several *commands*, a worker may have been missing in between."""
-        groups = self._machine.state.groups.by_queue.get(
-            (DEFAULT_NAMESPACE, tagged_fleet.QUEUE), ()
-        )
+        groups = self._machine.state.groups.by_queue.get(tagged_fleet.QUEUE, ())
         free = [each for each in groups if each.available.first and not each.node.is_suspended]
         is_staffed = {tag for each in free for tag in each.tags} >= set(tagged_fleet.TAGS)
         self._is_checked = commands == 1 and is_staffed and self._was_staffed

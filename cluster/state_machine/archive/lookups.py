@@ -15,7 +15,6 @@ from typing import Final
 from quorate.cluster.state_machine import packing
 from quorate.cluster.state_machine.archive import blocks, rows, terms
 from quorate.cluster.state_machine.commands import NotLookedUp
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.records.archive import KEYS, Archive, Found
 from quorate.cluster.state_machine.records.archive_index import IndexPage, blocks_in, hash_of
 from quorate.cluster.state_machine.records.idempotency import Remembered
@@ -26,10 +25,10 @@ _TASK_HEADER_BYTES: Final = 3  # Of the array with which a row begins.
 _KEY_HEADER_BYTES: Final = 1
 
 
-def read_task(state: State, namespace: str, task_id: str) -> Task | None:
+def read_task(state: State, task_id: str) -> Task | None:
     """The task, for a query."""
-    task = state.task(namespace, task_id)
-    if task is not None or namespace != DEFAULT_NAMESPACE or not state.archive.tasks:
+    task = state.task(task_id)
+    if task is not None or not state.archive.tasks:
         return task
     found = read(state, task_id).rows
     return rows.unpack(found[-1][2]) if found else None
@@ -45,34 +44,32 @@ def read(state: State, name: str) -> Found:
     return _read(state, name, pages_max=None)
 
 
-def named_task(state: State, namespace: str, task_id: str) -> Task | None:
+def named_task(state: State, task_id: str) -> Task | None:
     """The task that a command names. Call this before the command changes anything.
 
     Raises:
         NotLookedUp: the archive may have the task.
     """
-    task = state.task(namespace, task_id)
-    if task is None and is_undecided(state, namespace, task_id):
+    task = state.task(task_id)
+    if task is None and is_undecided(state, task_id):
         raise NotLookedUp((task_id,), needs_whole_rows=True)
-    return task or known_task(state, namespace, task_id)
+    return task or known_task(state, task_id)
 
 
-def require(state: State, namespace: str, names: Iterable[str]) -> None:
+def require(state: State, names: Iterable[str]) -> None:
     """Raise `NotLookedUp` unless `known_task` and `known_keys` are right for all *names*."""
-    undecided = [name for name in names if is_undecided(state, namespace, name)]
+    undecided = [name for name in names if is_undecided(state, name)]
     if undecided:
         raise NotLookedUp(tuple(dict.fromkeys(undecided)), needs_whole_rows=False)
 
 
-def is_undecided(state: State, namespace: str, name: str) -> bool:
+def is_undecided(state: State, name: str) -> bool:
     """Whether the archive may have a row with this name that the command does not carry."""
     archive = state.archive
     if not archive.blocks or (name > archive.highest_dated_id and terms.is_dated(name)):
         return False
     if not name.startswith(terms.KEY_PREFIX) and (
-        namespace != DEFAULT_NAMESPACE
-        or state.task(namespace, name) is not None
-        or carried(state, name)
+        state.task(name) is not None or carried(state, name)
     ):
         return False
     found = state.looked_up.get(name)
@@ -83,10 +80,10 @@ def is_undecided(state: State, namespace: str, name: str) -> bool:
     )
 
 
-def known_task(state: State, namespace: str, task_id: str) -> Task | None:
+def known_task(state: State, task_id: str) -> Task | None:
     """The task, if it is in memory or the command carries its row."""
-    task = state.task(namespace, task_id)
-    if task is not None or not state.looked_up or namespace != DEFAULT_NAMESPACE:
+    task = state.task(task_id)
+    if task is not None or not state.looked_up:
         return task
     found = carried(state, task_id)
     return rows.unpack(found[-1][2]) if found else None

@@ -24,10 +24,10 @@ from quorate.cluster.state_machine.packing import Packer
 from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.records import disk_use, step_rows
 from quorate.cluster.state_machine.records.archive import TaskClass
-from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.steps import Steps
 from quorate.cluster.state_machine.records.streams import stream_of_values, values_of_stream
+from quorate.cluster.state_machine.records.tables import Tables
 from quorate.cluster.state_machine.records.tasks import (
     EntryStamp,
     SharedSpec,
@@ -48,7 +48,7 @@ _rare_of_task: Final[Any] = attrgetter(*RARE_OF_TASK)
 _rare_of_run: Final[Any] = attrgetter(*RARE_OF_RUN)
 _USUAL: Final[Any] = ((None, None, False, False), _rare_of_run(blank_run()))
 _STATUSES: Final = {status.value: status for status in TaskStatus}
-_NO_NAMESPACE: Final = Namespace()
+_NO_TABLES: Final = Tables()
 _SHORT_BYTES: Final = 2_048
 _ERROR_CHARACTERS_MAX: Final = 4_096  # A dependant keeps no more.
 
@@ -155,7 +155,7 @@ def class_of(task: Task) -> TaskClass:
 @lru_cache(maxsize=1_024)
 def _spec(packed: bytes) -> SharedSpec:
     plain = TaskSpec.of_plain(packing.unpack(packed))
-    return SharedSpec(plain, _NO_NAMESPACE, Queue(plain.queue, _NO_NAMESPACE.queues.turns))
+    return SharedSpec(plain, _NO_TABLES, Queue(plain.queue, _NO_TABLES.queues.turns))
 
 
 def _values_of_steps(own: Steps) -> list[tuple[Any, ...]]:

@@ -16,7 +16,6 @@ import msgspec
 
 from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.archive import blocks, damage, rows, terms
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import Sees
 from quorate.cluster.state_machine.records.archive import NEVER, Block, Found, PageBlocks, TaskClass
@@ -35,9 +34,9 @@ _TERMS_MAX: Final = 4
 _DEAD_A_STEP: Final = 250
 
 
-def classes_of(state: State, namespace: str, wanted: TaskFilter) -> list[TaskClass]:
+def classes_of(state: State, wanted: TaskFilter) -> list[TaskClass]:
     """The classes of the archived tasks that may match. This reads no block."""
-    if namespace != DEFAULT_NAMESPACE or wanted.signal is not None or wanted.needs_limit:
+    if wanted.signal is not None or wanted.needs_limit:
         return []
     return [
         each
@@ -54,7 +53,6 @@ class Search:
     def __init__(
         self,
         state: State,
-        namespace: str,
         wanted: TaskFilter,
         *,
         sees: Sees | None = None,
@@ -69,10 +67,10 @@ class Search:
         self._lost_ranges = damage.ranges_of(lost) if wanted.is_damaged else None
         wanted = wanted._replace(is_damaged=False)
         self._state = state
-        self._namespace = state.namespace(namespace)
+        self._tables = state.tables
         self._wanted = wanted
         self._sees = sees
-        classes = filter(among, classes_of(state, namespace, wanted))
+        classes = filter(among, classes_of(state, wanted))
         self._classes = {each: None for each in classes if sees is None or sees(each.queue)}
         self._terms = terms.of_filter(wanted)
         self._values = [msgspec.msgpack.encode(value) for value in self._terms.values()]
@@ -84,23 +82,23 @@ class Search:
 
     def newest_first(self, number: int) -> Iterator[Look]:
         """The tasks with numbers below *number*."""
-        recent = self._namespace.listing.search(number, self._wanted, self._sees)
+        recent = self._tables.listing.search(number, self._wanted, self._sees)
         return self._merged(recent, self._by_number(number, -1), -1)
 
     def oldest_first(self, number: int) -> Iterator[Look]:
         """The tasks with numbers above *number*."""
-        recent = self._namespace.listing.search_oldest_first(number, self._wanted)
+        recent = self._tables.listing.search_oldest_first(number, self._wanted)
         return self._merged(recent, self._by_number(number, 1), 1)
 
     def children(self, number: int) -> Iterator[Look]:
         """Like `oldest_first`, but quicker, for a filter that has only `parent`."""
-        tasks = self._namespace.listing.children_after(self._wanted.parent or "", number)
+        tasks = self._tables.listing.children_after(self._wanted.parent or "", number)
         recent = (Look(task.number, 1, task) for task in tasks)
         return self._merged(recent, self._by_number(number, 1), 1)
 
     def dead(self, sort_key: int, direction: int) -> Iterator[Look]:
         """The dead letters after (1) or before (-1) a sort key, without the filter `error`."""
-        dead = self._namespace.dead
+        dead = self._tables.dead
         recent = self._selected(dead.after(sort_key) if direction > 0 else dead.before(sort_key))
         return self._merged(recent, self._by_sort_key(sort_key, direction), direction)
 

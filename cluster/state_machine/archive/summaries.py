@@ -1,6 +1,6 @@
 """Adds, changes and drops the summaries of blocks, and keeps all counts right. It reads no block.
 
-Archived tasks count in their queue and their namespace like those in memory.
+Archived tasks count in their queue and in the tally like those in memory.
 """
 
 from __future__ import annotations
@@ -11,7 +11,6 @@ from typing import Any
 
 from quorate.cluster.state_machine import packing
 from quorate.cluster.state_machine.archive.blocks import Written
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.packing import Manifest
 from quorate.cluster.state_machine.records.archive import (
     DEAD,
@@ -150,16 +149,16 @@ def _grow(state: State, section: int, memory: int, stored: int) -> None:
 
 
 def _count_tasks(state: State, task_class: TaskClass, count: int) -> None:
-    namespace = state.open_namespace(DEFAULT_NAMESPACE)
-    queue = namespace.queues.open(task_class.queue)
+    tables = state.open_tables()
+    queue = tables.queues.open(task_class.queue)
     state.archive.tasks += count
     _add_to(state.archive.classes, task_class, count)
-    namespace.tally.by_status[task_class.status] += count
+    tables.tally.by_status[task_class.status] += count
     queue.by_status[task_class.status] += count
     queue.size += count
     if task_class.is_dead:
-        namespace.dead.change_counts(task_class.queue, task_class.type, count)
-    namespace.queues.close_if_idle(queue)
+        tables.dead.change_counts(task_class.queue, task_class.type, count)
+    tables.queues.close_if_idle(queue)
 
 
 def _add_to(counts: dict[Any, int], key: object, amount: int) -> None:

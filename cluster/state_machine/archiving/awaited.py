@@ -9,7 +9,6 @@ from typing import ClassVar, Final
 from quorate.cluster.state_machine.archive.commands import ReadRows, WithRows, read_rows
 from quorate.cluster.state_machine.commands import Command, Noted
 from quorate.cluster.state_machine.descriptions import all_fields
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.tasks import steps_of
 from quorate.cluster.state_machine.registry import UPKEEP, answers, handles
@@ -39,7 +38,7 @@ def end_awaited(state: State, _command: EndAwaited) -> Noted:
     awaited = list(islice(state.archive.awaited, STEPS_MAX))
     for task_id, name, may_fail in awaited:
         del state.archive.awaited[task_id, name, may_fail]
-        task = state.task(DEFAULT_NAMESPACE, task_id)
+        task = state.task(task_id)
         own = None if task is None else steps_of(task)
         step = None if own is None else own.by_name.get(name)
         if task is not None and step is not None and step.status is OPEN:

@@ -14,7 +14,6 @@ from quorate.cluster.state_machine.archiving import repairs
 from quorate.cluster.state_machine.archiving.removals import BlockChange, RemoveArchived
 from quorate.cluster.state_machine.commands import Command, Noted
 from quorate.cluster.state_machine.descriptions import all_fields
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.operations import archived_tasks
 from quorate.cluster.state_machine.operations.records import Operation, OperationKind
 from quorate.cluster.state_machine.payloads import Stored
@@ -48,7 +47,7 @@ def drop_blocks(state: State, command: DropBlocks) -> Noted:
         return Noted(is_news=False)
     for block in filter(None, map(state.archive.blocks.get, command.blocks)):
         if block.section != KEYS:
-            state.namespace(DEFAULT_NAMESPACE).tally.removed_ever += block.count
+            state.tables.tally.removed_ever += block.count
             operation.done += block.count
         summaries.drop(state, block)
     operation.total = max(operation.total, operation.done)

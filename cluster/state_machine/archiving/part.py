@@ -12,15 +12,14 @@ from quorate.cluster.state_machine.commands import Command, Noted
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.layouts import Layout
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.parts import (
     Clock,
     Contents,
     Loading,
-    NamespaceSection,
     Part,
     Row,
     Section,
+    TablesSection,
     Timer,
     Urgency,
     batches,
@@ -34,7 +33,7 @@ from quorate.cluster.state_machine.records.archive import (
     Staged,
 )
 from quorate.cluster.state_machine.records.archive_index import IndexPage
-from quorate.cluster.state_machine.records.namespaces import Namespace
+from quorate.cluster.state_machine.records.tables import Tables
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import ARCHIVE_FROM
 from quorate.cluster.state_machine.scope import all_queues
@@ -119,9 +118,7 @@ def _load_bucket(loading: Loading, row: Row) -> None:
     summaries.count_indexes(loading.state, section, 1)
 
 
-def _dump_blocks(state: State, namespace: Namespace) -> Contents:
-    if namespace is not state.namespaces.get(DEFAULT_NAMESPACE):
-        return
+def _dump_blocks(state: State, _tables: Tables) -> Contents:
     for blocks in batches(state.archive.blocks.values(), lambda block: block.memory):
         yield _BLOCKS.rows(
             state,
@@ -171,8 +168,8 @@ ARCHIVE = Part(
     records=None,
     sections=(
         Section("archive", _dump_head, _load_head, is_before_tasks=True),
-        # Later sections of the namespace need the queues that only have archived tasks.
-        NamespaceSection("blocks", _dump_blocks, _each(_load_block)),
+        # Later sections of the tables need the queues that only have archived tasks.
+        TablesSection("blocks", _dump_blocks, _each(_load_block)),
         Section("archive_index", _dump_buckets, _each(_load_bucket)),
         Section("last_runs", lambda s: batches(s.archive.last_runs.items()), _each(_load_last_run)),
         Section("awaited", lambda s: batches(s.archive.awaited.items()), _each(_load_awaited)),

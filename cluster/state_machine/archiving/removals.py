@@ -21,7 +21,6 @@ from quorate.cluster.state_machine.archive.commands import WithRows
 from quorate.cluster.state_machine.commands import Command, Noted
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.memory import disk_quota, quota
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.archive import DEAD, KEYS, NEVER, Block, Found
@@ -95,7 +94,7 @@ def remove_archived(state: State, command: RemoveArchived) -> Noted:
 
 
 def _change(state: State, block: Block, change: BlockChange, why: str | None) -> None:
-    tally = state.namespace(DEFAULT_NAMESPACE).tally
+    tally = state.tables.tally
     if change.removed is None:
         tally.removed_ever += block.count
         summaries.drop(state, block)

@@ -16,7 +16,6 @@ from quorate.cluster.state_machine import calendar, payloads
 from quorate.cluster.state_machine.archive import blocks, rows, summaries, terms
 from quorate.cluster.state_machine.memory import disk_quota, quota
 from quorate.cluster.state_machine.model import by_sort_key
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.packing import Packer
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.archive import (
@@ -131,7 +130,7 @@ def _waits_for_eviction(state: State) -> bool:
         return False
     if not is_resting and disk_quota.used(state) <= state.disk.room:
         return False
-    has_only_dead = state.namespace(DEFAULT_NAMESPACE).ended.first is None
+    has_only_dead = state.tables.ended.first is None
     has_other_history = not all(is_dead for is_dead, _ in state.archive.sizes)
     return not (has_only_dead and has_other_history and quota.is_memory_short(state))
 
@@ -156,11 +155,11 @@ def _advance(state: State) -> bool:
 
 def _unstaged(state: State, count: int) -> list[list[Task]]:
     """The next tasks after each of `Archive.cursors`."""
-    namespace, cursors = state.namespace(DEFAULT_NAMESPACE), state.archive.cursors
-    ended = list(islice(namespace.ended.after(cursors[0]), count))
-    if namespace.dead.first() is None:
+    tables, cursors = state.tables, state.archive.cursors
+    ended = list(islice(tables.ended.after(cursors[0]), count))
+    if tables.dead.first() is None:
         return [ended]
-    return [ended, list(islice(namespace.dead.after(cursors[1]), count))]
+    return [ended, list(islice(tables.dead.after(cursors[1]), count))]
 
 
 def _due_ms(state: State, task: Task) -> int:
@@ -215,7 +214,7 @@ def _has_unfinished_descendant(state: State, task: Task) -> bool:
         own = steps_of(parent)
         ids = [] if own is None else [*own.former_children, *children_of(own.by_name.values())]
         for task_id in ids:
-            child = state.task(DEFAULT_NAMESPACE, task_id)
+            child = state.task(task_id)
             if child is not None and child.number > parent.number:
                 if not child.status.is_final:
                     return True
@@ -229,7 +228,7 @@ def _fullest(state: State) -> int | None:
     size, section = max([(0, 0), *[(each.size, at) for at, each in archive.staged.items()]])
     if size * SMALLEST_PARTS >= archive.settings.block_rows * ROW_BYTES:
         return section
-    is_next = state.namespace(DEFAULT_NAMESPACE).ended.first is None
+    is_next = state.tables.ended.first is None
     return DEAD if is_next and DEAD in archive.staged else None
 
 
@@ -238,7 +237,7 @@ def _seal(state: State, section: int) -> None:
     archive, tasks, rest = state.archive, [], Staged()
     room = BLOCK_PARTS * archive.settings.block_rows * ROW_BYTES
     for task_id, sort_key in archive.staged.pop(section).sort_keys.items():
-        task = state.task(DEFAULT_NAMESPACE, task_id)
+        task = state.task(task_id)
         if task is None or task.sort_key != sort_key or not task.status.is_final:
             continue
         if room <= 0:
@@ -276,7 +275,7 @@ def _rest(state: State, block: Block, tasks: list[Task]) -> None:
 def _note_last_run(state: State, task: Task) -> None:
     name = task.spec.schedule
     if name is not None:
-        schedule = state.of(Schedules).by_key.get((DEFAULT_NAMESPACE, name))
+        schedule = state.of(Schedules).by_key.get(name)
         if schedule is not None and schedule.last_task_id == task.id:
             state.archive.last_runs[name] = (task.id, task.status)
 
@@ -318,7 +317,7 @@ def _block_of(state: State, section: int, tasks: list[Task]) -> Block:
 
 def _seal_keys(state: State) -> None:
     archive = state.archive
-    state.open_namespace(DEFAULT_NAMESPACE)  # A snapshot has all blocks in this one.
+    state.open_tables()  # A snapshot has the blocks among their sections.
     keys = [state.keys.pop_oldest() for _ in range(archive.settings.block_rows)]
     state.bytes_used -= sizes.KEY_BYTES * len(keys)
     archive.newest_block += 1

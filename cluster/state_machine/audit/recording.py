@@ -91,7 +91,7 @@ def changing_subjects(state: State, outer: Audited[Any]) -> tuple[Subject, ...]:
     return tuple(
         (type_, details)
         for type_, details in outer.subjects
-        if type_ and state.type_options.get(command.namespace, type_) != stated.get(type_)
+        if type_ and state.type_options.get(type_) != stated.get(type_)
     )
 
 

@@ -18,7 +18,6 @@ from quorate.cluster.state_machine.archiving import removals
 from quorate.cluster.state_machine.commands import Command, Noted, Refused, too_early
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.erasing import remnants
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.operations import bulk_operations
 from quorate.cluster.state_machine.operations.commands import Started
 from quorate.cluster.state_machine.operations.records import Operation, OperationKind, Operations
@@ -53,7 +52,6 @@ def erase_tenant(state: State, command: EraseTenant) -> Started | Refused:
         return too_early(state.machine_version, "erasing", ERASING_FROM)
     operation = Operation(
         id=command.operation_id,
-        namespace=DEFAULT_NAMESPACE,
         kind=OperationKind.ERASE,
         queue=None,
         type=None,
@@ -147,7 +145,7 @@ class GetErasure(Query[ErasureView | None]):
 @answers(GetErasure, scope=all_queues, hides=Hides.NOTHING)
 def get_erasure(state: State, query: GetErasure) -> ErasureView | None:
     """The operation, if it is an erasure."""
-    operation = state.of(Operations).find(DEFAULT_NAMESPACE, query.operation_id)
+    operation = state.of(Operations).find(query.operation_id)
     if operation is None or operation.kind is not OperationKind.ERASE:
         return None
     tenant = state.maintenance.erasing.get(operation.id)

@@ -16,7 +16,6 @@ from quorate.cluster.state_machine.event_history import ERASED
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.flow_control import changes, pauses, usage
 from quorate.cluster.state_machine.flow_control.commands import ResumeLimit, SetQueue
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.records import sizes, statistics
 from quorate.cluster.state_machine.records.uploads import Uploads
 from quorate.cluster.state_machine.schedules.changes import delete
@@ -51,13 +50,13 @@ def remove(state: State, tenant: str) -> bool:
 
 def _schedules(state: State, tenant: str, deleted: dict[str, None]) -> Iterator[int]:
     for each in [each for each in state.of(Schedules) if each.definition.spec.tenant == tenant]:
-        delete(state, DeleteSchedule(each.name, each.namespace))
+        delete(state, DeleteSchedule(each.name))
         deleted[each.name] = None
         yield _CHANGE_WORK
 
 
 def _weights(state: State, tenant: str) -> Iterator[int]:
-    queues = state.namespace(DEFAULT_NAMESPACE).queues
+    queues = state.tables.queues
     for queue in [each for each in queues if tenant in each.tenant_weights]:
         others = tuple([pair for pair in queue.settings.tenant_weights if pair[0] != tenant])
         changes.set_queue(
@@ -70,7 +69,7 @@ def _limits(state: State, tenant: str) -> Iterator[int]:
     """End the tenant's pauses, and forget how much of its rates it has used."""
     for limit in state.flow.listing:
         if tenant in limit.pauses:
-            pauses.resume_limit(state, ResumeLimit(limit.key[1], tenant, limit.key[0]))
+            pauses.resume_limit(state, ResumeLimit(limit.name, tenant))
             yield _CHANGE_WORK
     for limiter in [each for each in state.flow.timers if each.tenant == tenant]:
         limiter.free_from = 0
@@ -93,14 +92,14 @@ def _statistics(state: State, tenant: str) -> Iterator[int]:
 def _uploads(state: State) -> Iterator[int]:
     """An upload has no tenant. But if it is the result of a task that has gone, nobody needs it."""
     for upload in list(state.of(Uploads)):
-        if upload.result_of and state.task(DEFAULT_NAMESPACE, upload.result_of) is None:
+        if upload.result_of and state.task(upload.result_of) is None:
             uploads.remove(state, upload)
             yield _CHANGE_WORK
 
 
 def _unique_periods(state: State, tenant: str) -> Iterator[int]:
     """These outlast their tasks. The scope of one without a queue in its key is no tenant."""
-    for each in [each for each in state.unique_tasks if each.scope == tenant and each.key[1]]:
+    for each in [each for each in state.unique_tasks if each.scope == tenant and each.key[0]]:
         state.unique_tasks.forget(each)
         state.bytes_used -= sizes.KEY_BYTES
         yield 1

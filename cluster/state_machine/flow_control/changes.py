@@ -17,7 +17,6 @@ from quorate.cluster.state_machine.flow_control.commands import (
 from quorate.cluster.state_machine.model import PROCESSING
 from quorate.cluster.state_machine.records.limit_registry import (
     Limit,
-    LimitKey,
     tenant_limiter,
 )
 from quorate.cluster.state_machine.records.limiters import Limiter
@@ -38,8 +37,8 @@ from quorate.cluster.state_machine.scope import (
 )
 from quorate.cluster.state_machine.state import State
 
-LIMITS_MAX = 10_000  # The maximum number of limits across all namespaces.
-SET_QUEUES_MAX = 10_000  # How many queues of a namespace may have settings.
+LIMITS_MAX = 10_000  # The maximum number of limits.
+SET_QUEUES_MAX = 10_000  # How many queues may have settings.
 
 
 @handles(
@@ -53,7 +52,7 @@ def set_queue(state: State, command: SetQueue) -> SettingsChanged | Refused:
     """
     if state.machine_version < FLOW_CONTROL_FROM:
         return _limits_unavailable(state)
-    queues = state.open_namespace(command.namespace).queues
+    queues = state.open_tables().queues
     known = queues.by_name.get(command.queue)
     before = NO_SETTINGS if known is None else known.settings
     owners = claim(
@@ -81,7 +80,7 @@ def set_queue(state: State, command: SetQueue) -> SettingsChanged | Refused:
     queues.set_settings(queue, command.settings)
     if had_weights != (queues.turns.weighted > 0):
         _line_up_anew(state)
-    limit_queue(state, command.namespace, queue)
+    limit_queue(state, queue)
     state.happened_to_cluster("queue_changed", queue=queue.name)
     if command.settings == NO_SETTINGS:
         queue.owners = ()  # There is nothing left to own.
@@ -109,7 +108,7 @@ def set_limit(state: State, command: SetLimit) -> SettingsChanged | Refused:
         return _limits_unavailable(state)
     if command.only_if_missing and state.machine_version < OWNERS_FROM:
         return too_early(state.machine_version, "an owner", OWNERS_FROM)
-    key = (command.namespace, command.name)
+    key = command.name
     known = state.flow.by_key.get(key)
     if known is not None and command.only_if_missing:
         return SettingsChanged(command.name, is_duplicate=True)
@@ -137,14 +136,14 @@ def set_owners(state: State, item: Limit | Queue, owners: Owners) -> None:
         text = described(f"queue {item.name}", owners)
         state.happened_to_cluster("owners_changed", queue=item.name, error=text)
     else:
-        state.happened_to_cluster("owners_changed", error=described(f"limit {item.key[1]}", owners))
+        state.happened_to_cluster("owners_changed", error=described(f"limit {item.name}", owners))
 
 
 def _replace_limit(
     state: State, command: SetLimit, known: Limit | None
 ) -> SettingsChanged | Refused:
     flow = state.flow
-    key = (command.namespace, command.name)
+    key = command.name
     if known is not None and known.settings == command.settings:
         return SettingsChanged(command.name, is_duplicate=True)
     if known is None and len(flow.by_key) >= LIMITS_MAX:
@@ -164,7 +163,7 @@ def _replace_limit(
         _keep_rates(state, known.limiters, limit.limiter)
     elif known is not None:
         pauses.drop_all(state, known)
-    for spec in _running(state, command.namespace):
+    for spec in _running(state):
         for name, units in spec.limits:
             if name == command.name:
                 _count(state, limit.limiter(spec.tenant), units)
@@ -183,7 +182,7 @@ def _replace_limit(
 )
 def delete_limit(state: State, command: DeleteLimit) -> SettingsChanged | Refused:
     """Delete a limit, and lease the tasks that may start now."""
-    key = (command.namespace, command.name)
+    key = command.name
     limit = state.flow.by_key.get(key)
     if limit is None:
         return unknown_limit(command.name)
@@ -194,13 +193,13 @@ def delete_limit(state: State, command: DeleteLimit) -> SettingsChanged | Refuse
     return SettingsChanged(command.name)
 
 
-def limit_queue(state: State, namespace: str, queue: Queue) -> None:
+def limit_queue(state: State, queue: Queue) -> None:
     """Rebuild the limiters that enforce a queue's own limits and its per-tenant limits."""
     settings, former, former_of_tenants = queue.settings, queue.limiter, queue.tenant_limiters or {}
     state.flow.retire([*([] if former is None else [former]), *former_of_tenants.values()])
     queue.limiter = queue.tenant_limiters = None
     if settings.max_concurrency is not None or settings.rate is not None:
-        key = ("queue", namespace, queue.name, "")
+        key = ("queue", queue.name, "")
         queue.limiter = Limiter(key, settings.max_concurrency, settings.rate)
         queue.limiter.used = queue.by_status[PROCESSING] + queue.overruns
         if former is not None:
@@ -208,18 +207,16 @@ def limit_queue(state: State, namespace: str, queue: Queue) -> None:
             state.flow.settle(queue.limiter)
     if settings.tenant_concurrency is not None or settings.tenant_rate is not None:
         queue.tenant_limiters = {}
-        _keep_rates(
-            state, former_of_tenants, lambda tenant: tenant_limiter(namespace, queue, tenant)
-        )
-        for spec in _running(state, namespace):
+        _keep_rates(state, former_of_tenants, lambda tenant: tenant_limiter(queue, tenant))
+        for spec in _running(state):
             if spec.queue_record is queue:
-                _count(state, tenant_limiter(namespace, queue, spec.tenant), 1)
-    for partition in state.ready.by_queue.get((namespace, queue.name), ()):
+                _count(state, tenant_limiter(queue, spec.tenant), 1)
+    for partition in state.ready.by_queue.get(queue.name, ()):
         state.flow.attach(partition, () if queue.limiter is None else ((queue.limiter, 1),))
         partition.refresh()
         for sub_queue in partition.every():
-            _wait_anew(state, namespace, sub_queue)
-    state.groups.look_again(state.groups.by_queue.get((namespace, queue.name), ()))
+            _wait_anew(state, sub_queue)
+    state.groups.look_again(state.groups.by_queue.get(queue.name, ()))
 
 
 def recount_tenants(state: State) -> None:
@@ -234,13 +231,11 @@ def recount_tenants(state: State) -> None:
     ]
     flow.retire([limiter for limiter in known if not limiter.is_kept])
     stored = [limit.limiters for limit in flow.listing if limit.settings.per_tenant]
-    stored += [
-        queue.tenant_limiters or {} for each in state.namespaces.values() for queue in each.queues
-    ]
+    stored += [queue.tenant_limiters or {} for queue in state.tables.queues]
     limiters = [limiter for by_tenant in stored for limiter in by_tenant.values()]
     for limiter in limiters:
         limiter.used = 0
-    for spec in [spec for namespace in state.namespaces for spec in _running(state, namespace)]:
+    for spec in list(_running(state)):
         for limiter, units in flow.limiters_of(spec):
             if limiter.siblings is not None:
                 _count(state, limiter, units)
@@ -274,32 +269,32 @@ def _count(state: State, limiter: Limiter, units: int) -> None:
     state.flow.settle(limiter)
 
 
-def _running(state: State, namespace: str) -> Iterator[SharedSpec]:
+def _running(state: State) -> Iterator[SharedSpec]:
     """Yield the `SharedSpec` record of each run that uses units: leased, or timed out."""
-    namespace_record = state.namespace(namespace)
-    for worker in namespace_record.workers.values():
+    tables = state.tables
+    for worker in tables.workers.values():
         for task_id in worker.leases.values():
-            yield namespace_record.tasks[task_id].spec
+            yield tables.tasks[task_id].spec
         for overrun in state.flow.overruns.of_worker(worker.number):
             yield overrun.spec
 
 
-def _ask_again(state: State, key: LimitKey) -> None:
-    """Update the limiters of all waiting tasks that use the limit *key*."""
-    for sub_queue in state.flow.sub_queues.get(key, ()):
-        _wait_anew(state, key[0], sub_queue)
+def _ask_again(state: State, name: str) -> None:
+    """Update the limiters of all waiting tasks that use the limit *name*."""
+    for sub_queue in state.flow.sub_queues.get(name, ()):
+        _wait_anew(state, sub_queue)
         state.groups.look_at(sub_queue.offered_in(), state.ready)
 
 
-def _wait_anew(state: State, namespace: str, sub_queue: SubQueue) -> None:
+def _wait_anew(state: State, sub_queue: SubQueue) -> None:
     """Attach a sub-queue to the limiters of the limits that currently apply to it."""
     flow = state.flow
     lanes: Iterable[TaskList] = (sub_queue,)
     if isinstance(sub_queue, LimitedSubQueue):
         lanes = sub_queue.lanes.values()
-        flow.attach_own(namespace, sub_queue)
+        flow.attach_own(sub_queue)
         if (bundle := sub_queue.bundle) is not None:
-            flow.attach(bundle, flow.shared_limiters(namespace, bundle.limits))
+            flow.attach(bundle, flow.shared_limiters(bundle.limits))
     for lane in lanes:
         state.ready.attach(lane)
         lane.refresh()

@@ -18,17 +18,17 @@ from quorate.cluster.state_machine.state import State
 
 def check(state: State) -> Iterator[str]:
     """Yield a message for each violated invariant."""
-    for namespace, namespace_record in state.namespaces.items():
-        due: defaultdict[tuple[str, str], list[Task]] = defaultdict(list)
-        for task in namespace_record.tasks.values():
-            key = key_of(task)
-            if key is not None and _takes_part(task):
-                due[task.spec.queue, key].append(task)
-        for queue in namespace_record.queues:
-            yield from _keys(queue, due)
-            yield from _settings(queue)
-        if due:
-            yield f"{namespace}: no queue contains the keys {sorted(due)}"
+    tables = state.tables
+    due: defaultdict[tuple[str, str], list[Task]] = defaultdict(list)
+    for task in tables.tasks.values():
+        key = key_of(task)
+        if key is not None and _takes_part(task):
+            due[task.spec.queue, key].append(task)
+    for queue in tables.queues:
+        yield from _keys(queue, due)
+        yield from _settings(queue)
+    if due:
+        yield f"no queue contains the keys {sorted(due)}"
     yield from _limiters(state)
     yield from _waiters(state)
     yield from _lines(state)
@@ -65,10 +65,9 @@ def _settings(queue: Queue) -> Iterator[str]:
 def _limiters(state: State) -> Iterator[str]:
     """Each limiter's `used` count matches the running tasks, and the list of timers is correct."""
     used: Counter[Limiter] = Counter()
-    for namespace in state.namespaces.values():
-        for task in namespace.tasks.values():
-            if task.status is PROCESSING:
-                used.update(dict(state.flow.limiters_of(task.spec)))
+    for task in state.tables.tasks.values():
+        if task.status is PROCESSING:
+            used.update(dict(state.flow.limiters_of(task.spec)))
     for overrun in state.flow.overruns.by_deadline:
         used.update(dict(state.flow.limiters_of(overrun.spec)))
     limiters = list(_all_limiters(state))
@@ -128,11 +127,10 @@ def _lines(state: State) -> Iterator[str]:
 def _all_limiters(state: State) -> Iterator[Limiter]:
     for limit in state.flow.by_key.values():
         yield from limit.limiters.values()
-    for namespace in state.namespaces.values():
-        for queue in namespace.queues:
-            if queue.limiter is not None:
-                yield queue.limiter
-            yield from (queue.tenant_limiters or {}).values()
+    for queue in state.tables.queues:
+        if queue.limiter is not None:
+            yield queue.limiter
+        yield from (queue.tenant_limiters or {}).values()
 
 
 def _all_waiters(state: State) -> Iterator[Waiter]:
@@ -146,17 +144,16 @@ def _all_waiters(state: State) -> Iterator[Waiter]:
 
 def _tenants(state: State) -> Iterator[str]:
     """Each tenant with waiting tasks is in `queue.tenants`, with the correct `lists`."""
-    for namespace, namespace_record in state.namespaces.items():
-        for queue in namespace_record.queues:
-            lists: defaultdict[str | None, dict[TaskList, None]] = defaultdict(dict)
-            for partition in state.ready.by_queue.get((namespace, queue.name), ()):
-                for task_list in partition.task_lists():
-                    lists[task_list.tenant][task_list] = None
-                    tenant = queue.tenants and queue.tenants.by_name.get(task_list.tenant)
-                    if task_list.turn is not tenant:
-                        yield f"queue {queue.name}: tenant {task_list.tenant} is not registered"
-            if queue.tenants is None:
-                if any(tenant is not None for tenant in lists):
-                    yield f"queue {queue.name}: tasks have tenants, but queue.tenants is None"
-            elif {name: each.lists for name, each in queue.tenants.by_name.items()} != lists:
-                yield f"queue {queue.name}: its tenants do not match the waiting tasks"
+    for queue in state.tables.queues:
+        lists: defaultdict[str | None, dict[TaskList, None]] = defaultdict(dict)
+        for partition in state.ready.by_queue.get(queue.name, ()):
+            for task_list in partition.task_lists():
+                lists[task_list.tenant][task_list] = None
+                tenant = queue.tenants and queue.tenants.by_name.get(task_list.tenant)
+                if task_list.turn is not tenant:
+                    yield f"queue {queue.name}: tenant {task_list.tenant} is not registered"
+        if queue.tenants is None:
+            if any(tenant is not None for tenant in lists):
+                yield f"queue {queue.name}: tasks have tenants, but queue.tenants is None"
+        elif {name: each.lists for name, each in queue.tenants.by_name.items()} != lists:
+            yield f"queue {queue.name}: its tenants do not match the waiting tasks"

@@ -9,19 +9,20 @@ from collections.abc import Iterator
 
 from quorate.cluster.state_machine.flow_control.changes import limit_queue
 from quorate.cluster.state_machine.flow_control.invariants import check
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.parts import (
     Loading,
-    NamespaceSection,
     Part,
     Row,
     Section,
+    TablesSection,
     batches,
     packed_size,
 )
 from quorate.cluster.state_machine.records.limit_registry import FlowControl, Limit, tenant_limiter
 from quorate.cluster.state_machine.records.limiters import Limiter
-from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS, LimitSettings, QueueSettings
+from quorate.cluster.state_machine.records.tables import Tables
 from quorate.cluster.state_machine.records.turns import Tenant, Tenants
 from quorate.cluster.state_machine.rule_versions import ROUND_ROBIN_FROM
 from quorate.cluster.state_machine.state import State
@@ -30,35 +31,35 @@ from quorate.cluster.state_machine.state import State
 def _limits(state: State) -> Iterator[Row]:
     """Each limit with its settings."""
     for limit in state.flow.listing:
-        yield *limit.key, limit.settings
+        yield DEFAULT_NAMESPACE, limit.name, limit.settings
 
 
 def _load_limits(loading: Loading, *rows: Row) -> None:
-    for namespace, name, settings in rows:
-        loading.state.flow.add(Limit((namespace, name), LimitSettings.of_plain(settings)))
+    for _, name, settings in rows:
+        loading.state.flow.add(Limit(name, LimitSettings.of_plain(settings)))
 
 
 def _limit_rates(state: State) -> Iterator[Row]:
     """The rate state of each limit, which determines when the next task may start."""
     for limit in state.flow.listing:
         for tenant, free_from in _rates(state, limit.limiters):
-            yield *limit.key, tenant, free_from
+            yield DEFAULT_NAMESPACE, limit.name, tenant, free_from
 
 
 def _load_limit_rates(loading: Loading, *rows: Row) -> None:
     state = loading.state
-    for namespace, name, tenant, free_from in rows:
-        limiter = state.flow.by_key[namespace, name].limiter(tenant)
+    for _, name, tenant, free_from in rows:
+        limiter = state.flow.by_key[name].limiter(tenant)
         limiter.free_from = free_from
         state.flow.settle(limiter)
 
 
-def _queues(state: State, namespace: Namespace) -> Iterator[Row]:
+def _queues(state: State, tables: Tables) -> Iterator[Row]:
     """Each queue's settings and fair scheduling counters, unless it has neither."""
-    clock = namespace.queues.turns.clock
-    if clock and not namespace.queues.by_name and state.machine_version >= ROUND_ROBIN_FROM:
+    clock = tables.queues.turns.clock
+    if clock and not tables.queues.by_name and state.machine_version >= ROUND_ROBIN_FROM:
         yield None, None, clock, 0, 0
-    for queue in namespace.queues:
+    for queue in tables.queues:
         if clock or queue.settings != NO_SETTINGS:
             rates = _rates(state, {} if queue.limiter is None else {None: queue.limiter})
             free_from = sum(free_from for _, free_from in rates)
@@ -67,7 +68,7 @@ def _queues(state: State, namespace: Namespace) -> Iterator[Row]:
 
 def _load_queues(loading: Loading, *rows: Row) -> None:
     state = loading.state
-    there = loading.namespace_record.queues
+    there = loading.state.tables.queues
     for name, settings, clock, served, free_from in rows:
         there.turns.clock = clock
         if name is None:
@@ -75,15 +76,15 @@ def _load_queues(loading: Loading, *rows: Row) -> None:
         queue = there.open(name)
         queue.served = served
         there.set_settings(queue, QueueSettings.of_plain(settings))
-        limit_queue(state, loading.namespace, queue)
+        limit_queue(state, queue)
         if queue.limiter is not None:
             queue.limiter.free_from = free_from
             state.flow.settle(queue.limiter)
 
 
-def _tenants(namespace: Namespace) -> Iterator[Row]:
+def _tenants(tables: Tables) -> Iterator[Row]:
     """The tenants of each queue, with their fair scheduling counters."""
-    for queue in namespace.queues:
+    for queue in tables.queues:
         if queue.tenants is not None:
             clock = queue.tenants.clock, queue.tenants.starts
             for name, tenant in sorted(queue.tenants.by_name.items(), key=_by_tenant):
@@ -93,16 +94,16 @@ def _tenants(namespace: Namespace) -> Iterator[Row]:
 def _load_tenants(loading: Loading, *rows: Row) -> None:
     """The tenants' tasks are loaded later."""
     for queue_name, clock, name, *counters in rows:
-        queue = loading.namespace_record.queues.open(queue_name)
+        queue = loading.state.tables.queues.open(queue_name)
         if queue.tenants is None:
             queue.tenants = Tenants(queue.tenant_weights)
             queue.tenants.clock, queue.tenants.starts = clock
         queue.tenants.by_name[name] = Tenant(*counters)
 
 
-def _tenant_rates(state: State, namespace: Namespace) -> Iterator[Row]:
+def _tenant_rates(state: State, tables: Tables) -> Iterator[Row]:
     """The rate state of each tenant, which determines when its next task may start."""
-    for queue in namespace.queues:
+    for queue in tables.queues:
         for tenant, free_from in _rates(state, queue.tenant_limiters or {}):
             yield queue.name, tenant, free_from
 
@@ -110,9 +111,7 @@ def _tenant_rates(state: State, namespace: Namespace) -> Iterator[Row]:
 def _load_tenant_rates(loading: Loading, *rows: Row) -> None:
     state = loading.state
     for name, tenant, free_from in rows:
-        limiter = tenant_limiter(
-            loading.namespace, loading.namespace_record.queues.open(name), tenant
-        )
+        limiter = tenant_limiter(loading.state.tables.queues.open(name), tenant)
         limiter.free_from = free_from
         state.flow.settle(limiter)
 
@@ -120,28 +119,28 @@ def _load_tenant_rates(loading: Loading, *rows: Row) -> None:
 def _last_sort_keys(state: State) -> Iterator[Row]:
     """For each limiter, the sort key of the task that started last."""
     groups = [limit.limiters for limit in state.flow.listing]
-    for namespace in state.namespaces.values():
-        for queue in namespace.queues:
-            groups += [
-                {} if queue.limiter is None else {None: queue.limiter},
-                queue.tenant_limiters or {},
-            ]
+    for queue in state.tables.queues:
+        groups += [
+            {} if queue.limiter is None else {None: queue.limiter},
+            queue.tenant_limiters or {},
+        ]
     for limiters in groups:
         for _, limiter in sorted(limiters.items(), key=_by_tenant):
             if limiter.last_sort_key is not None:
-                yield limiter.key, limiter.last_sort_key
+                scope, *named = limiter.key
+                yield (scope, DEFAULT_NAMESPACE, *named), limiter.last_sort_key
 
 
 def _load_last_sort_keys(loading: Loading, *rows: Row) -> None:
     """Tasks must be loaded first: they keep tenants' limiters."""
     state = loading.state
-    for (scope, namespace, name, tenant), sort_key in rows:
+    for (scope, _, name, tenant), sort_key in rows:
         if scope == "limit":
-            limiter = state.flow.by_key[namespace, name].limiter(tenant or None)
+            limiter = state.flow.by_key[name].limiter(tenant or None)
         else:
-            queue = state.namespaces[namespace].queues.by_name[name]
+            queue = state.tables.queues.by_name[name]
             shared = queue.limiter if scope == "queue" else None
-            limiter = shared or tenant_limiter(namespace, queue, tenant or None)
+            limiter = shared or tenant_limiter(queue, tenant or None)
         limiter.last_sort_key = sort_key
 
 
@@ -161,10 +160,9 @@ def _by_tenant(item: tuple[str | None, object]) -> str:
 
 
 def _free(state: State) -> Iterator[None]:
-    for namespace in state.namespaces.values():
-        for queue in namespace.queues:
-            (queue.tenant_limiters or {}).clear()  # Each limiter refers to this dict.
-            queue.tenants = queue.limiter = queue.tenant_limiters = None
+    for queue in state.tables.queues:
+        (queue.tenant_limiters or {}).clear()  # Each limiter refers to this dict.
+        queue.tenants = queue.limiter = queue.tenant_limiters = None
     for limit in state.flow.by_key.values():
         limit.limiters.clear()
     state.flow = state.ready.flow = FlowControl()
@@ -183,19 +181,17 @@ LIMITS = Part(
             _load_limit_rates,
             is_before_tasks=True,
         ),
-        NamespaceSection(
+        TablesSection(
             "queues",
-            lambda state, namespace: batches(_queues(state, namespace), packed_size),
+            lambda state, tables: batches(_queues(state, tables), packed_size),
             _load_queues,
         ),
-        NamespaceSection(
+        TablesSection(
             "tenant_rates",
-            lambda state, namespace: batches(_tenant_rates(state, namespace)),
+            lambda state, tables: batches(_tenant_rates(state, tables)),
             _load_tenant_rates,
         ),
-        NamespaceSection(
-            "tenants", lambda _, namespace: batches(_tenants(namespace)), _load_tenants
-        ),
+        TablesSection("tenants", lambda _, tables: batches(_tenants(tables)), _load_tenants),
     ),
     free=_free,
     check=check,

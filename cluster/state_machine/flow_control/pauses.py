@@ -14,7 +14,17 @@ from quorate.cluster.state_machine.event_history import ERASED
 from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
 from quorate.cluster.state_machine.flow_control import usage
 from quorate.cluster.state_machine.flow_control.commands import ResumeLimit, unknown_limit
-from quorate.cluster.state_machine.parts import Clock, Loading, Part, Row, Section, Timer, batches
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
+from quorate.cluster.state_machine.parts import (
+    Clock,
+    Contents,
+    Loading,
+    Part,
+    Row,
+    Section,
+    Timer,
+    batches,
+)
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.limit_registry import Limit, Pause
 from quorate.cluster.state_machine.records.tasks import Task
@@ -31,7 +41,7 @@ def begin(state: State, task: Task, name: str, duration_ms: int) -> Refused | No
         used = ", ".join(each for each, _ in spec.limits) or "none"
         detail = f"task {task.id} cannot pause the limit {name}: its own limits are {used}"
         return Refused(Refusal.LIMIT_UNUSED, detail)
-    limit = state.flow.by_key.get((spec.namespace, name))
+    limit = state.flow.by_key.get(name)
     if limit is None:
         return unknown_limit(name)
 
@@ -42,7 +52,7 @@ def begin(state: State, task: Task, name: str, duration_ms: int) -> Refused | No
         return None
     if earlier is not None:
         _forget(state, earlier)
-    pause = Pause(until_ms, spec.namespace, name, tenant or "")
+    pause = Pause(until_ms, name, tenant or "")
     state.bytes_used += _bytes_of(pause)
     _enter(state, pause)
     state.happened_to_cluster("limit_paused", error=_subject(name, tenant))
@@ -54,7 +64,7 @@ def begin(state: State, task: Task, name: str, duration_ms: int) -> Refused | No
 )
 def resume_limit(state: State, command: ResumeLimit) -> Noted | Refused:
     """End pauses early, and lease the tasks that may start now."""
-    limit = state.flow.by_key.get((command.namespace, command.name))
+    limit = state.flow.by_key.get(command.name)
     if limit is None:
         return unknown_limit(command.name)
     ended = sorted(
@@ -89,13 +99,13 @@ def _end_due(state: State) -> bool:
     first = state.flow.pauses.first
     if first is None or first.until_ms > state.now.wall_ms:
         return False
-    _end(state, state.flow.by_key[first.namespace, first.name], first)
+    _end(state, state.flow.by_key[first.name], first)
     state.happened_to_cluster("limit_resumed", error=_subject(first.name, first.tenant))
     return True
 
 
 def _enter(state: State, pause: Pause) -> None:
-    limit = state.flow.by_key[pause.namespace, pause.name]
+    limit = state.flow.by_key[pause.name]
     limit.pauses[pause.tenant or None] = pause
     state.flow.pauses.add(pause)
     _tell_limiter(state, limit, pause.tenant or None, pause.until_ms)
@@ -128,9 +138,13 @@ def _bytes_of(pause: Pause) -> int:
     return sizes.PAUSE_BYTES + sizes.text_bytes(pause.tenant)
 
 
+def _dump(state: State) -> Contents:
+    return batches((until_ms, DEFAULT_NAMESPACE, *named) for until_ms, *named in state.flow.pauses)
+
+
 def _load(loading: Loading, *rows: Row) -> None:
-    for row in rows:
-        _enter(loading.state, Pause(*row))
+    for until_ms, _, name, tenant in rows:
+        _enter(loading.state, Pause(until_ms, name, tenant))
 
 
 def _check(state: State) -> Iterator[str]:
@@ -147,9 +161,7 @@ def _check(state: State) -> Iterator[str]:
 
 PAUSES = Part(
     records=None,
-    sections=(
-        Section("pauses", lambda state: batches(state.flow.pauses), _load, is_before_tasks=True),
-    ),
+    sections=(Section("pauses", _dump, _load, is_before_tasks=True),),
     free=None,  # The part `LIMITS` replaces `State.flow`.
     check=_check,
     bytes_used=lambda state: sum(map(_bytes_of, state.flow.pauses)),

@@ -12,7 +12,6 @@ from typing import NamedTuple
 
 from quorate.cluster.constants import PAUSED_TENANTS_MAX
 from quorate.cluster.state_machine import calendar
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.queries import Query, Sees
 from quorate.cluster.state_machine.records.limit_registry import Limit
 from quorate.cluster.state_machine.records.settings import LimitSettings
@@ -53,7 +52,6 @@ class GetLimit(Query[LimitView | None]):
     """One limit by name."""
 
     name: str
-    namespace: str = DEFAULT_NAMESPACE
     sees: Sees | None = None
 
 
@@ -66,7 +64,6 @@ class ListLimits(Query[LimitPage]):
 
     limit: int = 100
     cursor: str | None = None
-    namespace: str = DEFAULT_NAMESPACE
     sees: Sees | None = None
 
 
@@ -86,7 +83,6 @@ class ListUnknownLimits(Query[tuple[UnknownLimit, ...]]):
     A node knows only of the tasks that started after its last loaded snapshot.
     """
 
-    namespace: str = DEFAULT_NAMESPACE
     sees: Sees | None = None
 
 
@@ -96,9 +92,8 @@ def list_unknown(state: State, query: ListUnknownLimits) -> tuple[UnknownLimit, 
     flow = state.flow
     uses = [
         UnknownLimit(name, queue, task_id, type_)
-        for (namespace, name, queue), (task_id, type_, at_ms) in flow.unknown_uses.items()
-        if namespace == query.namespace
-        and (namespace, name) not in flow.by_key
+        for (name, queue), (task_id, type_, at_ms) in flow.unknown_uses.items()
+        if name not in flow.by_key
         and flow.now_ms - at_ms < UNKNOWN_SHOWN_MS
         and (query.sees is None or query.sees(queue))
     ]
@@ -108,7 +103,7 @@ def list_unknown(state: State, query: ListUnknownLimits) -> tuple[UnknownLimit, 
 @answers(GetLimit, scope=no_queue, hides=Hides.RECORDS)
 def get(state: State, query: GetLimit) -> LimitView | None:
     """The limit, if it is set."""
-    limit = state.flow.by_key.get((query.namespace, query.name))
+    limit = state.flow.by_key.get(query.name)
     return None if limit is None else _view(state, limit, query.sees, LANES_MAX)
 
 
@@ -117,14 +112,12 @@ def list_page(state: State, query: ListLimits) -> LimitPage:
     """A page of the limits."""
     found: list[Limit] = []
     is_more = False
-    for limit in state.flow.listing.after((query.namespace, query.cursor or "")):
-        if limit.key[0] != query.namespace:
-            break
+    for limit in state.flow.listing.after(query.cursor or ""):
         if len(found) == query.limit:
             is_more = True
             break
         found.append(limit)
-    awaited = max(1, sum([limit.key in state.flow.sub_queues for limit in found]))
+    awaited = max(1, sum([limit.name in state.flow.sub_queues for limit in found]))
     views = [_view(state, limit, query.sees, LANES_MAX // awaited) for limit in found]
     return LimitPage(tuple(views), views[-1].name if is_more else None)
 
@@ -132,7 +125,7 @@ def list_page(state: State, query: ListLimits) -> LimitPage:
 def _waiting(state: State, limit: Limit, sees: Sees | None, lanes_max: int) -> int:
     lanes = (
         lane
-        for sub_queue in islice(state.flow.sub_queues.get(limit.key, ()), lanes_max)
+        for sub_queue in islice(state.flow.sub_queues.get(limit.name, ()), lanes_max)
         if sees is None or sees(sub_queue.queue.name)
         for lane in sub_queue.lanes.values()
     )
@@ -144,7 +137,7 @@ def _view(state: State, limit: Limit, sees: Sees | None, lanes_max: int) -> Limi
     tenants = nsmallest(PAUSED_TENANTS_MAX, filter(None, limit.pauses))
     ends = [calendar.date_ms(state, limit.pauses[tenant].until_ms) for tenant in tenants]
     return LimitView(
-        limit.key[1],
+        limit.name,
         limit.settings,
         in_use,
         owners=limit.owners,

@@ -8,7 +8,6 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.cluster.state_machine.commands import Refusal, Refused
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.records.store import Store
 from quorate.cluster.state_machine.records.tasks import Task, is_dead_letter
 from quorate.cluster.state_machine.state import State
@@ -86,13 +85,13 @@ def evicted_archive(state: State) -> tuple[bool, str] | None:
         return None
     disk, ranks = state.disk, []
     for (is_dead, queue), size in state.archive.sizes.items():
-        recent = disk.histories.get((is_dead, DEFAULT_NAMESPACE, queue))
+        recent = disk.histories.get((is_dead, queue))
         ranks.append((is_dead, -size - (0 if recent is None else recent.size), queue))
     is_dead, rank, queue = min(ranks)
     largest = disk.ranking.first
     if largest is not None and (largest.key[0], -largest.size) < (is_dead, rank):
         return None
-    has_others = any(each.ended.first is not None for each in state.namespaces.values())
+    has_others = state.tables.ended.first is not None
     return (
         None
         if is_dead and (has_others or state.of(Store).evictable.count > 0)
@@ -110,8 +109,7 @@ def next_evicted(state: State, oldest: Task) -> Task | None:
     if largest is None or (largest.key[0] and not is_dead_letter(oldest)):
         return oldest
     ended = -state.archive.tasks
-    for namespace in state.namespaces.values():
-        ended += sum([n for status, n in namespace.tally.by_status.items() if status.is_final])
+    ended += sum([n for status, n in state.tables.tally.by_status.items() if status.is_final])
     values = state.of(Store).evictable
     memory = (state.bytes_ended - values.memory - state.archive.task_memory) // ended  # Average.
     stored = disk.bytes_ended - values.stored - disk.history_bytes

@@ -11,6 +11,7 @@ from typing import Final
 
 from quorate.cluster.state_machine.memory import disk_quota
 from quorate.cluster.state_machine.model import COMPLETED
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.parts import Contents, Loading, Part, Section
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.rule_versions import NOTIFICATION_ROOM_FROM
@@ -32,7 +33,7 @@ class Notifying:
 
     def __init__(self) -> None:
         self.running = 0  # How many tasks with `notify` are leased.
-        self.newest: tuple[str, str] | None = None  # Its namespace and id.
+        self.newest: str | None = None  # Its id.
 
 
 def holds_back(state: State, task: Task) -> bool:
@@ -75,34 +76,33 @@ def _has_room(state: State, count: int) -> bool:
 def note_submitted(state: State, notification: Task) -> None:
     """Remember a new notification."""
     if state.machine_version >= NOTIFICATION_ROOM_FROM:
-        state.of(Notifying).newest = notification.spec.namespace, notification.id
+        state.of(Notifying).newest = notification.id
 
 
 def unfinished_newest(state: State) -> Task | None:
     """The newest notification, unless it has ended or was removed."""
     newest = state.of(Notifying).newest
-    task = None if newest is None else state.task(*newest)
+    task = None if newest is None else state.task(newest)
     return None if task is None or task.status.is_final else task
 
 
 def _running(state: State) -> int:
     return sum(
         task.spec.notify is not None
-        for namespace in state.namespaces.values()
-        for worker in namespace.workers.values()
+        for worker in state.tables.workers.values()
         for task_id in worker.leases.values()
-        if (task := namespace.tasks.get(task_id)) is not None
+        if (task := state.task(task_id)) is not None
     )
 
 
 def _dump(state: State) -> Contents:
     newest = state.of(Notifying).newest
     if newest is not None:
-        yield newest
+        yield DEFAULT_NAMESPACE, newest
 
 
-def _load(loading: Loading, namespace: str, task_id: str) -> None:
-    loading.state.of(Notifying).newest = namespace, task_id
+def _load(loading: Loading, _namespace: str, task_id: str) -> None:
+    loading.state.of(Notifying).newest = task_id
 
 
 def _count_running(loading: Loading) -> None:

@@ -16,10 +16,8 @@ from typing import Final
 from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.memory import disk_quota
-from quorate.cluster.state_machine.model import by_sort_key
 from quorate.cluster.state_machine.new_task import NewTask, TaskSpec
 from quorate.cluster.state_machine.records import sizes
-from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.store import Store
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
 from quorate.cluster.state_machine.rule_versions import BOUNDED_BLOCKS_FROM, KEY_RETENTION_FROM
@@ -204,19 +202,7 @@ def next_evicted(state: State) -> Task | None:
 
 def _oldest(state: State) -> Task | None:
     """The task that ended first. It is a dead letter only if no other ended task is left."""
-    for first in (_first_ended, _first_dead):
-        tasks = [task for task in map(first, state.namespaces.values()) if task is not None]
-        if tasks:
-            return min(tasks, key=by_sort_key)
-    return None
-
-
-def _first_ended(namespace: Namespace) -> Task | None:
-    return namespace.ended.first
-
-
-def _first_dead(namespace: Namespace) -> Task | None:
-    return namespace.dead.first()
+    return state.tables.ended.first or state.tables.dead.first()
 
 
 def share(state: State, plain: TaskSpec, count: int) -> SharedSpec:

@@ -18,7 +18,6 @@ from quorate.cluster.state_machine.archive.commands import WithRows
 from quorate.cluster.state_machine.archive.search import Search, classes_of
 from quorate.cluster.state_machine.commands import Command, Noted
 from quorate.cluster.state_machine.model import FAILED
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.operations import ancestors
 from quorate.cluster.state_machine.operations.filtered_actions import (
     action_of,
@@ -54,7 +53,7 @@ def may_match(state: State, operation: Operation) -> bool:
         return True
     if not state.archive.tasks or operation.kind is OperationKind.PURGE:
         return False
-    classes = classes_of(state, operation.namespace, _wanted(state, operation))
+    classes = classes_of(state, _wanted(state, operation))
     return any(map(action_of(operation).applies_to_archived, classes))
 
 
@@ -85,7 +84,7 @@ def act_on_found(state: State, command: ActOnFound) -> Noted:
     ):
         return Noted(is_news=False)
     # One may have been archived since the search. The leader then searches again.
-    lookups.require(state, DEFAULT_NAMESPACE, [task_id for task_id, _ in command.tasks])
+    lookups.require(state, [task_id for task_id, _ in command.tasks])
     end = command.end
     state.actor = operation.by
     for task in _targets(state, operation, command):
@@ -114,7 +113,7 @@ def _targets(state: State, operation: Operation, command: ActOnFound) -> Iterato
     for task_id, number in command.tasks:
         if chooses_first and number < (command.end or 0):  # An ancestor, whose turn comes later.
             continue
-        task = lookups.known_task(state, DEFAULT_NAMESPACE, task_id)
+        task = lookups.known_task(state, task_id)
         if task is None or task.number != number or not ancestors.selected(wanted, [task]):
             continue
         line = ancestors.lineage(state, operation, task)
@@ -213,7 +212,7 @@ def _add_ancestors(
 def search_of(state: State, operation: Operation, lost: Collection[Stored]) -> Search:
     """The search for the tasks of *operation*."""
     among = action_of(operation).applies_to_archived
-    return Search(state, operation.namespace, _wanted(state, operation), among=among, lost=lost)
+    return Search(state, _wanted(state, operation), among=among, lost=lost)
 
 
 def _carried_bytes(found: Found) -> int:

@@ -68,13 +68,12 @@ def purge_queue(state: State, command: PurgeQueue) -> Started | Refused:
     The purge starts with the newest tasks, because workers keep taking the oldest ones while it
     runs.
     """
-    queue = state.namespace(command.namespace).queues.by_name.get(command.queue)
+    queue = state.tables.queues.by_name.get(command.queue)
     total = 0 if queue is None else queue.waiting
     return start(
         state,
         Operation(
             id=command.operation_id,
-            namespace=command.namespace,
             kind=OperationKind.PURGE,
             queue=command.queue,
             type=None,
@@ -88,12 +87,11 @@ def purge_queue(state: State, command: PurgeQueue) -> Started | Refused:
 @handles(RetryDead, code=18, since=1, traffic=UPKEEP, scope=of_queue, describe=all_fields)
 def retry_dead(state: State, command: RetryDead) -> Started | Refused:
     """Start retrying dead letters, in the order in which they failed."""
-    dead = state.namespace(command.namespace).dead
+    dead = state.tables.dead
     return start(
         state,
         Operation(
             id=command.operation_id,
-            namespace=command.namespace,
             kind=OperationKind.RETRY_DEAD,
             queue=command.queue,
             type=command.type,
@@ -137,7 +135,6 @@ def act_on_tasks(state: State, command: ActOnTasks) -> Started | Refused:
         state,
         Operation(
             id=command.operation_id,
-            namespace=command.namespace,
             kind=command.action,
             queue=wanted.queue,
             type=wanted.type,
@@ -171,7 +168,7 @@ def _of_operation(command: CancelOperation) -> Scope:
 )
 def cancel(state: State, command: CancelOperation) -> Noted | Refused:
     """End an unfinished operation, and leave a finished one alone. Refused: OPERATION_UNKNOWN."""
-    operation = state.of(Operations).find(command.namespace, command.operation_id)
+    operation = state.of(Operations).find(command.operation_id)
     if operation is None:
         return unknown(command.operation_id)
     if operation.finished_ms is not None:
@@ -189,7 +186,7 @@ def start(state: State, operation: Operation) -> Started | Refused:
     Refused: OPERATION_CONFLICT when another operation has its id; OPERATIONS_FULL when too many
     operations are unfinished.
     """
-    known = state.of(Operations).find(operation.namespace, operation.id)
+    known = state.of(Operations).find(operation.id)
     if known is not None:
         if _meaning(known) == _meaning(operation):
             return Started(known.id, is_duplicate=True)
@@ -287,7 +284,7 @@ class _Scan(NamedTuple):
 
 
 def _waiting(state: State, operation: Operation) -> Iterator[tuple[int, Task | None]]:
-    listing = state.namespace(operation.namespace).listing
+    listing = state.tables.listing
     for number, task in listing.before(operation.cursor, TaskFilter(queue=operation.queue)):
         is_later = task is not None and state.debounce_keys.is_replaced_after(task, operation.end)
         waits = task is not None and task.status in WAITING and not is_later
@@ -302,7 +299,7 @@ def _waiting(state: State, operation: Operation) -> Iterator[tuple[int, Task | N
 
 def _dead(state: State, operation: Operation) -> Iterator[tuple[int, Task | None]]:
     wanted = TaskFilter(queue=operation.queue, type=operation.type)
-    for task in state.namespace(operation.namespace).dead.after(operation.cursor):
+    for task in state.tables.dead.after(operation.cursor):
         if task.sort_key > operation.end:
             return
         is_meant = wanted.select((task,)) and retries.is_retryable(state, task)

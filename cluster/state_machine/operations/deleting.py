@@ -15,7 +15,7 @@ from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.model import PROCESSING
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, NO_EXTRAS
+from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.operations.records import Operation, Operations
 from quorate.cluster.state_machine.queue_patterns import matches
 from quorate.cluster.state_machine.records.task_index import PAGE_BITS
@@ -32,7 +32,7 @@ from quorate.cluster.state_machine.tasks.commands import DeleteTask, Removed, Re
 @handles(RemoveDead, code=19, since=1, traffic=UPKEEP, scope=of_task, describe=all_fields)
 def remove_dead(state: State, command: RemoveDead) -> Removed | Refused:
     """Remove a dead letter permanently."""
-    task = lookups.named_task(state, command.namespace, command.task_id)
+    task = lookups.named_task(state, command.task_id)
     if task is None:
         return leases.unknown(command.task_id)
     if not is_dead_letter(task):
@@ -52,7 +52,7 @@ def remove_dead(state: State, command: RemoveDead) -> Removed | Refused:
 )
 def delete_task(state: State, command: DeleteTask) -> Removed | Refused:
     """Remove a task permanently, as a bulk deletion would."""
-    task = lookups.named_task(state, command.namespace, command.task_id)
+    task = lookups.named_task(state, command.task_id)
     if task is None:
         return leases.unknown(command.task_id)
     if task.status is PROCESSING:
@@ -79,14 +79,14 @@ def delete(state: State, task: Task, deletion: Deletion | None) -> None:
         return
     transitions.delete_without_release(state, task)
     if task.spec.has_steps:
-        orphans = Orphans(task.spec.namespace, task.id, task.number, state.newest_number, deletion)
+        orphans = Orphans(task.id, task.number, state.newest_number, deletion)
         state.workflows.orphans.append(orphans)
 
 
 def doom(state: State, task: Task, deletion: Deletion) -> None:
     """Have an unfinished child deleted when it has ended."""
     state.workflows.doomed[task.number] = deletion
-    if operation := _operation_of(state, task, deletion):
+    if operation := _operation_of(state, deletion):
         operation.unfinished += 1
 
 
@@ -96,9 +96,7 @@ def child_ended(state: State, child: Task) -> None:
     if deletion is not None and child.status.is_final:
         parent, number = (child.extras or NO_EXTRAS).parent or "", child.number
         later = Deletion(deletion.queues, deletion.by, None)
-        state.workflows.orphans.append(
-            Orphans(child.spec.namespace, parent, number - 1, number, later)
-        )
+        state.workflows.orphans.append(Orphans(parent, number - 1, number, later))
 
 
 def needs_search(state: State) -> bool:
@@ -111,12 +109,12 @@ def needs_search(state: State) -> bool:
         return False
     child = next(in_memory(state, first), None)
     is_next = child is not None and child.number == first.after + 1
-    return first.namespace == DEFAULT_NAMESPACE and first.after < first.until and not is_next
+    return first.after < first.until and not is_next
 
 
 def in_memory(state: State, orphans: Orphans) -> Iterator[Task]:
     """Those of the *orphans* that are not archived, the oldest first."""
-    listing = state.namespace(orphans.namespace).listing
+    listing = state.tables.listing
     for child in listing.children_after(orphans.parent, orphans.after):
         if child.number > orphans.until:
             return
@@ -138,10 +136,10 @@ def delete_next(state: State) -> bool:
 
 def delete_child(state: State, child: Task, deletion: Deletion) -> None:
     """Do what *deletion* means for the child of a deleted task."""
-    operation = _operation_of(state, child, deletion)
+    operation = _operation_of(state, deletion)
     if not matches(deletion.queues, child.spec.queue):
         parent = (child.extras or NO_EXTRAS).parent or ""
-        state.workflows.released.append(Release(child.spec.namespace, child.id, parent))
+        state.workflows.released.append(Release(child.id, parent))
         if operation is not None:
             operation.hidden += 1
     elif not child.status.is_final:
@@ -156,5 +154,5 @@ def delete_child(state: State, child: Task, deletion: Deletion) -> None:
             operation.count(child)
 
 
-def _operation_of(state: State, task: Task, deletion: Deletion) -> Operation | None:
-    return state.of(Operations).find(task.spec.namespace, deletion.operation_id or "")
+def _operation_of(state: State, deletion: Deletion) -> Operation | None:
+    return state.of(Operations).find(deletion.operation_id or "")

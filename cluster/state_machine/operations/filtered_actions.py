@@ -153,7 +153,7 @@ def _matching(
 
 def candidates(state: State, operation: Operation, wanted: TaskFilter) -> Iterator[Look]:
     """The operation's search from its cursor on, with all filters but `text`."""
-    listing = state.namespace(operation.namespace).listing
+    listing = state.tables.listing
     is_oldest_first = ACTIONS[operation.kind].is_oldest_first
     search = listing.search_oldest_first if is_oldest_first else listing.search
     return search(operation.cursor, wanted.in_wall_time(state.calendar_offset_ms))

@@ -24,6 +24,7 @@ from quorate.cluster.state_machine.state import State
 _OPERATIONS = Layout(
     Operation,
     last={2: "finished_ms", 3: "by", 4: "is_cut_short", 5: "erase_before"},
+    namespace_at=1,
 )
 
 
@@ -36,8 +37,8 @@ def _stored(wanted: TaskFilter | None) -> Row | None:
 
 
 def _load(loading: Loading, *rows: Row) -> None:
-    for id_, namespace, kind, *rest in rows:
-        operation = Operation(id_, namespace, OperationKind(kind), *rest)
+    for id_, _, kind, *rest in rows:
+        operation = Operation(id_, OperationKind(kind), *rest)
         if operation.filter is not None:
             operation.filter = TaskFilter.of_plain(operation.filter)
         loading.state.of(Operations).add(operation)
@@ -58,7 +59,7 @@ def _check(state: State) -> Iterator[str]:
     known = state.of(Operations)
     for part, is_finished in ((known.open, False), (known.finished, True)):
         for key, operation in part.items():
-            if operation.key != key:
+            if operation.id != key:
                 yield f"operation {operation.id} is stored under the key {key}"
             if (operation.finished_ms is not None) != is_finished:
                 yield f"operation {operation.id} has the wrong end time {operation.finished_ms}"

@@ -6,7 +6,6 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.operations.records import Operation, OperationKind, Operations
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.registry import answers
@@ -46,13 +45,12 @@ class GetOperation(Query[OperationView | None]):
     """One operation; None if it never existed or finished long ago."""
 
     operation_id: str
-    namespace: str = DEFAULT_NAMESPACE
 
 
 @answers(GetOperation, scope=no_queue, hides=Hides.ANSWER)
 def get_operation(state: State, query: GetOperation) -> OperationView | None:
     """The operation, if it exists."""
-    operation = state.of(Operations).find(query.namespace, query.operation_id)
+    operation = state.of(Operations).find(query.operation_id)
     return None if operation is None else _operation(operation)
 
 
@@ -60,7 +58,6 @@ def get_operation(state: State, query: GetOperation) -> OperationView | None:
 class ListOperations(Query[tuple[OperationView, ...]]):
     """The unfinished operations, the oldest first."""
 
-    namespace: str = DEFAULT_NAMESPACE
     sees: Callable[[str], bool] | None = None  # Which queues the caller sees; None for all.
 
 
@@ -71,7 +68,6 @@ def list_operations(state: State, query: ListOperations) -> tuple[OperationView,
     return tuple(
         _operation(each)
         for each in state.of(Operations).open.values()
-        if each.namespace == query.namespace
         if sees is None or (each.queue is not None and sees(each.queue))
     )
 

@@ -18,8 +18,6 @@ OPEN_MAX = 100  # The maximum number of unfinished operations. Further operation
 REMEMBERED_MS = 3_600_000  # How long a finished operation can still be queried, in cluster time.
 REMEMBERED_MAX = 1_000
 
-OperationKey = tuple[str, str]  # Namespace and id.
-
 
 class OperationKind(StrEnum):
     """What an operation does."""
@@ -39,7 +37,6 @@ class Operation:
     """One operation. It makes a single pass over the tasks, and `cursor` is its position."""
 
     id: str
-    namespace: str
     kind: OperationKind
     queue: str | None  # Only tasks of this queue; None means all queues.
     type: str | None  # Only tasks of this type; None means all types.
@@ -85,11 +82,6 @@ class Operation:
         if task.spec.is_child and self.descendants_in is not None:
             self.children += 1
 
-    @property
-    def key(self) -> OperationKey:
-        """The key under which the operation is stored."""
-        return self.namespace, self.id
-
 
 class Operations:
     """The unfinished and the recently finished operations. Operations run one at a time."""
@@ -97,8 +89,8 @@ class Operations:
     __slots__ = ("erase_before", "finished", "open")
 
     def __init__(self) -> None:
-        self.open: OrderedDict[OperationKey, Operation] = OrderedDict()
-        self.finished: OrderedDict[OperationKey, Operation] = OrderedDict()
+        self.open: OrderedDict[str, Operation] = OrderedDict()
+        self.finished: OrderedDict[str, Operation] = OrderedDict()
         self.erase_before = 0  # Nodes must now delete what was dead before this log entry.
 
     def __iter__(self) -> Iterator[Operation]:
@@ -120,19 +112,18 @@ class Operations:
         for operation in self.open.values():
             operation.is_held = is_held
 
-    def find(self, namespace: str, operation_id: str) -> Operation | None:
+    def find(self, operation_id: str) -> Operation | None:
         """The operation, if it is unfinished or finished recently."""
-        key = (namespace, operation_id)
-        return self.open.get(key) or self.finished.get(key)
+        return self.open.get(operation_id) or self.finished.get(operation_id)
 
     def add(self, operation: Operation) -> None:
         """Append an operation to `open` or to `finished`, depending on its state."""
         part = self.open if operation.finished_ms is None else self.finished
-        part[operation.key] = operation
+        part[operation.id] = operation
 
     def finish(self, operation: Operation, now_ms: int) -> None:
         """Mark an operation as finished. If `finished` gets too long, drop its oldest entry."""
-        del self.open[operation.key]
+        del self.open[operation.id]
         operation.finished_ms = now_ms
         operation.with_text = operation.without_text = ()
         operation.awaits_matches = operation.is_held = False

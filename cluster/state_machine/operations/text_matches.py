@@ -44,7 +44,7 @@ class ReportMatches(Command[Noted]):
 )
 def report_matches(state: State, command: ReportMatches) -> Noted:
     """Let the operation go on, if it waits."""
-    operation = state.of(Operations).find(command.namespace, command.operation_id)
+    operation = state.of(Operations).find(command.operation_id)
     if operation is None or not operation.awaits_matches:
         return Noted(is_news=False)
     operation.with_text, operation.without_text = command.with_text, command.without_text
@@ -88,6 +88,4 @@ def find_matches(state: State, _query: FindMatches) -> ReportMatches | None:
                 examined += work + surcharge
         if examined >= EXAMINED_MAX:
             break
-    return ReportMatches(
-        operation.id, tuple(numbers[True]), tuple(numbers[False]), operation.namespace
-    )
+    return ReportMatches(operation.id, tuple(numbers[True]), tuple(numbers[False]))

@@ -109,7 +109,7 @@ def _open_run(state: State, command: Emit | KeepLogs) -> tuple[Task, Run] | Refu
     """The task and its run, if an outcome with the command's token would be accepted."""
     if state.machine_version < OUTPUT_FROM:
         return too_early(state.machine_version, "storing output or logs", OUTPUT_FROM)
-    task = lookups.named_task(state, command.namespace, command.task_id)
+    task = lookups.named_task(state, command.task_id)
     if task is None:
         return leases.unknown(command.task_id)
     run, token = task.run, command.lease_token

@@ -7,7 +7,6 @@ from typing import NamedTuple
 
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.model import PROCESSING, TaskStatus
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.queries import READ_BYTES_MAX, Query
 from quorate.cluster.state_machine.records.sources import Source, Sources
 from quorate.cluster.state_machine.records.streams import Stream
@@ -54,7 +53,6 @@ class GetOutput(Query[OutputPage | None]):
     task_id: str
     after: OutputCursor = BEGINNING
     limit: int = PAGE_VALUES_MAX
-    namespace: str = DEFAULT_NAMESPACE
     # Whether the reader can discard only its newest values when a step runs again. If not, it
     # starts from the beginning.
     rewinds: bool = False
@@ -63,7 +61,7 @@ class GetOutput(Query[OutputPage | None]):
 @answers(GetOutput, scope=no_queue, hides=Hides.ANSWER)
 def get_output(state: State, query: GetOutput) -> OutputPage | None:
     """The next page of the output, if the task exists."""
-    task = lookups.read_task(state, query.namespace, query.task_id)
+    task = lookups.read_task(state, query.task_id)
     if task is None:
         return None
     run, after = task.run, query.after
@@ -129,13 +127,12 @@ class GetLogs(Query[Logs | None]):
     """The logs of a task; None if the task does not exist."""
 
     task_id: str
-    namespace: str = DEFAULT_NAMESPACE
 
 
 @answers(GetLogs, scope=no_queue, hides=Hides.ANSWER)
 def get_logs(state: State, query: GetLogs) -> Logs | None:
     """All lines that are kept, if the task exists."""
-    task = lookups.read_task(state, query.namespace, query.task_id)
+    task = lookups.read_task(state, query.task_id)
     if task is None:
         return None
     logs = None if task.run is None else task.run.logs

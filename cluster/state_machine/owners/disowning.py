@@ -73,7 +73,7 @@ def disown(state: State, command: Disown) -> Disowned | Refused:
     """
     if state.machine_version < OWNERS_FROM:
         return too_early(state.machine_version, "an owner", OWNERS_FROM)
-    item = find(state, command.kind, command.namespace, command.name)
+    item = find(state, command.kind, command.name)
     if item is None:
         if command.kind is Kind.QUEUE:  # Any name is a queue.
             return Disowned(())
@@ -96,20 +96,20 @@ def remaining(owners: Owners, leaving: Owners) -> Owners:
     return tuple([owner for owner in owners if owner not in leaving])
 
 
-def find(state: State, kind: Kind, namespace: str, name: str) -> Item | None:
+def find(state: State, kind: Kind, name: str) -> Item | None:
     """The record of an item, if it exists."""
     if kind is Kind.LIMIT:
-        return state.flow.by_key.get((namespace, name))
+        return state.flow.by_key.get(name)
     if kind is Kind.QUEUE:
-        return state.namespace(namespace).queues.by_name.get(name)
-    return state.of(Schedules).by_key.get((namespace, name))
+        return state.tables.queues.by_name.get(name)
+    return state.of(Schedules).by_key.get(name)
 
 
 def _delete(state: State, command: Disown) -> None:
-    name, namespace = command.name, command.namespace
+    name = command.name
     if command.kind is Kind.LIMIT:
-        flow_control.delete_limit(state, DeleteLimit(name, namespace))
+        flow_control.delete_limit(state, DeleteLimit(name))
     elif command.kind is Kind.QUEUE:
-        flow_control.set_queue(state, SetQueue(name, NO_SETTINGS, namespace))
+        flow_control.set_queue(state, SetQueue(name, NO_SETTINGS))
     else:
-        schedules.delete(state, DeleteSchedule(name, namespace))
+        schedules.delete(state, DeleteSchedule(name))

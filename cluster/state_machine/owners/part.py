@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.owners.disowning import Item, Kind, find
 from quorate.cluster.state_machine.parts import Contents, Loading, Part, Row, Section, batches
 from quorate.cluster.state_machine.records.queues import Queue
@@ -12,35 +13,35 @@ from quorate.cluster.state_machine.schedules.records import Schedules
 from quorate.cluster.state_machine.state import State
 
 
-def _items(state: State) -> Iterator[tuple[Kind, tuple[str, str], Item]]:
-    """Each item that can have owners, with its namespace and name."""
+def _items(state: State) -> Iterator[tuple[Kind, Item]]:
+    """Each item that can have owners."""
     for limit in state.flow.listing:
-        yield Kind.LIMIT, limit.key, limit
-    for name, namespace in state.namespaces.items():
-        for queue in namespace.queues:
-            yield Kind.QUEUE, (name, queue.name), queue
+        yield Kind.LIMIT, limit
+    for queue in state.tables.queues:
+        yield Kind.QUEUE, queue
     for schedule in state.of(Schedules):
-        yield Kind.SCHEDULE, schedule.key, schedule
+        yield Kind.SCHEDULE, schedule
 
 
 def _dump(state: State) -> Contents:
-    rows = ((kind.value, *key, item.owners) for kind, key, item in _items(state) if item.owners)
+    owned = ((kind, item) for kind, item in _items(state) if item.owners)
+    rows = ((kind.value, DEFAULT_NAMESPACE, item.name, item.owners) for kind, item in owned)
     return batches(rows, lambda row: sum(map(len, row[-1])))
 
 
 def _load(loading: Loading, *rows: Row) -> None:
-    for kind, namespace, name, owners in rows:
-        item = find(loading.state, Kind(kind), namespace, name)
+    for kind, _, name, owners in rows:
+        item = find(loading.state, Kind(kind), name)
         if item is None:
             raise ValueError(f"{kind} {name} has owners, but does not exist")
         item.owners = loading.intern(owners)
 
 
 def _check(state: State) -> Iterator[str]:
-    for kind, (_, name), item in _items(state):
+    for kind, item in _items(state):
         is_unset = isinstance(item, Queue) and item.settings == NO_SETTINGS
         if item.owners != (() if is_unset else tuple(sorted(dict.fromkeys(item.owners)))):
-            yield f"{kind} {name} has the owners {item.owners}"
+            yield f"{kind} {item.name} has the owners {item.owners}"
 
 
 OWNERS = Part(

@@ -1,7 +1,7 @@
 """What the state keeps of the archive: a summary of each block, and the indexes.
 
 The *archive* has the ended tasks and the idempotency keys that have left the memory. A *block* is a
-stored body with a few hundred of them, each as a *row*. Only the default namespace has an archive.
+stored body with a few hundred of them, each as a *row*.
 """
 
 from __future__ import annotations
@@ -12,7 +12,6 @@ from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
 from quorate.cluster.state_machine.model import FAILED, TaskStatus
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.packing import Manifest
 from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.records.archive_index import Index
@@ -178,6 +177,6 @@ class Archive:
         self.task_memory = self.key_memory = 0  # Both are part of `State.bytes_used`.
         self.task_bytes = self.key_bytes = 0  # On disk.
 
-    def each_class(self, namespace: str) -> list[TaskClass]:
+    def each_class(self) -> list[TaskClass]:
         """The class of each archived task. Use this only to check invariants."""
-        return list(Counter(self.classes).elements()) if namespace == DEFAULT_NAMESPACE else []
+        return list(Counter(self.classes).elements())

@@ -1,4 +1,4 @@
-"""The dead letters of a namespace: its failed tasks, in the order in which they failed.
+"""The dead letters: the failed tasks, in the order in which they failed.
 
 They are counted by type, by queue and by both. This module does not decide which tasks fail or are
 retried.

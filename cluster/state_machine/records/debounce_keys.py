@@ -19,7 +19,7 @@ from quorate.cluster.state_machine.sorted_records import Ordered
 REMEMBERED_MS: Final = 3_600_000
 DEAD_REMEMBERED_MS: Final = 14 * 86_400_000
 
-Slot = tuple[str, str, str]  # Namespace, queue and ordering key.
+Slot = tuple[str, str]  # Queue and ordering key.
 
 
 class Rank(NamedTuple):
@@ -47,7 +47,7 @@ class DebounceKey(NamedTuple):
 
 def slot_of(task: Task | NewTask) -> Slot:
     """The value that is equal for the tasks of one debounced key."""
-    return task.spec.namespace, task.spec.queue, (task.extras or NO_EXTRAS).key or ""
+    return task.spec.queue, (task.extras or NO_EXTRAS).key or ""
 
 
 def tail_of(text: str) -> str:
@@ -86,7 +86,7 @@ class DebounceKeys:
 
     def find(self, slot: Slot) -> DebounceKey | None:
         """The record of a key."""
-        return self.ending_like(slot[2]).get(slot)
+        return self.ending_like(slot[1]).get(slot)
 
     def of_newest(self, task: Task) -> DebounceKey | None:
         """The record of the key of *task*, if that has no newer task."""
@@ -105,14 +105,14 @@ class DebounceKeys:
         former = self.find(record.slot)
         if former is not None:
             self.remove(former)
-        self._by_tail.setdefault(tail_of(record.slot[2]), {})[record.slot] = record
+        self._by_tail.setdefault(tail_of(record.slot[1]), {})[record.slot] = record
         self._all.add(record)
         if record.until_ms is not None:
             self.expiring.add(record)
 
     def remove(self, record: DebounceKey) -> None:
         """Forget a key."""
-        tail = tail_of(record.slot[2])
+        tail = tail_of(record.slot[1])
         del self._by_tail[tail][record.slot]
         if not self._by_tail[tail]:
             del self._by_tail[tail]

@@ -23,7 +23,7 @@ from quorate.cluster.state_machine.sorted_records import Ordered
 RESERVED_BYTES: Final = 512 << 20
 
 
-HistoryKey = tuple[bool, str, str]  # Whether it has the dead letters, the namespace, and the queue.
+HistoryKey = tuple[bool, str]  # Whether it has the dead letters, and the queue.
 
 
 class History:
@@ -133,13 +133,13 @@ def room_of(bytes_max: int) -> int:
 
 def history_key(task: Task) -> HistoryKey:
     """The history to which an ended task belongs."""
-    return is_dead_letter(task), task.spec.namespace, task.spec.queue
+    return is_dead_letter(task), task.spec.queue
 
 
-def rank_of(history: History) -> tuple[bool, int, str, str]:
+def rank_of(history: History) -> tuple[bool, int, str]:
     """The order of eviction: the largest history first, and dead letters last."""
-    is_dead, namespace, queue = history.key
-    return is_dead, -history.size, namespace, queue
+    is_dead, queue = history.key
+    return is_dead, -history.size, queue
 
 
 def task_bytes(task: Task) -> int:

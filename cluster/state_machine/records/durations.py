@@ -69,7 +69,7 @@ class TypeDurations:
 
 
 class DurationsByType:
-    """The durations of one namespace, by task type."""
+    """The durations by task type."""
 
     __slots__ = ("by_type",)
 

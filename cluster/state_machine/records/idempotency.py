@@ -15,19 +15,20 @@ from collections.abc import Iterator
 from hashlib import blake2b
 from typing import Any, NamedTuple
 
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.sharded_dict import Table
 
 # How long a key is remembered after the submission, in wall time, unless `SetKeyRetention` has set
 # another time.
 REMEMBERED_MS = 86_400_000
-KEYS_MAX = 1_000_000  # The maximum number of keys in memory, across all namespaces.
+KEYS_MAX = 1_000_000  # The maximum number of keys in memory.
 _SLOT_BYTES = 16  # Long enough that no two keys get the same hash.
 
 
 class Remembered(NamedTuple):
     """An idempotency key, with the id and the body digest of the task that used it."""
 
-    slot: str  # A hash of namespace and key, because `Table` needs evenly distributed ids.
+    slot: str  # A hash of the key, because `Table` needs evenly distributed ids.
     body: bytes  # A digest of the submission, made by the gateway.
     task_id: str
     created_ms: int  # Wall time.
@@ -112,7 +113,7 @@ class Keys:
         return forgotten
 
 
-def slot_of(namespace: str, key: str) -> str:
+def slot_of(key: str) -> str:
     """The id under which a key is stored."""
-    names = f"{len(namespace)}:{namespace}{key}".encode()
+    names = f"{len(DEFAULT_NAMESPACE)}:{DEFAULT_NAMESPACE}{key}".encode()
     return blake2b(names, digest_size=_SLOT_BYTES).hexdigest()

@@ -19,7 +19,6 @@ if TYPE_CHECKING:
     from quorate.cluster.state_machine.records.ready.sub_queues import LimitedSubQueue
     from quorate.cluster.state_machine.records.tasks import SharedSpec
 
-LimitKey = tuple[str, str]  # Namespace and name.
 # Pairs of a limit's name and the number of its units that a task needs.
 Limits = tuple[tuple[str, int], ...]
 # Pairs of a limiter and the number of its units that a task needs.
@@ -27,8 +26,8 @@ Limiters = tuple[tuple[Limiter, int], ...]
 
 UNKNOWN_USES_MAX: Final = 100
 
-_by_key = attrgetter("key")
-_by_end = attrgetter("until_ms", "namespace", "name", "tenant")
+_by_name = attrgetter("name")
+_by_end = attrgetter("until_ms", "name", "tenant")
 by_timer = attrgetter("timer")
 
 
@@ -36,7 +35,6 @@ class Pause(NamedTuple):
     """No task starts under a limit until a time. Pauses sort in the order in which they end."""
 
     until_ms: int  # Wall time.
-    namespace: str
     name: str
     tenant: str  # "" for a limit that all tenants share, and for the tasks without a tenant.
 
@@ -44,10 +42,10 @@ class Pause(NamedTuple):
 class Limit:
     """A named concurrency or rate limit that an operator has defined."""
 
-    __slots__ = ("key", "limiters", "owners", "pauses", "settings")
+    __slots__ = ("limiters", "name", "owners", "pauses", "settings")
 
-    def __init__(self, key: LimitKey, settings: LimitSettings) -> None:
-        self.key = key
+    def __init__(self, name: str, settings: LimitSettings) -> None:
+        self.name = name
         self.settings = settings
         self.owners: tuple[str, ...] = ()  # See `owners.py`.
         # If each tenant has a separate limit, this maps each tenant to its limiter. Otherwise there
@@ -67,7 +65,7 @@ class Limit:
         if limiter is not None:
             return limiter
         settings = self.settings
-        key = ("limit", *self.key, owner or "")
+        key = ("limit", self.name, owner or "")
         siblings = self.limiters if settings.per_tenant else None
         limiter = Limiter(key, settings.concurrency, settings.rate, siblings, owner)
         if self.pauses:
@@ -95,11 +93,11 @@ class FlowControl:
     )
 
     def __init__(self) -> None:
-        self.by_key: dict[LimitKey, Limit] = {}
-        self.listing: Ordered[Limit] = Ordered(_by_key)
+        self.by_key: dict[str, Limit] = {}
+        self.listing: Ordered[Limit] = Ordered(_by_name)
         # For each limit name, the sub-queues whose tasks use it. Tasks may name a limit that has
         # not been defined.
-        self.sub_queues: dict[LimitKey, dict[LimitedSubQueue, None]] = {}
+        self.sub_queues: dict[str, dict[LimitedSubQueue, None]] = {}
         self.timers: Ordered[Limiter] = Ordered(by_timer)
         # Limiters that have free units again but are not reopened yet, so that suspects (tasks
         # whose worker was lost) can take these units first. The limiters are reopened for other
@@ -108,10 +106,10 @@ class FlowControl:
         # Limiters with free units whose lines the next scheduler pass opens, in the same log entry.
         self.opening: dict[Limiter, None] = {}
         self.overruns = Overruns()  # The runs that have timed out, but still use their units.
-        # The latest task that started without a limit because it does not exist, by namespace,
+        # The latest task that started without a limit because it does not exist, by
         # limit and queue: its id, its type and the cluster time. This serves only for warnings. No
         # rule reads it, and snapshots do not have it.
-        self.unknown_uses: dict[tuple[str, str, str], tuple[str, str, int]] = {}
+        self.unknown_uses: dict[tuple[str, str], tuple[str, str, int]] = {}
         self.pauses: Ordered[Pause] = Ordered(_by_end)  # Of all limits.
         self.now_ms = 0  # The cluster time of the newest entry.
         # Incremented when a limit is added, or a limiter is removed or replaced. This invalidates
@@ -121,21 +119,21 @@ class FlowControl:
     def add(self, limit: Limit) -> None:
         """Add a limit. The caller must then call `attach` for the waiting tasks that use it."""
         self.version += 1
-        self.by_key[limit.key] = limit
+        self.by_key[limit.name] = limit
         self.listing.add(limit)
 
     def remove(self, limit: Limit) -> None:
         """Remove a limit. The caller must then call `attach` for the waiting tasks that use it."""
-        del self.by_key[limit.key]
+        del self.by_key[limit.name]
         self.listing.remove(limit)
         self.retire(limit.limiters.values())
 
     def note_unknown(self, task_id: str, spec: SharedSpec) -> None:
         """Remember the limits that a starting task names, but that do not exist."""
         for name, _ in spec.limits:
-            if (spec.namespace, name) in self.by_key:
+            if name in self.by_key:
                 continue
-            uses, key = self.unknown_uses, (spec.namespace, name, spec.queue)
+            uses, key = self.unknown_uses, (name, spec.queue)
             if uses.pop(key, None) is None and len(uses) >= UNKNOWN_USES_MAX:
                 del uses[next(iter(uses))]
             uses[key] = (task_id, spec.type, self.now_ms)
@@ -151,26 +149,26 @@ class FlowControl:
             limiter.siblings = None
             self.settle(limiter)
 
-    def enlist(self, namespace: str, sub_queue: LimitedSubQueue) -> None:
+    def enlist(self, sub_queue: LimitedSubQueue) -> None:
         """Register a sub-queue under each limit that its tasks use."""
         for name, _ in sub_queue.limits:
-            self.sub_queues.setdefault((namespace, name), {})[sub_queue] = None
-        self.attach_own(namespace, sub_queue)
+            self.sub_queues.setdefault(name, {})[sub_queue] = None
+        self.attach_own(sub_queue)
 
-    def attach_own(self, namespace: str, sub_queue: LimitedSubQueue) -> None:
+    def attach_own(self, sub_queue: LimitedSubQueue) -> None:
         """Attach a sub-queue to its shared limiters, except those that its bundle waits for."""
         limits, bundle = sub_queue.limits, sub_queue.bundle
         if bundle is not None:
             limits = tuple([each for each in limits if each not in bundle.limits])
-        self.attach(sub_queue, self.shared_limiters(namespace, limits))
+        self.attach(sub_queue, self.shared_limiters(limits))
 
-    def dismiss(self, namespace: str, sub_queue: LimitedSubQueue) -> None:
+    def dismiss(self, sub_queue: LimitedSubQueue) -> None:
         """Unregister a sub-queue that has become empty."""
         for name, _ in sub_queue.limits:
-            there = self.sub_queues[namespace, name]
+            there = self.sub_queues[name]
             del there[sub_queue]
             if not there:
-                del self.sub_queues[namespace, name]
+                del self.sub_queues[name]
         self.attach(sub_queue, ())
 
     def attach(self, waiter: Waiter, limiters: Limiters) -> None:
@@ -188,28 +186,26 @@ class FlowControl:
             if limiter.timer is None or limiter.timer[0] > self.now_ms:
                 self.settle(limiter)
 
-    def shared_limiters(self, namespace: str, limits: Limits) -> Limiters:
+    def shared_limiters(self, limits: Limits) -> Limiters:
         """The limiters for *limits*, excluding per-tenant limits."""
         found = []
         for name, units in limits:
-            limit = self.by_key.get((namespace, name))
+            limit = self.by_key.get(name)
             if limit is not None and not limit.settings.per_tenant:
                 found.append((limit.limiter(None), units))
         return tuple(found)
 
-    def tenant_limiters(
-        self, namespace: str, queue: Queue, tenant: str | None, limits: Limits
-    ) -> Limiters:
+    def tenant_limiters(self, queue: Queue, tenant: str | None, limits: Limits) -> Limiters:
         """The limiters of the per-tenant limits that apply to *tenant*."""
         if queue.tenant_limiters is None and not limits:
             return ()
         found = []
         for name, units in limits:
-            limit = self.by_key.get((namespace, name))
+            limit = self.by_key.get(name)
             if limit is not None and limit.settings.per_tenant:
                 found.append((limit.limiter(tenant), units))
         if queue.tenant_limiters is not None:
-            found.append((tenant_limiter(namespace, queue, tenant), 1))
+            found.append((tenant_limiter(queue, tenant), 1))
         return tuple(found)
 
     def limiters_of(self, spec: SharedSpec) -> Limiters:
@@ -217,9 +213,9 @@ class FlowControl:
         if spec.limiters_version == self.version:
             return spec.limiters
         queue = spec.queue_record
-        limiters = self.tenant_limiters(spec.namespace, queue, spec.tenant, spec.limits)
+        limiters = self.tenant_limiters(queue, spec.tenant, spec.limits)
         if spec.limits:
-            limiters = self.shared_limiters(spec.namespace, spec.limits) + limiters
+            limiters = self.shared_limiters(spec.limits) + limiters
         if queue.limiter is not None:
             limiters = (*limiters, (queue.limiter, 1))
         if all(limiter.is_kept for limiter, _ in limiters):
@@ -252,12 +248,12 @@ class FlowControl:
             self.version += 1
 
 
-def tenant_limiter(namespace: str, queue: Queue, tenant: str | None) -> Limiter:
+def tenant_limiter(queue: Queue, tenant: str | None) -> Limiter:
     """The limiter that enforces the queue's per-tenant limits for *tenant*."""
     limiters, settings = queue.tenant_limiters, queue.settings
     assert limiters is not None, "the queue must have per-tenant limits"
     limiter = limiters.get(tenant)
     if limiter is not None:
         return limiter
-    key = ("tenant", namespace, queue.name, tenant or "")
+    key = ("tenant", queue.name, tenant or "")
     return Limiter(key, settings.tenant_concurrency, settings.tenant_rate, limiters, tenant)

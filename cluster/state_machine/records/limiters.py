@@ -26,10 +26,10 @@ if TYPE_CHECKING:
 # Rate limits measure time in steps much shorter than 1 ms, so that intervals can be integers.
 _STEPS_PER_MS = 1 << 20
 
-# Identifies a limiter by scope ("limit", "queue" or "tenant"), namespace, name and tenant. The
+# Identifies a limiter by scope ("limit", "queue" or "tenant"), name and tenant. The
 # tenant is "" if all tenants share the limiter. Limiters whose timers are due at the same time are
 # sorted by this key.
-LimiterKey = tuple[str, str, str, str]
+LimiterKey = tuple[str, str, str]
 
 by_line_key: Final = attrgetter("line_key")
 

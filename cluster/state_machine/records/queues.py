@@ -1,4 +1,4 @@
-"""The queues of a namespace, with their settings, task counts and pending tasks.
+"""The queues, with their settings, task counts and pending tasks.
 
 A queue exists while it has tasks or settings, or is paused. This module only stores the data.
 `transitions.py` updates the counts when tasks change.
@@ -69,7 +69,7 @@ class Queue:
             str, str
         ] = {}  # The keys that these runs keep, with their task ids.
         self.overrun_tasks: dict[str, None] = {}  # The tasks that wait for their own earlier run.
-        # The state of fair scheduling between queues. All queues of a namespace share it.
+        # The state of fair scheduling between queues. All queues share it.
         self.turns = turns
         self.served = turns.first()  # This queue's counter for fair scheduling between queues.
         self.is_paused = False  # If true, workers get no tasks from this queue.

@@ -128,7 +128,7 @@ class Table:
 
 
 class Statistics:
-    """The tables. They cover the default namespace, which is the one that the API serves."""
+    """The tables."""
 
     __slots__ = ("due_ms", "queues", "since_ms", "tables", "tenants", "types")
 

@@ -1,4 +1,4 @@
-"""All tasks of a namespace in the order of submission, with fast filters.
+"""All tasks in the order of submission, with fast filters.
 
 The tasks are divided into pages, each of which covers a range of task numbers. Each page counts its
 tasks by status, queue and type, so a filtered search skips pages without a match.

@@ -28,9 +28,9 @@ from quorate.cluster.state_machine.records.workers import ability_tags
 if TYPE_CHECKING:
     from quorate.cluster.state_machine.records.durations import TypeDurations
     from quorate.cluster.state_machine.records.limiters import Limiter
-    from quorate.cluster.state_machine.records.namespaces import Namespace
     from quorate.cluster.state_machine.records.queues import Queue
     from quorate.cluster.state_machine.records.ready.sub_queues import PartitionKey, TaskList
+    from quorate.cluster.state_machine.records.tables import Tables
 
 
 @dataclass(slots=True, eq=False)
@@ -52,7 +52,7 @@ class EntryStamp:
 class SharedSpec:
     """The fields that many tasks share (a `TaskSpec`), as one record that all these tasks refer to.
 
-    The record also refers directly to the namespace and the queue, to avoid repeated lookups.
+    The record also refers directly to the tables and the queue, to avoid repeated lookups.
     """
 
     __slots__ = (
@@ -68,8 +68,6 @@ class SharedSpec:
         "limiters_version",
         "limits",
         "meta",
-        "namespace",
-        "namespace_record",
         "notify",
         "partition_key",
         "plain",
@@ -79,13 +77,14 @@ class SharedSpec:
         "queue_record",
         "requires",
         "schedule",
+        "tables",
         "task_list",
         "tasks",
         "tenant",
         "type",
     )
 
-    def __init__(self, plain: TaskSpec, namespace: Namespace, queue: Queue) -> None:
+    def __init__(self, plain: TaskSpec, tables: Tables, queue: Queue) -> None:
         self.plain = plain
         self.type = plain.type
         self.content_type = plain.content_type
@@ -98,7 +97,6 @@ class SharedSpec:
         self.requires = plain.requires + ability_tags(
             steps=plain.has_steps, large=plain.is_large, replay=plain.replay
         )
-        self.namespace = plain.namespace
         self.argument = plain.argument
         self.meta = plain.meta
         self.schedule = plain.schedule
@@ -106,10 +104,10 @@ class SharedSpec:
         self.limits = plain.limits
         self.holds_key = plain.holds_key
         self.is_limited = plain.tenant is not None or bool(plain.limits)
-        self.namespace_record = namespace
+        self.tables = tables
         self.queue_record = queue
         self.level = queue.level(plain.priority)  # The queue's pending tasks of this priority.
-        self.partition_key: PartitionKey = (plain.namespace, plain.queue, self.requires)
+        self.partition_key: PartitionKey = (plain.queue, self.requires)
         if plain.is_child or plain.has_steps:
             self.partition_key += (plain.priority,)
         self.tasks = 0  # How many tasks share this record.
@@ -132,10 +130,10 @@ class SharedSpec:
         )
 
     def submitted(self, pending: int, scheduled: int) -> None:
-        """Add new tasks to the counts of their namespace and queue."""
-        self.namespace_record.tally.submitted_ever += pending + scheduled
+        """Add new tasks to the tally and the counts of their queue."""
+        self.tables.tally.submitted_ever += pending + scheduled
         self.queue_record.size += pending + scheduled
-        counts = self.namespace_record.tally.by_status
+        counts = self.tables.tally.by_status
         counts[PENDING] += pending
         counts[SCHEDULED] += scheduled
         counts = self.queue_record.by_status
@@ -143,8 +141,8 @@ class SharedSpec:
         counts[SCHEDULED] += scheduled
 
     def moved(self, before: TaskStatus, status: TaskStatus) -> None:
-        """Update the counts of the namespace and the queue after a change of status."""
-        counts = self.namespace_record.tally.by_status
+        """Update the tally and the counts of the queue after a change of status."""
+        counts = self.tables.tally.by_status
         counts[before] -= 1
         counts[status] += 1
         counts = self.queue_record.by_status

@@ -132,7 +132,7 @@ class Tenants:
 
 
 class QueueTurns:
-    """The fair scheduling state of a namespace's queues.
+    """The fair scheduling state of the queues.
 
     It is used only if at least one queue has a weight other than 1, or is served round robin.
     """

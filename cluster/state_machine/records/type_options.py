@@ -50,36 +50,33 @@ class OptionsByType:
 
     def __init__(self) -> None:
         self.bytes_used = 0  # As estimated by `records/sizes.py`.
-        self._by_type: dict[tuple[str, str], TypeOptions] = {}  # By namespace and type.
+        self._by_type: dict[str, TypeOptions] = {}
         # A cache of the last call of `_applied`: its argument and its result.
         self._newest: tuple[TaskSpec, TaskSpec] | None = None
 
-    def items(self) -> Iterator[tuple[str, TypeOptions]]:
-        """All options in order, each with its namespace."""
-        for (namespace, _), options in self._by_type.items():
-            yield namespace, options
+    def __iter__(self) -> Iterator[TypeOptions]:
+        return iter(self._by_type.values())
 
-    def get(self, namespace: str, type_: str) -> TypeOptions | None:
+    def get(self, type_: str) -> TypeOptions | None:
         """The options of a type, if it has any."""
-        return self._by_type.get((namespace, type_))
+        return self._by_type.get(type_)
 
-    def set(self, namespace: str, type_: str, options: TypeOptions | None) -> bool:
+    def set(self, type_: str, options: TypeOptions | None) -> bool:
         """Replace the options of a type, or remove them if *options* is None.
 
         Returns whether they changed.
         """
-        key = (namespace, type_)
-        if self._by_type.get(key) == options:
+        if self._by_type.get(type_) == options:
             return False
         self._newest = None
-        former = self._by_type.pop(key, None)
+        former = self._by_type.pop(type_, None)
         if former is not None:
             self.bytes_used -= sizes.type_options_bytes(former)
         if options is not None:
-            self._by_type[key] = options
+            self._by_type[type_] = options
             self.bytes_used += sizes.type_options_bytes(options)
         while self.bytes_used > BYTES_MAX:
-            self.set(*next(iter(self._by_type)), None)
+            self.set(next(iter(self._by_type)), None)
         return True
 
     def apply(self, tasks: tuple[NewTask, ...]) -> tuple[NewTask, ...]:
@@ -94,19 +91,19 @@ class OptionsByType:
 
     def queue_of(self, spec: TaskSpec) -> str:
         """The queue that a task of this *spec* would get if it were submitted now."""
-        options = self._by_type.get((spec.namespace, spec.type))
+        options = self._by_type.get(spec.type)
         if options is None or options.queue is None or not spec.left_out & QUEUE_LEFT_OUT:
             return spec.queue
         return options.queue
 
-    def queue_of_notification(self, namespace: str, notify: Notify) -> str:
+    def queue_of_notification(self, notify: Notify) -> str:
         """The queue that the notification would get if it were submitted now."""
-        options = self._by_type.get((namespace, notify.type))
+        options = self._by_type.get(notify.type)
         return notify.queue or (None if options is None else options.queue) or DEFAULT_QUEUE
 
     def is_in_own_queue(self, spec: TaskSpec) -> bool:
         """Whether a task of this *spec* would get the same queue if it named none."""
-        options = self._by_type.get((spec.namespace, spec.type))
+        options = self._by_type.get(spec.type)
         own = None if options is None else options.queue
         return self.queue_of(spec) == (own or DEFAULT_QUEUE)
 
@@ -116,13 +113,13 @@ class OptionsByType:
         In its own queue, a type does what its options say. In any other, it must not notify a
         hidden queue, and it keeps its `meta` to itself if its options name a hidden queue.
         """
-        options = self._by_type.get((spec.namespace, spec.type))
+        options = self._by_type.get(spec.type)
         if options is None or not (options.notify or options.meta) or self.is_in_own_queue(spec):
             return None
         is_foreign = options.queue is not None and not matches(visible, options.queue)
         notify = options.notify
         if notify is not None and notify.on:
-            is_hidden = not matches(visible, self.queue_of_notification(spec.namespace, notify))
+            is_hidden = not matches(visible, self.queue_of_notification(notify))
             if is_hidden and spec.left_out & NOTIFY_LEFT_OUT:
                 return "notify"
             is_foreign = is_foreign or is_hidden
@@ -132,7 +129,7 @@ class OptionsByType:
         newest = self._newest
         if newest is not None and newest[0] is spec:
             return newest[1]
-        options = self._by_type.get((spec.namespace, spec.type)) if spec.left_out else None
+        options = self._by_type.get(spec.type) if spec.left_out else None
         applied = spec if options is None else _with_options(spec, options)
         self._newest = spec, applied
         return applied

@@ -17,8 +17,8 @@ from quorate.cluster.state_machine.new_task import TaskSpec, Unique
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
 from quorate.cluster.state_machine.sorted_records import Ordered
 
-# Namespace, queue name ("" if the task is unique across queues), and digest.
-UniqueKey = tuple[str, str, bytes]
+# Queue name ("" if the task is unique across queues) and digest.
+UniqueKey = tuple[str, bytes]
 
 
 class RecentSubmission(NamedTuple):
@@ -42,7 +42,7 @@ class RecentSubmission(NamedTuple):
 
 def unique_key(spec: TaskSpec | SharedSpec, unique: Unique) -> UniqueKey:
     """The deduplication key. Only tasks with the same key can count as equal."""
-    return spec.namespace, spec.queue if unique.in_queue else "", unique.digest
+    return spec.queue if unique.in_queue else "", unique.digest
 
 
 def scope_of(spec: TaskSpec | SharedSpec, unique: Unique) -> str:

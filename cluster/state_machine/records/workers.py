@@ -26,7 +26,6 @@ class Worker:
 
     id: str
     name: str
-    namespace: str
     queues: tuple[str, ...]
     types: tuple[str, ...]  # If empty, the worker accepts all types.
     tags: tuple[str, ...]

@@ -18,7 +18,6 @@ _by_order: Final = attrgetter("order")
 class Ending(NamedTuple):
     """How a task has ended, for the steps that wait for it."""
 
-    namespace: str
     task_id: str
     status: str  # The task's status, or `deleted`.
     outcome: StepOutcome
@@ -30,7 +29,6 @@ class Ending(NamedTuple):
 class Cancellation(NamedTuple):
     """Children that must still be cancelled."""
 
-    namespace: str
     parent: str
     force: bool
     children: list[str]
@@ -39,7 +37,6 @@ class Cancellation(NamedTuple):
 class Release(NamedTuple):
     """A child whose parent now keeps it for another time, or no longer: see `kept_children.py`."""
 
-    namespace: str
     child: str
     parent: str
     until_ms: int = 0  # Wall time.
@@ -57,7 +54,6 @@ class Deletion(NamedTuple):
 class Orphans(NamedTuple):
     """The children of a deleted task that are still to follow, by the range of their numbers."""
 
-    namespace: str
     parent: str
     after: int
     until: int
@@ -97,8 +93,8 @@ class Workflows:
         self.newest = 0  # The counter for `Step.order`.
         self.sleeps: Ordered[Step] = Ordered(_by_order)  # Backoffs, and sleeps in wall time.
         self.dated: Ordered[Step] = Ordered(_by_order)  # Sleeps in calendar time.
-        # The open steps that stand for a dependency, by its namespace and id.
-        self.dependants: dict[tuple[str, str], Ordered[Step]] = {}
+        # The open steps that stand for a dependency, by its id.
+        self.dependants: dict[str, Ordered[Step]] = {}
         self.shared: dict[int, SharedOutcome] = {}  # By `Ending.key`.
         self.holds = Holds()
         # These can affect more tasks than one log entry may change.
@@ -107,9 +103,9 @@ class Workflows:
         self.released: deque[Release] = deque()
         self.orphans: deque[Orphans] = deque()
         self.doomed: dict[int, Deletion] = {}  # By the child's number: see `deleting.py`.
-        # By a workflow's namespace and id: the sources of output that its children have replaced.
+        # By a workflow's id: the sources of output that its children have replaced.
         # This is empty between log entries.
-        self.replaced: dict[tuple[str, str], list[Source]] = {}
+        self.replaced: dict[str, list[Source]] = {}
 
     def next_order(self) -> int:
         """A number that no other step has."""
@@ -125,10 +121,9 @@ class Workflows:
             (self.dated if step.is_dated else self.sleeps).add(step)
         elif step.is_dependency:
             step.owner = task
-            key = task.spec.namespace, step.task_id
-            waiting = self.dependants.get(key)
+            waiting = self.dependants.get(step.task_id)
             if waiting is None:
-                waiting = self.dependants[key] = Ordered(_by_order)
+                waiting = self.dependants[step.task_id] = Ordered(_by_order)
             waiting.add(step)
 
     def unwatch(self, step: Step) -> None:
@@ -140,8 +135,7 @@ class Workflows:
         if step.task_id is None:
             (self.dated if step.is_dated else self.sleeps).remove(step)
             return
-        key = task.spec.namespace, step.task_id
-        waiting = self.dependants[key]
+        waiting = self.dependants[step.task_id]
         waiting.remove(step)
         if waiting.first is None:
-            del self.dependants[key]
+            del self.dependants[step.task_id]

@@ -39,7 +39,7 @@ from quorate.cluster.state_machine.scope import (
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks.commands import SubmittedTask
 
-SCHEDULES_MAX = 100_000  # The maximum number of schedules across all namespaces.
+SCHEDULES_MAX = 100_000  # The maximum number of schedules.
 
 
 def _of_definition(command: PutSchedule) -> Scope:
@@ -75,7 +75,7 @@ def put(state: State, command: PutSchedule) -> ScheduleChanged | Refused:
             f"version {SCHEDULES_FROM}",
             ("early_schedule", state.machine_version),
         )
-    by_key, key = state.of(Schedules).by_key, (command.namespace, command.name)
+    by_key, key = state.of(Schedules).by_key, command.name
     known = by_key.get(key)
     owners = claim(
         () if known is None else known.owners,
@@ -117,7 +117,7 @@ def _define(
             ("schedules_full", SCHEDULES_MAX),
         )
     now_ms = calendar.date_ms(state, state.now.wall_ms)
-    schedule = known or Schedule(command.namespace, command.name, definition, 0, now_ms)
+    schedule = known or Schedule(command.name, definition, 0, now_ms)
     size = definition_bytes(definition)
     size += SCHEDULE_BYTES if known is None else -definition_bytes(known.definition)
     refused = quota.claim_bytes(
@@ -163,7 +163,7 @@ def _redefine(state: State, schedule: Schedule, definition: Definition, now_ms: 
 )
 def delete(state: State, command: DeleteSchedule) -> ScheduleChanged | Refused:
     """Delete a schedule. Its tasks are kept."""
-    schedule = state.of(Schedules).by_key.get((command.namespace, command.name))
+    schedule = state.of(Schedules).by_key.get(command.name)
     if schedule is None:
         return unknown(command.name)
     state.bytes_used -= schedule_bytes(schedule)
@@ -182,7 +182,7 @@ def delete(state: State, command: DeleteSchedule) -> ScheduleChanged | Refused:
 )
 def pause(state: State, command: PauseSchedule) -> ScheduleChanged | Refused:
     """Pause a schedule, or replace the note of a paused one."""
-    schedule = state.of(Schedules).by_key.get((command.namespace, command.name))
+    schedule = state.of(Schedules).by_key.get(command.name)
     if schedule is None:
         return unknown(command.name)
     if schedule.is_paused and schedule.note == command.note:
@@ -202,7 +202,7 @@ def pause(state: State, command: PauseSchedule) -> ScheduleChanged | Refused:
 )
 def resume(state: State, command: ResumeSchedule) -> ScheduleChanged | Refused:
     """Continue a paused schedule."""
-    schedule = state.of(Schedules).by_key.get((command.namespace, command.name))
+    schedule = state.of(Schedules).by_key.get(command.name)
     if schedule is None:
         return unknown(command.name)
     if not schedule.is_paused:
@@ -221,10 +221,10 @@ def run(state: State, command: RunSchedule) -> SubmittedTask | Refused:
     Refused: ID_CONFLICT when another task has the id; CLUSTER_FULL when the task would exceed the
     memory quota; IN_MAINTENANCE; TYPE_REFUSED.
     """
-    schedule = state.of(Schedules).by_key.get((command.namespace, command.name))
+    schedule = state.of(Schedules).by_key.get(command.name)
     if schedule is None:
         return unknown(command.name)
-    task = lookups.named_task(state, command.namespace, command.task_id)
+    task = lookups.named_task(state, command.task_id)
     if task is not None and task.spec.schedule == schedule.name:
         return SubmittedTask(task.id, task.status, is_duplicate=True)
     now_ms = calendar.date_ms(state, state.now.wall_ms)

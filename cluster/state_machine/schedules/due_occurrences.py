@@ -65,7 +65,7 @@ def plan(state: State, command: PlanSchedules) -> Noted:
         return Noted(is_news=False)
     is_news = False
     for each in command.plans:
-        schedule = state.of(Schedules).by_key.get((each.namespace, each.name))
+        schedule = state.of(Schedules).by_key.get(each.name)
         if schedule is None or (schedule.number, schedule.after_ms) != (each.number, each.after_ms):
             continue
         _set_occurrences(state, schedule, each)
@@ -94,7 +94,7 @@ def take_due(state: State) -> bool:
     state.last_schedule = schedule.name
     state.units_left = max(state.units_left - UNITS + 1, 1)  # The caller subtracts one more unit.
     postponed_ms = schedule.postponed_ms
-    if postponed_ms is None or state.of(Schedules).is_busy(schedule.key):
+    if postponed_ms is None or state.of(Schedules).is_busy(schedule.name):
         _take_next(state, schedule, now_ms)
     elif _skip_if_refused(state, schedule) or _submit(state, schedule, postponed_ms, now_ms):
         if postponed_ms == schedule.queued_ms:
@@ -170,7 +170,7 @@ def _take(state: State, schedule: Schedule, occurrence_ms: int, now_ms: int) -> 
     overlap = schedule.definition.overlap
     if _skip_if_refused(state, schedule):  # Before it replaces a task that cannot be replaced.
         return True
-    if overlap is Overlap.ALLOW or not state.of(Schedules).is_busy(schedule.key):
+    if overlap is Overlap.ALLOW or not state.of(Schedules).is_busy(schedule.name):
         return _submit(state, schedule, occurrence_ms, now_ms)
     if overlap is Overlap.SKIP or schedule.queued_ms is not None:
         _skip(state, schedule, OVERLAPPED)
@@ -196,10 +196,10 @@ def _skip(state: State, schedule: Schedule, why: str) -> None:
 
 def _cancel_open(state: State, schedule: Schedule) -> None:
     """Cancel the schedule's unfinished tasks, the oldest first."""
-    tasks = state.namespace(schedule.namespace).tasks
-    open_ids = state.of(Schedules).open_tasks.get(schedule.key, ())
+    tasks = state.tables.tasks
+    open_ids = state.of(Schedules).open_tasks.get(schedule.name, ())
     for task_id in sorted(open_ids, key=lambda task_id: tasks[task_id].number):
-        cancellation.cancel(state, Cancel(task_id, schedule.namespace))
+        cancellation.cancel(state, Cancel(task_id))
 
 
 def _submit(state: State, schedule: Schedule, occurrence_ms: int, now_ms: int) -> bool:
@@ -207,10 +207,10 @@ def _submit(state: State, schedule: Schedule, occurrence_ms: int, now_ms: int) -
 
     Returns False if the queue or the memory quota is full.
     """
-    task_id = task_id_of(schedule.key, occurrence_ms)
+    task_id = task_id_of(schedule.name, occurrence_ms)
     # A timer cannot read the archive. Its filters decide, but only for a date that comes again.
     passed = [schedule.last_ms or 0, *[each.date_ms for each in calendar.set_backs(state)]]
-    if occurrence_ms <= max(passed) and lookups.is_undecided(state, schedule.namespace, task_id):
+    if occurrence_ms <= max(passed) and lookups.is_undecided(state, task_id):
         return True
     reply = submit(state, schedule, occurrence_ms, task_id)
     if isinstance(reply, Refused) and reply.refusal in (Refusal.CLUSTER_FULL, Refusal.QUEUE_FULL):

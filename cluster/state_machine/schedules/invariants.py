@@ -16,18 +16,17 @@ def check(state: State) -> Iterator[str]:
     yield from _overruns(state)
     yield from _collections(state)
     for key, schedule in state.of(Schedules).by_key.items():
-        if key != schedule.key or schedule.definition.spec.schedule != schedule.name:
+        if key != schedule.name or schedule.definition.spec.schedule != schedule.name:
             yield f"schedule {schedule.name} is stored under the key {key}"
         yield from _occurrences(state, schedule)
 
 
 def _open_tasks(state: State) -> Iterator[str]:
     """`open_tasks` lists exactly the unfinished tasks of each schedule."""
-    expected: dict[tuple[str, str], list[str]] = {}
-    for namespace, namespace_record in state.namespaces.items():
-        for task in namespace_record.tasks.values():
-            if task.spec.schedule is not None and not task.status.is_final:
-                expected.setdefault((namespace, task.spec.schedule), []).append(task.id)
+    expected: dict[str, list[str]] = {}
+    for task in state.tables.tasks.values():
+        if task.spec.schedule is not None and not task.status.is_final:
+            expected.setdefault(task.spec.schedule, []).append(task.id)
     there = {key: sorted(tasks) for key, tasks in state.of(Schedules).open_tasks.items()}
     if there != {key: sorted(tasks) for key, tasks in expected.items()}:
         yield f"schedules.open_tasks is {there}, expected {expected}"
@@ -37,7 +36,7 @@ def _overruns(state: State) -> Iterator[str]:
     """`overruns` counts the runs of each schedule that have timed out but may go on."""
     specs = [each.spec.plain for each in state.flow.overruns.by_deadline]
     specs += [each.spec for each in state.workflows.holds.by_number.values() if each.has_ended]
-    expected = Counter((spec.namespace, spec.schedule) for spec in specs if spec.schedule)
+    expected = Counter(spec.schedule for spec in specs if spec.schedule)
     if expected != state.of(Schedules).overruns:
         yield "the schedules do not match their overruns"
 
@@ -49,7 +48,7 @@ def _collections(state: State) -> Iterator[str]:
         timer = schedules.timer_of(schedule)
         if schedule.timer != timer:
             yield f"schedule {schedule.name} has timer {schedule.timer} instead of {timer}"
-    if list(schedules) != sorted(schedules.by_key.values(), key=lambda each: each.key):
+    if list(schedules) != sorted(schedules.by_key.values(), key=lambda each: each.name):
         yield "the listing of schedules does not match the table"
     timed = [each for each in schedules if each.timer is not None]
     if list(schedules.timers) != sorted(timed, key=by_timer):
@@ -72,7 +71,7 @@ def _occurrences(state: State, schedule: Schedule) -> Iterator[str]:
     occurrences = (schedule.after_ms, *schedule.occurrences)
     if any(later <= earlier for earlier, later in pairwise(occurrences)):
         yield f"schedule {schedule.name} has its run times in the wrong order: {occurrences}"
-    for task_id in state.of(Schedules).open_tasks.get(schedule.key, ()):
-        task = state.namespaces[schedule.namespace].tasks[task_id]
+    for task_id in state.of(Schedules).open_tasks.get(schedule.name, ()):
+        task = state.tables.tasks[task_id]
         if task.run_at_ms is None:
             yield f"task {task_id} of schedule {schedule.name} has no run_at_ms"

@@ -28,7 +28,7 @@ from quorate.cluster.state_machine.state import State
 
 # The counters of all schedules. Add new ones only at the end.
 COUNTS = ("newest_number", "submitted_ever", "missed_ever", "skipped_ever")
-_SCHEDULES = Layout(Schedule, last={3: "skipped"}, derived=("timer", "owners"))
+_SCHEDULES = Layout(Schedule, last={3: "skipped"}, derived=("timer", "owners"), namespace_at=0)
 
 
 def _dump_counts(state: State) -> Contents:
@@ -47,8 +47,8 @@ def _dump(state: State) -> Contents:
 
 
 def _load(loading: Loading, *rows: Row) -> None:
-    for namespace, name, definition, *rest in rows:
-        schedule = Schedule(namespace, name, Definition.of_plain(definition), *rest)
+    for _, name, definition, *rest in rows:
+        schedule = Schedule(name, Definition.of_plain(definition), *rest)
         loading.state.of(Schedules).add(schedule)
 
 
@@ -64,13 +64,13 @@ def _task_ended(state: State, task: Task) -> None:
 
 def _overrun_changed(state: State, spec: TaskSpec, change: int) -> None:
     if spec.schedule is not None:
-        state.of(Schedules).count_overrun((spec.namespace, spec.schedule), change)
+        state.of(Schedules).count_overrun(spec.schedule, change)
 
 
 def _forbids_overlap(state: State, spec: SharedSpec) -> bool:
     if spec.schedule is None:
         return False
-    schedule = state.of(Schedules).by_key.get((spec.namespace, spec.schedule))
+    schedule = state.of(Schedules).by_key.get(spec.schedule)
     return schedule is not None and schedule.definition.overlap is not Overlap.ALLOW
 
 

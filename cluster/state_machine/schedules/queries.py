@@ -6,11 +6,10 @@ They follow the conventions in `state_machine/queries.py`.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from itertools import islice, takewhile
+from itertools import islice
 from typing import NamedTuple
 
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.paging import page_of
 from quorate.cluster.state_machine.queries import Query, Sees
 from quorate.cluster.state_machine.registry import answers
@@ -18,7 +17,6 @@ from quorate.cluster.state_machine.schedules.records import (
     CatchUp,
     Definition,
     Schedule,
-    ScheduleKey,
     Schedules,
     Timing,
 )
@@ -82,7 +80,6 @@ class ScheduleCounts(NamedTuple):
 class Unplanned(NamedTuple):
     """A schedule whose next occurrences the leader must compute: see `Plan`."""
 
-    namespace: str
     name: str
     number: int
     after_ms: int
@@ -96,7 +93,7 @@ class ZonedPage(NamedTuple):
     """Schedules whose occurrences depend on time zone data, and the cursor of the next page."""
 
     schedules: tuple[Unplanned, ...]
-    next: ScheduleKey | None
+    next: str | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,22 +101,20 @@ class GetSchedule(Query[ScheduleView | None]):
     """One schedule; None if it does not exist."""
 
     name: str
-    namespace: str = DEFAULT_NAMESPACE
 
 
 @dataclass(frozen=True, slots=True)
 class ListSchedules(Query[SchedulePage]):
-    """The schedules of a namespace."""
+    """The schedules."""
 
     limit: int = 50
     cursor: str | None = None  # The `next` cursor of the previous page.
-    namespace: str = DEFAULT_NAMESPACE
     sees: Sees | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class CountSchedules(Query[ScheduleCounts]):
-    """Count the schedules of all namespaces."""
+    """Count the schedules."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,13 +129,13 @@ class ListZoned(Query[ZonedPage]):
     """The non-UTC cron schedules whose next occurrences have already been computed."""
 
     limit: int  # How many schedules are examined.
-    cursor: ScheduleKey = ("", "")  # The `next` cursor of the previous page.
+    cursor: str = ""  # The `next` cursor of the previous page.
 
 
 @answers(GetSchedule, scope=no_queue, hides=Hides.ANSWER)
 def get(state: State, query: GetSchedule) -> ScheduleView | None:
     """The schedule, if it exists."""
-    schedule = state.of(Schedules).by_key.get((query.namespace, query.name))
+    schedule = state.of(Schedules).by_key.get(query.name)
     return None if schedule is None else _view(state, schedule)
 
 
@@ -148,9 +143,9 @@ def get(state: State, query: GetSchedule) -> ScheduleView | None:
 def list_page(state: State, query: ListSchedules) -> SchedulePage:
     """A page of the schedules. Its cursor is the name of the last schedule."""
     sees, queue_of = query.sees, state.type_options.queue_of
-    later = state.of(Schedules).after((query.namespace, query.cursor or ""))
+    later = state.of(Schedules).after(query.cursor or "")
     schedules, following = page_of(
-        takewhile(lambda schedule: schedule.namespace == query.namespace, later),
+        later,
         query.limit,
         key=lambda schedule: schedule.name,
         is_wanted=lambda schedule: sees is None or sees(queue_of(schedule.definition.spec)),
@@ -188,13 +183,12 @@ def list_zoned(state: State, query: ListZoned) -> ZonedPage:
         and schedule.definition.timing.timezone != "UTC"
         and schedule.number not in state.of(Schedules).unplanned
     )
-    return ZonedPage(tuple(zoned), page[-1].key if len(page) == query.limit else None)
+    return ZonedPage(tuple(zoned), page[-1].name if len(page) == query.limit else None)
 
 
 def _unplanned(schedule: Schedule) -> Unplanned:
     definition = schedule.definition
     return Unplanned(
-        schedule.namespace,
         schedule.name,
         schedule.number,
         schedule.after_ms,
@@ -228,7 +222,7 @@ def _view(state: State, schedule: Schedule) -> ScheduleView:
 def _last(state: State, schedule: Schedule) -> LastRun | None:
     if schedule.last_ms is None or schedule.last_task_id is None:
         return None
-    task = state.task(schedule.namespace, schedule.last_task_id)
+    task = state.task(schedule.last_task_id)
     archived = state.archive.last_runs.get(schedule.name)
     status = archived[1] if archived and archived[0] == schedule.last_task_id else None
     return LastRun(schedule.last_ms, schedule.last_task_id, status if task is None else task.status)

@@ -17,6 +17,7 @@ from typing import Any, NamedTuple
 
 from quorate.cluster.state_machine.model import due_key
 from quorate.cluster.state_machine.new_task import (
+    DEFAULT_NAMESPACE,
     Extras,
     TaskSpec,
     values_of_extras,
@@ -31,8 +32,6 @@ OCCURRENCES_MIN = 5
 # If calendar time is set back by more than this, a schedule may repeat occurrences that it has
 # already handled.
 SET_BACK_MS = 60_000
-
-ScheduleKey = tuple[str, str]  # Namespace and name.
 
 
 class Overlap(StrEnum):
@@ -100,7 +99,6 @@ class Definition(NamedTuple):
 class Schedule:
     """One schedule. Snapshots contain its fields in this order."""
 
-    namespace: str
     name: str
     definition: Definition
     # Changes whenever the schedule's timing changes, so that an outdated `Plan` can be detected.
@@ -129,11 +127,6 @@ class Schedule:
     owners: tuple[str, ...] = ()  # See `records/owners.py`. `owners/part.py` stores them.
 
     @property
-    def key(self) -> ScheduleKey:
-        """The key under which the schedule is stored."""
-        return self.namespace, self.name
-
-    @property
     def postponed_ms(self) -> int | None:
         """The oldest occurrence that waits until the schedule's earlier tasks have ended."""
         if self.backlog and (self.queued_ms is None or self.backlog[0] < self.queued_ms):
@@ -147,7 +140,7 @@ class Schedule:
         return is_short and not self.is_last_known and not self.is_paused
 
 
-_by_key = attrgetter("key")
+_by_name = attrgetter("name")
 by_timer = attrgetter("timer")
 
 
@@ -169,16 +162,16 @@ class Schedules:
     )
 
     def __init__(self) -> None:
-        self.by_key: dict[ScheduleKey, Schedule] = {}
-        self._listing: Ordered[Schedule] = Ordered(_by_key)
+        self.by_key: dict[str, Schedule] = {}
+        self._listing: Ordered[Schedule] = Ordered(_by_name)
         self.timers: Ordered[Schedule] = Ordered(by_timer)
         # The schedules whose next occurrences the leader must compute, by schedule number.
         self.unplanned: dict[int, Schedule] = {}
         # The ids of each schedule's unfinished tasks. They are kept even if the schedule is
         # deleted.
-        self.open_tasks: dict[ScheduleKey, dict[str, None]] = {}
+        self.open_tasks: dict[str, dict[str, None]] = {}
         # How many runs of each schedule have timed out but may go on (`overruns.py`).
-        self.overruns: dict[ScheduleKey, int] = {}
+        self.overruns: dict[str, int] = {}
         self.paused = 0  # Number of paused schedules.
         # The following counters never decrease.
         self.newest_number = 0
@@ -190,10 +183,10 @@ class Schedules:
         return len(self.by_key)
 
     def __iter__(self) -> Iterator[Schedule]:
-        """All schedules by namespace and name."""
+        """All schedules by name."""
         return iter(self._listing)
 
-    def after(self, key: ScheduleKey) -> Iterator[Schedule]:
+    def after(self, key: str) -> Iterator[Schedule]:
         """The schedules whose keys come after *key*, in order.
 
         Do not add or remove schedules during the iteration.
@@ -202,7 +195,7 @@ class Schedules:
 
     def add(self, schedule: Schedule) -> None:
         """Add a schedule with a new key."""
-        self.by_key[schedule.key] = schedule
+        self.by_key[schedule.name] = schedule
         self._listing.add(schedule)
         self.paused += schedule.is_paused
         self.refresh(schedule)
@@ -212,7 +205,7 @@ class Schedules:
         self._untie(schedule)
         self._listing.remove(schedule)
         self.paused -= schedule.is_paused
-        del self.by_key[schedule.key]
+        del self.by_key[schedule.name]
 
     def set_paused(self, schedule: Schedule, *, is_paused: bool) -> None:
         """Set whether a schedule is paused."""
@@ -276,17 +269,17 @@ class Schedules:
         """Compute the value that `schedule.timer` should have."""
         if schedule.is_paused:
             return None
-        if schedule.postponed_ms is not None and not self.is_busy(schedule.key):
+        if schedule.postponed_ms is not None and not self.is_busy(schedule.name):
             return due_key(schedule.held_until_ms, schedule.number)
         if schedule.is_behind or not schedule.occurrences:
             return None
         return due_key(max(_start_ms(schedule), schedule.held_until_ms), schedule.number)
 
-    def is_busy(self, key: ScheduleKey) -> bool:
+    def is_busy(self, key: str) -> bool:
         """Whether a schedule has an unfinished task, or a run that has timed out but goes on."""
         return key in self.open_tasks or key in self.overruns
 
-    def count_overrun(self, key: ScheduleKey, change: int) -> None:
+    def count_overrun(self, key: str, change: int) -> None:
         """Record that a run of a schedule has timed out (1), or has stopped after that (-1)."""
         count = self.overruns.pop(key, 0) + change
         if count:
@@ -309,7 +302,7 @@ class Schedules:
         del self.open_tasks[key]
         self._refresh_queued(key)
 
-    def _refresh_queued(self, key: ScheduleKey) -> None:
+    def _refresh_queued(self, key: str) -> None:
         """Update the timer of a schedule that waits until its earlier tasks have ended."""
         schedule = self.by_key.get(key)
         if schedule is not None and schedule.postponed_ms is not None:
@@ -323,10 +316,10 @@ class Schedules:
             schedule.timer = None
 
 
-def _key_of(task: Task) -> ScheduleKey:
+def _key_of(task: Task) -> str:
     name = task.spec.schedule
     assert name is not None, "only tasks of schedules are recorded"
-    return task.spec.namespace, name
+    return name
 
 
 def _start_ms(schedule: Schedule) -> int:
@@ -341,14 +334,13 @@ def _start_ms(schedule: Schedule) -> int:
         return first
     if len(schedule.occurrences) > 1:
         jitter_ms = min(jitter_ms, schedule.occurrences[1] - first)
-    digest = blake2b(task_id_of(schedule.key, first).encode(), digest_size=8).digest()
+    digest = blake2b(task_id_of(schedule.name, first).encode(), digest_size=8).digest()
     return first + int.from_bytes(digest) % (jitter_ms + 1)
 
 
-def task_id_of(key: ScheduleKey, occurrence_ms: int) -> str:
+def task_id_of(name: str, occurrence_ms: int) -> str:
     """The task id for an occurrence: a version 8 UUID (RFC 9562, §5.8), the same on every node."""
-    namespace, name = key
-    written = f"{len(namespace)}:{namespace}{name}:{occurrence_ms}".encode()
+    written = f"{len(DEFAULT_NAMESPACE)}:{DEFAULT_NAMESPACE}{name}:{occurrence_ms}".encode()
     digits = blake2b(written, digest_size=16).hexdigest()
     variant = "89ab"[int(digits[16], 16) % 4]
     return f"{digits[:8]}-{digits[8:12]}-8{digits[13:16]}-{variant}{digits[17:20]}-{digits[20:]}"

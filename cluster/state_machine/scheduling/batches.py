@@ -153,7 +153,7 @@ def _runs_singly(worker: Worker, task: Task) -> bool:
         return False
     able = ability_tags(steps=worker.runs_steps, large=worker.takes_large, replay=worker.replay)
     has_tags = all(tag in worker.tags or tag in able for tag in spec.requires)
-    return has_tags and spec.namespace == worker.namespace and spec.queue in worker.queues
+    return has_tags and spec.queue in worker.queues
 
 
 def _wait_ms(state: State, task: Task, batching: Batching) -> int:

@@ -42,7 +42,7 @@ def charge(state: State, worker: Worker) -> None:
     if len(worker.leases) != 1:
         return
     (task_id,) = worker.leases.values()
-    run = transitions.run_of(state, state.namespaces[worker.namespace].tasks[task_id])
+    run = transitions.run_of(state, state.tables.tasks[task_id])
     # If the task was not a suspect yet, restart the count. Its old value may come from before state
     # machine version 3, when `killed` also counted workers that had other tasks.
     run.killed = run.killed + 1 if run.is_suspect else 1
@@ -181,7 +181,7 @@ def _runs_one(state: State, worker: Worker) -> bool:
     task_id = next(iter(worker.leases.values()), None)
     if task_id is None:
         return False
-    run = state.namespaces[worker.namespace].tasks[task_id].run
+    run = state.tables.tasks[task_id].run
     return run is not None and run.is_suspect
 
 

@@ -69,7 +69,7 @@ def _pending(state: State) -> Iterator[str]:
 def _partitions(state: State) -> Iterator[str]:
     """Each queue partition lists its sub-queues, sorted by the sort key of their next task."""
     for key, partition in state.ready.partitions.items():
-        if key != partition.key or partition not in state.ready.by_queue.get(key[:2], ()):
+        if key != partition.key or partition not in state.ready.by_queue.get(key[0], ()):
             yield f"queue partition {key} is missing from the index by queue"
         if partition.is_idle:
             yield f"queue partition {key} is empty"
@@ -262,9 +262,7 @@ def _groups(state: State) -> Iterator[str]:
         served = [
             partition.key
             for partition in state.ready.partitions.values()
-            if partition.key[0] == profile[0]
-            and partition.key[1] in profile[1]
-            and all(tag in profile[3] for tag in partition.key[2])
+            if partition.key[0] in profile[0] and all(tag in profile[2] for tag in partition.key[1])
         ]
         if sorted(served) != sorted(partition.key for partition in group.partitions):
             yield f"worker group {profile} has the wrong queue partitions"
@@ -276,8 +274,8 @@ def _nodes(state: State) -> Iterator[str]:
     """Each `WorkerNode` lists exactly the worker groups connected to it, and is never empty."""
     groups_of: defaultdict[str, dict[Profile, WorkerGroup]] = defaultdict(dict)
     for profile, group in state.groups.by_profile.items():
-        groups_of[profile[4]][profile] = group
-        if state.groups.nodes.get(profile[4]) is not group.node or group.node.id != profile[4]:
+        groups_of[profile[3]][profile] = group
+        if state.groups.nodes.get(profile[3]) is not group.node or group.node.id != profile[3]:
             yield f"worker group {profile} has the wrong node"
     for id_, node in state.groups.nodes.items():
         if node.groups != groups_of[id_] or not node.groups:

@@ -7,22 +7,21 @@ from typing import Any
 
 from quorate.cluster.state_machine.layouts import Layout
 from quorate.cluster.state_machine.model import WorkerStatus
-from quorate.cluster.state_machine.new_task import Batching
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, Batching
 from quorate.cluster.state_machine.parts import (
     Clock,
     Contents,
     Loading,
-    NamespaceSection,
     Part,
     Row,
     Section,
+    TablesSection,
     Timer,
     Urgency,
     batches,
 )
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.limiters import Waiter
-from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.queues import Queues
 from quorate.cluster.state_machine.records.ready.bundles import bundle_all, bundle_new
 from quorate.cluster.state_machine.records.ready.partitions import Ready
@@ -32,6 +31,7 @@ from quorate.cluster.state_machine.records.ready.worker_groups import (
     WorkerGroups,
     WorkerNode,
 )
+from quorate.cluster.state_machine.records.tables import Tables
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.rule_versions import ONE_ORDER_FROM
 from quorate.cluster.state_machine.scheduling import (
@@ -46,25 +46,24 @@ from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks.leases import count_item
 
 
-def _dump_paused(_state: State, namespace: Namespace) -> Contents:
-    return batches(queue.name for queue in namespace.queues if queue.is_paused)
+def _dump_paused(_state: State, tables: Tables) -> Contents:
+    return batches(queue.name for queue in tables.queues if queue.is_paused)
 
 
 def _load_paused(loading: Loading, *names: str) -> None:
-    queues = loading.namespace_record.queues
+    queues = loading.state.tables.queues
     for name in names:
         queues.set_paused(queues.open(name), is_paused=True)
 
 
 def _free_queues(state: State) -> Iterator[None]:
-    for namespace in state.namespaces.values():
-        namespace.queues = Queues()
-        yield
+    state.tables.queues = Queues()
+    yield
 
 
 QUEUES = Part(
     records=None,
-    sections=(NamespaceSection("paused", _dump_paused, _load_paused),),
+    sections=(TablesSection("paused", _dump_paused, _load_paused),),
     free=_free_queues,
     check=queue_invariants.check,
     bytes_used=None,
@@ -75,7 +74,8 @@ _WORKERS = Layout(
     Worker,
     last={2: "newest_token", 3: "ahead", 4: "takes_large"},
     derived=("load_key", "batches", "riders"),
-    shared=("status", "node", "namespace", "queues", "types", "tags", "code_version"),
+    shared=("status", "node", "queues", "types", "tags", "code_version"),
+    namespace_at=2,
 )
 
 
@@ -90,9 +90,9 @@ def _worker_bytes(worker: Worker) -> int:
     return 50 * len(worker.leases) + 255 * offered + sum(map(len, names))
 
 
-def _dump_workers(state: State, namespace: Namespace) -> Contents:
+def _dump_workers(state: State, tables: Tables) -> Contents:
     # A token and a UUID take about 50 bytes.
-    for some in batches(namespace.roster, _worker_bytes):
+    for some in batches(tables.roster, _worker_bytes):
         yield _WORKERS.columns(
             state,
             some,
@@ -103,32 +103,32 @@ def _dump_workers(state: State, namespace: Namespace) -> Contents:
 
 def _load_workers(loading: Loading, *columns: Any) -> None:
     """Load workers. The tasks of their leases are loaded already."""
-    state, namespace = loading.state, loading.namespace_record
+    state, tables = loading.state, loading.state.tables
     for worker in _WORKERS.records(
         loading,
         columns,
         len(columns[0]),
         status=WorkerStatus,
-        leases=lambda pairs: {token: namespace.tasks[task_id].id for token, task_id in pairs},
+        leases=lambda pairs: {token: tables.tasks[task_id].id for token, task_id in pairs},
         batching=lambda pairs: {type_: Batching(*values) for type_, values in pairs},
     ):
         worker.id = loading.intern(worker.id)
-        namespace.workers[worker.id] = loading.notes(_WithoutSession)[worker.number] = worker
-        namespace.roster.add(worker)
+        tables.workers[worker.id] = loading.notes(_WithoutSession)[worker.number] = worker
+        tables.roster.add(worker)
         for task_id in worker.leases.values():
-            count_item(state, namespace.tasks[task_id], worker, 1)
+            count_item(state, tables.tasks[task_id], worker, 1)
         if worker.status is not WorkerStatus.LOST:
-            _add_suspects(state, namespace, worker)
+            _add_suspects(state, tables, worker)
         if worker.status is WorkerStatus.ACTIVE:
-            namespace.tally.workers_active += 1
+            tables.tally.workers_active += 1
             state.groups.enlist(worker, state.ready)
             round_robin.count(state, worker, 1)
             state.groups.set_free_slots(worker, worker.free_slots)
 
 
-def _add_suspects(state: State, namespace: Namespace, worker: Worker) -> None:
+def _add_suspects(state: State, tables: Tables, worker: Worker) -> None:
     for token, task_id in worker.leases.items():
-        run = namespace.tasks[task_id].run
+        run = tables.tasks[task_id].run
         if run is not None and run.is_suspect:
             state.groups.add_suspect(worker, token, run.suspects_max)
 
@@ -163,15 +163,15 @@ def _free_workers(state: State) -> Iterator[None]:
     state.groups = WorkerGroups()
     state.sessions.clear()
     state.lost.clear()
-    for namespace in state.namespaces.values():
-        namespace.workers.clear()
-        yield from namespace.roster.drain()
+    tables = state.tables
+    tables.workers.clear()
+    yield from tables.roster.drain()
 
 
 WORKERS = Part(
     records=None,
     sections=(
-        NamespaceSection("workers", _dump_workers, _load_workers),
+        TablesSection("workers", _dump_workers, _load_workers),
         Section("suspended", _dump_suspended, _load_suspended),
         Section("sessions", lambda state: batches(state.sessions), _load_sessions),
         Section("lost", lambda state: batches(state.lost), _load_lost),
@@ -195,7 +195,7 @@ def _dump_bundles(state: State) -> Contents:
     if state.machine_version >= ONE_ORDER_FROM:
         return batches(())
     rows = [
-        (key, type_, tuple(sorted(bundles.common)))
+        ((DEFAULT_NAMESPACE, *key), type_, tuple(sorted(bundles.common)))
         for key, partition in state.ready.partitions.items()
         for type_, bundles in partition.bundles.items()
     ]
@@ -205,7 +205,7 @@ def _dump_bundles(state: State) -> Contents:
 def _load_bundles(loading: Loading, *rows: Row) -> None:
     state = loading.state
     for key, type_, common in rows:
-        bundle_all(state.flow, state.ready.partitions[key], type_, common)
+        bundle_all(state.flow, state.ready.partitions[key[1:]], type_, common)
 
 
 def _dump_yielded(state: State) -> Contents:
@@ -242,14 +242,15 @@ def _scheduler_loaded(loading: Loading) -> None:
 def _source(source: SubQueue | WorkerGroup) -> tuple[Any, ...] | None:
     """How a snapshot stores an item of `WorkerGroups.fresh`; None if the item has been removed."""
     if isinstance(source, WorkerGroup):
-        return (source.profile,) if source.members else None
+        return ((DEFAULT_NAMESPACE, *source.profile),) if source.members else None
     partition = source.partition
+    key = (DEFAULT_NAMESPACE, *partition.key)
     if isinstance(source, Bundle):
-        return (partition.key, source.type, source.limits, source.demand) if source.size else None
+        return (key, source.type, source.limits, source.demand) if source.size else None
     if isinstance(source, LimitedSubQueue):
         there = partition.limited.get(source.type, {}).get(source.limits)
-        return (partition.key, source.type, source.limits) if there is source else None
-    return (partition.key, source.type) if partition.sub_queues.get(source.type) is source else None
+        return (key, source.type, source.limits) if there is source else None
+    return (key, source.type) if partition.sub_queues.get(source.type) is source else None
 
 
 def _found(state: State, source: Row | None) -> SubQueue | WorkerGroup:
@@ -258,15 +259,15 @@ def _found(state: State, source: Row | None) -> SubQueue | WorkerGroup:
         case None:
             # This sub-queue or worker group was removed before the snapshot was taken. Use an
             # empty group as a placeholder.
-            return WorkerGroup(("", (), (), (), ""), WorkerNode(""))
+            return WorkerGroup(((), (), (), ""), WorkerNode(""))
         case (profile,):
-            return state.groups.by_profile[profile]
+            return state.groups.by_profile[profile[1:]]
         case (key, type_):
-            return state.ready.partitions[key].sub_queues[type_]
+            return state.ready.partitions[key[1:]].sub_queues[type_]
         case (key, type_, limits):
-            return state.ready.partitions[key].limited[type_][limits]
+            return state.ready.partitions[key[1:]].limited[type_][limits]
         case (key, type_, limits, demand):
-            return state.ready.partitions[key].bundles[type_].by_key[limits, demand]
+            return state.ready.partitions[key[1:]].bundles[type_].by_key[limits, demand]
     raise ValueError(f"neither a sub-queue nor a worker group: {source!r}")
 
 

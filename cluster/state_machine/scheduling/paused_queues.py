@@ -11,7 +11,7 @@ from quorate.cluster.state_machine.scope import (
 )
 from quorate.cluster.state_machine.state import State
 
-# The maximum number of paused queues per namespace. A limit is needed because a paused queue takes
+# The maximum number of paused queues. A limit is needed because a paused queue takes
 # memory even if it has no tasks.
 PAUSED_MAX = 10_000
 
@@ -22,20 +22,20 @@ def pause(state: State, command: PauseQueue) -> PauseChanged | Refused:
 
     Refused: QUEUES_FULL when too many queues are paused.
     """
-    namespace = state.open_namespace(command.namespace)
-    queue = namespace.queues.by_name.get(command.queue)
+    tables = state.open_tables()
+    queue = tables.queues.by_name.get(command.queue)
     if queue is not None and queue.is_paused:
         return PauseChanged(queue.name, is_paused=True, is_duplicate=True)
-    if namespace.queues.paused >= PAUSED_MAX:
+    if tables.queues.paused >= PAUSED_MAX:
         return Refused(
             Refusal.QUEUES_FULL,
             f"{PAUSED_MAX} queues are paused, which is the limit: resume some",
             ("paused_full", PAUSED_MAX),
         )
 
-    queue = namespace.queues.open(command.queue)
-    namespace.queues.set_paused(queue, is_paused=True)
-    state.ready.set_paused((command.namespace, queue.name), is_paused=True)
+    queue = tables.queues.open(command.queue)
+    tables.queues.set_paused(queue, is_paused=True)
+    state.ready.set_paused(queue.name, is_paused=True)
     state.happened_to_cluster("queue_paused", queue=queue.name)
     return PauseChanged(queue.name, is_paused=True, is_duplicate=False)
 
@@ -43,12 +43,12 @@ def pause(state: State, command: PauseQueue) -> PauseChanged | Refused:
 @handles(ResumeQueue, code=16, since=1, traffic=UPKEEP, scope=of_queue, describe=all_fields)
 def resume(state: State, command: ResumeQueue) -> PauseChanged | Refused:
     """Allow the queue's tasks to be leased again, and lease them now if workers have free slots."""
-    queues = state.namespace(command.namespace).queues
+    queues = state.tables.queues
     queue = queues.by_name.get(command.queue)
     if queue is None or not queue.is_paused:
         return PauseChanged(command.queue, is_paused=False, is_duplicate=True)
 
-    key = (command.namespace, queue.name)
+    key = queue.name
     queues.set_paused(queue, is_paused=False)
     state.ready.set_paused(key, is_paused=False)
     state.groups.look_again(state.groups.by_queue.get(key, ()))

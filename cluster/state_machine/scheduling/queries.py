@@ -15,12 +15,12 @@ from quorate.cluster.state_machine.model import (
     TaskStatus,
     WorkerStatus,
 )
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, TypeOptions
+from quorate.cluster.state_machine.new_task import TypeOptions
 from quorate.cluster.state_machine.paging import page_of
 from quorate.cluster.state_machine.queries import READ_BYTES_MAX, Query, Sees
-from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS, QueueSettings
+from quorate.cluster.state_machine.records.tables import Tables
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.registry import answers
@@ -91,13 +91,12 @@ class GetWorker(Query[WorkerView | None]):
     """One worker; None if it does not exist."""
 
     worker_id: str
-    namespace: str = DEFAULT_NAMESPACE
 
 
 @answers(GetWorker, scope=no_queue, hides=Hides.ANSWER)
 def get_worker(state: State, query: GetWorker) -> WorkerView | None:
     """The worker, if it exists."""
-    worker = state.namespace(query.namespace).workers.get(query.worker_id)
+    worker = state.tables.workers.get(query.worker_id)
     return None if worker is None else _worker(state, worker)
 
 
@@ -107,7 +106,6 @@ class ListWorkers(Query[WorkerPage]):
 
     limit: int = 1_000
     cursor: int | None = None  # The `next` cursor of the previous page.
-    namespace: str = DEFAULT_NAMESPACE
     sees: Sees | None = None
 
 
@@ -115,7 +113,7 @@ class ListWorkers(Query[WorkerPage]):
 def list_workers(state: State, query: ListWorkers) -> WorkerPage:
     """A page of the workers. Its cursor is the number of the last worker."""
     workers, following = page_of(
-        state.namespace(query.namespace).roster.after(query.cursor or 0),
+        state.tables.roster.after(query.cursor or 0),
         query.limit,
         key=lambda worker: worker.number,
         is_wanted=lambda worker: query.sees is None or all(map(query.sees, worker.queues)),
@@ -132,13 +130,12 @@ class HeldLeases(Query[tuple[HeldLease, ...]]):
     worker_id: str
     # Include only the leases whose token is greater than this. Older leases are not scanned.
     above: int = 0
-    namespace: str = DEFAULT_NAMESPACE
 
 
 @answers(HeldLeases, scope=of_worker, hides=Hides.NOTHING)
 def held_leases(state: State, query: HeldLeases) -> tuple[HeldLease, ...]:
     """The leases of a worker; none if it does not exist."""
-    worker = state.namespace(query.namespace).workers.get(query.worker_id)
+    worker = state.tables.workers.get(query.worker_id)
     return () if worker is None else leases.held_by(state, worker, above=query.above)
 
 
@@ -151,7 +148,6 @@ class WorkerLeases(Query[tuple[Lease, ...]]):
 
     worker_id: str
     above: int = 0
-    namespace: str = DEFAULT_NAMESPACE
     skips: Callable[[int], bool] | None = None  # Whether to leave out the lease with this token.
     bytes_max: int = READ_BYTES_MAX
 
@@ -159,7 +155,7 @@ class WorkerLeases(Query[tuple[Lease, ...]]):
 @answers(WorkerLeases, scope=of_worker, hides=Hides.NOTHING)
 def worker_leases(state: State, query: WorkerLeases) -> tuple[Lease, ...]:
     """The leases of a worker; none if it does not exist."""
-    worker = state.namespace(query.namespace).workers.get(query.worker_id)
+    worker = state.tables.workers.get(query.worker_id)
     if worker is None:
         return ()
     wanted = leases.newer(worker, query.above)
@@ -193,14 +189,13 @@ class GetQueue(Query[QueueView | None]):
     """One queue; None if it has no tasks, has no settings and is not paused."""
 
     queue: str
-    namespace: str = DEFAULT_NAMESPACE
 
 
 @answers(GetQueue, scope=of_queue, hides=Hides.NOTHING)
 def get_queue(state: State, query: GetQueue) -> QueueView | None:
     """The queue, if it exists."""
-    queue = state.namespace(query.namespace).queues.by_name.get(query.queue)
-    return None if queue is None else _queue(state.namespace(query.namespace), queue)
+    queue = state.tables.queues.by_name.get(query.queue)
+    return None if queue is None else _queue(state.tables, queue)
 
 
 @dataclass(frozen=True, slots=True)
@@ -208,12 +203,11 @@ class CountWorkers(Query[int]):
     """How many active workers serve a queue, which need not exist."""
 
     queue: str
-    namespace: str = DEFAULT_NAMESPACE
 
 
 @answers(CountWorkers, scope=all_queues, hides=Hides.NOTHING)
 def _count_workers(state: State, query: CountWorkers) -> int:
-    groups = state.groups.by_queue.get((query.namespace, query.queue), ())
+    groups = state.groups.by_queue.get(query.queue, ())
     return sum([len(group.members) for group in groups])
 
 
@@ -223,7 +217,6 @@ class ListQueues(Query[QueuePage]):
 
     limit: int = 50
     cursor: str | None = None  # The `next` cursor of the previous page.
-    namespace: str = DEFAULT_NAMESPACE
     sees: Sees | None = None
 
 
@@ -231,13 +224,12 @@ class ListQueues(Query[QueuePage]):
 def list_queues(state: State, query: ListQueues) -> QueuePage:
     """A page of the queues. Its cursor is the name of the last queue."""
     queues, following = page_of(
-        state.namespace(query.namespace).queues.after(query.cursor or ""),
+        state.tables.queues.after(query.cursor or ""),
         query.limit,
         key=lambda queue: queue.name,
         is_wanted=lambda queue: query.sees is None or query.sees(queue.name),
     )
-    namespace = state.namespace(query.namespace)
-    return QueuePage(tuple([_queue(namespace, queue) for queue in queues]), following)
+    return QueuePage(tuple([_queue(state.tables, queue) for queue in queues]), following)
 
 
 def _running(state: State, task: Task) -> RunningTask:
@@ -247,7 +239,7 @@ def _running(state: State, task: Task) -> RunningTask:
 
 
 def _worker(state: State, worker: Worker) -> WorkerView:
-    tasks = state.namespace(worker.namespace).tasks
+    tasks = state.tables.tasks
     running = list(islice(worker.leases.values(), leases.running_count(state, worker)))
     return WorkerView(
         id=worker.id,
@@ -276,7 +268,7 @@ def _worker(state: State, worker: Worker) -> WorkerView:
     )
 
 
-def _queue(namespace: Namespace, queue: Queue) -> QueueView:
+def _queue(tables: Tables, queue: Queue) -> QueueView:
     arrival = queue.oldest_arrival()
     return QueueView(
         name=queue.name,
@@ -285,7 +277,7 @@ def _queue(namespace: Namespace, queue: Queue) -> QueueView:
         pending_since_ms=None if arrival is None else arrival // ARRIVALS_PER_MS,
         settings=queue.settings,
         owners=queue.owners,
-        dead_letters=namespace.dead.count(queue=queue.name),
+        dead_letters=tables.dead.count(queue=queue.name),
         length=queue.waiting,
     )
 
@@ -295,10 +287,9 @@ class GetTypeOptions(Query[tuple[TypeOptions, ...]]):
     """The default options of those of the task types that have any."""
 
     types: tuple[str, ...]
-    namespace: str = DEFAULT_NAMESPACE
 
 
 @answers(GetTypeOptions, scope=all_queues, hides=Hides.NOTHING)
 def _type_options(state: State, query: GetTypeOptions) -> tuple[TypeOptions, ...]:
-    found = (state.type_options.get(query.namespace, type_) for type_ in query.types)
+    found = (state.type_options.get(type_) for type_ in query.types)
     return tuple(each for each in found if each is not None)

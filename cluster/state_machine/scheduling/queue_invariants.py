@@ -7,9 +7,9 @@ from collections.abc import Iterator
 
 from quorate.cluster.state_machine.model import WAITING, TaskStatus, by_sort_key
 from quorate.cluster.state_machine.records.archive import TaskClass
-from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS
+from quorate.cluster.state_machine.records.tables import Tables
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.scheduling import paused_queues
 from quorate.cluster.state_machine.state import State
@@ -17,30 +17,27 @@ from quorate.cluster.state_machine.state import State
 
 def check(state: State) -> Iterator[str]:
     """Yield a message for each violated invariant."""
-    for name, namespace in state.namespaces.items():
-        yield from _queues(name, namespace, state.archive.each_class(name))
+    yield from _queues(state.tables, state.archive.each_class())
     yield from _partitions(state)
 
 
-def _queues(
-    namespace: str, namespace_record: Namespace, archived: list[TaskClass]
-) -> Iterator[str]:
+def _queues(tables: Tables, archived: list[TaskClass]) -> Iterator[str]:
     """A queue exists if it has tasks, overruns or settings, or is paused. Its counts are right."""
-    queues = namespace_record.queues
+    queues = tables.queues
     tasks: dict[str, list[Task]] = {each.queue: [] for each in archived}
-    for task in namespace_record.listing:
+    for task in tables.listing:
         tasks.setdefault(task.spec.queue, []).append(task)
     paused = [queue.name for queue in queues.by_name.values() if queue.is_paused]
     settled = [queue.name for queue in queues.by_name.values() if queue.settings != NO_SETTINGS]
     overrun = [queue.name for queue in queues.by_name.values() if queue.overruns or queue.held_keys]
     if sorted(queues.by_name) != sorted(dict.fromkeys([*tasks, *paused, *settled, *overrun])):
-        yield f"{namespace}: the queues differ from those that have tasks or settings or are paused"
+        yield "the queues differ from those that have tasks or settings or are paused"
     if queues.with_settings != len(settled):
-        yield f"{namespace}: {queues.with_settings} queues counted with settings, which is wrong"
+        yield f"{queues.with_settings} queues counted with settings, which is wrong"
     if [queue.name for queue in queues] != sorted(queues.by_name):
-        yield f"{namespace}: the queues are not sorted by name"
+        yield "the queues are not sorted by name"
     if queues.paused != len(paused) or len(paused) > paused_queues.PAUSED_MAX:
-        yield f"{namespace}: {queues.paused} queues counted as paused, {len(paused)} found"
+        yield f"{queues.paused} queues counted as paused, {len(paused)} found"
     for name, queue in queues.by_name.items():
         statuses = [each.status for each in archived if each.queue == name]
         yield from _queue(queue, name, tasks.get(name, []), statuses)
@@ -69,7 +66,7 @@ def _queue(queue: Queue, name: str, tasks: list[Task], archived: list[TaskStatus
 
 def _partitions(state: State) -> Iterator[str]:
     """A queue partition is paused if and only if its queue is."""
-    for (namespace, name, *_), partition in state.ready.partitions.items():
-        queue = state.namespace(namespace).queues.by_name.get(name)
+    for (name, *_), partition in state.ready.partitions.items():
+        queue = state.tables.queues.by_name.get(name)
         if partition.is_paused != (queue is not None and queue.is_paused):
             yield f"queue partition {partition.key}: is_paused differs from its queue"

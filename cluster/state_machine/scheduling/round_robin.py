@@ -10,17 +10,17 @@ def count(state: State, worker: Worker, change: int) -> None:
     """*change* is 1 when a worker becomes active, and -1 when it stops being so."""
     if not worker.is_round_robin:
         return
-    counts = state.namespaces[worker.namespace].queues.turns.round_robin
+    counts = state.tables.queues.turns.round_robin
     for queue in worker.queues:
         before = counts.pop(queue, 0)
         if before + change:
             counts[queue] = before + change
         if not before or queue not in counts:
-            _line_up_anew(state, worker.namespace, queue)
+            _line_up_anew(state, queue)
 
 
-def _line_up_anew(state: State, namespace: str, queue: str) -> None:
+def _line_up_anew(state: State, queue: str) -> None:
     """A queue that takes turns has a line of its own at a limiter."""
-    for partition in state.ready.by_queue.get((namespace, queue), ()):
+    for partition in state.ready.by_queue.get(queue, ()):
         for waiter in (partition, *partition.every()):
             waiter.keep_in_line()

@@ -14,7 +14,6 @@ from typing import TypeVar
 from quorate.cluster.state_machine.flow_control.savings import first_of, is_suspect
 from quorate.cluster.state_machine.memory import notification_room
 from quorate.cluster.state_machine.model import PENDING, PROCESSING
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.limit_registry import Limiters
 from quorate.cluster.state_machine.records.limiters import Limiter, LimiterKey, Waiter
@@ -44,12 +43,11 @@ class CountWantedSlots(Query[dict[str, int]]):
 
     queues: tuple[str, ...]
     now_ms: int = 0  # Cluster time. A rate's burst recovers also while the log gets no entry.
-    namespace: str = DEFAULT_NAMESPACE
 
 
 @answers(CountWantedSlots, scope=all_queues, hides=Hides.NOTHING)
 def _count_wanted_slots(state: State, query: CountWantedSlots) -> dict[str, int]:
-    by_name = state.namespace(query.namespace).queues.by_name
+    by_name = state.tables.queues.by_name
     queues = [by_name[name] for name in query.queues if name in by_name]
     # Short queues come first, and leave the rest of their share of the looks to the long ones.
     queues.sort(key=lambda queue: queue.by_status[PENDING])
@@ -69,7 +67,7 @@ class _Count:
         self._looks_max = looks_max
         self._is_cut_short = False
         self._state, self._queue = state, queue
-        self._partitions = state.ready.by_queue.get((query.namespace, queue.name), [])
+        self._partitions = state.ready.by_queue.get(queue.name, [])
         self._now_ms = max(query.now_ms, state.flow.now_ms)
         self._taken: dict[LimiterKey, int] = {}
         self._room: dict[GroupKey, int] = {}  # How many more items fit into each last batch.
@@ -120,7 +118,7 @@ class _Count:
     def _slots_for(self, count: int, like: Task) -> int:
         """The further slots that *count* such tasks need. The items of a batch share one."""
         spec = like.spec
-        options = self._state.type_options.get(spec.namespace, spec.type)
+        options = self._state.type_options.get(spec.type)
         if options is None or options.batch is None or is_suspect(like):
             return count
         key = spec.partition_key, spec.type, spec.tenant if options.batch.is_per_tenant else None

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterator
 
 from quorate.cluster.state_machine.model import SLOTS_MAX, TaskStatus, WorkerStatus
-from quorate.cluster.state_machine.records.namespaces import by_number
+from quorate.cluster.state_machine.records.tables import by_number
 from quorate.cluster.state_machine.records.tasks import Task, batch_of
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.rule_versions import AHEAD_FROM, HALVING_FROM
@@ -23,23 +23,23 @@ def check(state: State) -> Iterator[str]:
 
 
 def _listed(state: State) -> Iterator[str]:
-    """The worker list and the counter of a namespace match its workers."""
-    for name, namespace in state.namespaces.items():
-        tally = namespace.tally
-        if sorted(namespace.workers.values(), key=by_number) != list(namespace.roster):
-            yield f"{name}: the worker list does not match the workers, or is out of order"
-        active = sum(worker.status is WorkerStatus.ACTIVE for worker in namespace.workers.values())
-        if tally.workers_active != active:
-            yield f"{name}: {tally.workers_active} workers counted as active, expected {active}"
+    """The worker list and the counter match the workers."""
+    tables = state.tables
+    tally = tables.tally
+    if sorted(tables.workers.values(), key=by_number) != list(tables.roster):
+        yield "the worker list does not match the workers, or is out of order"
+    active = sum(worker.status is WorkerStatus.ACTIVE for worker in tables.workers.values())
+    if tally.workers_active != active:
+        yield f"{tally.workers_active} workers counted as active, expected {active}"
 
 
 def _round_robin(state: State) -> Iterator[str]:
     """A queue is served round robin exactly while an active worker asks for it."""
-    for name, namespace in state.namespaces.items():
-        active = [each for each in namespace.roster if each.status is WorkerStatus.ACTIVE]
-        asked = Counter(queue for each in active if each.is_round_robin for queue in each.queues)
-        if namespace.queues.turns.round_robin != asked:
-            yield f"{name}: the queues that take turns do not match the workers"
+    tables = state.tables
+    active = [each for each in tables.roster if each.status is WorkerStatus.ACTIVE]
+    asked = Counter(queue for each in active if each.is_round_robin for queue in each.queues)
+    if tables.queues.turns.round_robin != asked:
+        yield "the queues that take turns do not match the workers"
 
 
 def _workers(state: State) -> Iterator[str]:
@@ -66,7 +66,7 @@ def _leases(state: State) -> Iterator[str]:
     """Each running task has exactly one lease, and its worker holds it."""
     given: dict[int, str] = {}
     for worker in state.all_workers():
-        tasks = state.namespaces[worker.namespace].tasks
+        tasks = state.tables.tasks
         for token, task_id in worker.leases.items():
             if token in given:
                 yield f"lease {token} was granted for both {given[token]} and {task_id}"
@@ -85,21 +85,19 @@ def _leases(state: State) -> Iterator[str]:
 
 def _riders(state: State) -> Iterator[str]:
     """Workers and queues count all running items of each batch but one."""
-    for name, namespace in state.namespaces.items():
-        sizes = Counter(
-            (task.run.worker_id, task.spec.queue, item.first_token)
-            for task in namespace.tasks.values()
-            if task.status is TaskStatus.PROCESSING and task.run and (item := batch_of(task))
-        )
-        by_worker = Counter[str | None](
-            {each.id: each.riders for each in namespace.workers.values()}
-        )
-        by_queue = Counter({each.name: each.riders for each in namespace.queues})
-        for (worker_id, queue, _), size in sizes.items():
-            by_worker[worker_id] -= size - 1
-            by_queue[queue] -= size - 1
-        if any(by_worker.values()) or any(by_queue.values()):
-            yield f"{name}: the counts of riders do not match the running batches"
+    tables = state.tables
+    sizes = Counter(
+        (task.run.worker_id, task.spec.queue, item.first_token)
+        for task in tables.tasks.values()
+        if task.status is TaskStatus.PROCESSING and task.run and (item := batch_of(task))
+    )
+    by_worker = Counter[str | None]({each.id: each.riders for each in tables.workers.values()})
+    by_queue = Counter({each.name: each.riders for each in tables.queues})
+    for (worker_id, queue, _), size in sizes.items():
+        by_worker[worker_id] -= size - 1
+        by_queue[queue] -= size - 1
+    if any(by_worker.values()) or any(by_queue.values()):
+        yield "the counts of riders do not match the running batches"
 
 
 def _holds(worker: Worker, task: Task | None, token: int) -> bool:
@@ -122,7 +120,7 @@ def _running_suspects(state: State) -> Iterator[str]:
     """No worker holds more suspects than these allow. In version 3, a suspect runs alone."""
     expected: dict[int, dict[int, int]] = {}
     for worker in state.all_workers():
-        tasks = state.namespaces[worker.namespace].tasks
+        tasks = state.tables.tasks
         held = {token: tasks.get(task_id) for token, task_id in worker.leases.items()}
         limits = {
             token: task.run.suspects_max

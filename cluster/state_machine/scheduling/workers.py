@@ -103,7 +103,7 @@ def register(state: State, command: Register) -> Registered | Refused:
     runs_steps = command.runs_steps and state.machine_version >= STEPS_FROM
     takes_large = command.takes_large and state.machine_version >= LARGE_FROM
     replay = min(command.replay, newest_replay(state.machine_version))
-    worker = state.namespace(command.namespace).workers.get(command.worker_id)
+    worker = state.tables.workers.get(command.worker_id)
     if worker is not None:
         if worker.status is WorkerStatus.LOST:
             return _lost(worker)
@@ -119,7 +119,6 @@ def register(state: State, command: Register) -> Registered | Refused:
     worker = Worker(
         id=command.worker_id,
         name=command.name,
-        namespace=command.namespace,
         queues=command.queues,
         types=command.types,
         tags=command.tags,
@@ -144,11 +143,11 @@ def register(state: State, command: Register) -> Registered | Refused:
 
 
 def _add(state: State, worker: Worker) -> None:
-    namespace = state.open_namespace(worker.namespace)
-    namespace.workers[worker.id] = worker
-    namespace.roster.add(worker)
+    tables = state.open_tables()
+    tables.workers[worker.id] = worker
+    tables.roster.add(worker)
     state.bytes_used += sizes.worker_bytes(worker)
-    namespace.tally.workers_active += 1
+    tables.tally.workers_active += 1
     state.sessions[worker.number] = worker
     state.groups.enlist(worker, state.ready)
     round_robin.count(state, worker, 1)
@@ -160,7 +159,7 @@ def _add(state: State, worker: Worker) -> None:
 )
 def offer(state: State, command: Offer) -> Offered | Refused:
     """Record how many tasks the worker accepts, and lease tasks to it."""
-    worker = _session(state, command.namespace, command.worker_id)
+    worker = _session(state, command.worker_id)
     if isinstance(worker, Refused):
         return worker
     if command.epoch < worker.epoch:
@@ -199,7 +198,7 @@ def offer(state: State, command: Offer) -> Offered | Refused:
 )
 def heartbeat(state: State, command: Heartbeat) -> Renewed | Refused:
     """Extend the session and compare the leases that the worker reports with those in the state."""
-    worker = _session(state, command.namespace, command.worker_id)
+    worker = _session(state, command.worker_id)
     if isinstance(worker, Refused):
         return worker
     state.groups.move(worker, command.node, state.ready)
@@ -225,7 +224,7 @@ def _reconcile(state: State, worker: Worker, named: Mapping[int, None]) -> tuple
     A lease that is younger than one heartbeat interval is not revoked, because it may still be on
     its way to the worker.
     """
-    tasks = state.namespaces[worker.namespace].tasks
+    tasks = state.tables.tasks
     given_before_ms = state.now.cluster_ms - state.heartbeat_ms
     cancel = []
     for token, task_id in list(worker.leases.items()):
@@ -243,7 +242,7 @@ def _reconcile(state: State, worker: Worker, named: Mapping[int, None]) -> tuple
 @handles(Drain, code=14, since=1, traffic=UPKEEP, scope=of_worker, describe=all_fields)
 def drain(state: State, command: Drain) -> Draining | Refused:
     """Give the worker no more tasks."""
-    worker = _session(state, command.namespace, command.worker_id)
+    worker = _session(state, command.worker_id)
     if isinstance(worker, Refused):
         return worker
     if worker.status is WorkerStatus.ACTIVE:
@@ -257,20 +256,20 @@ def drain(state: State, command: Drain) -> Draining | Refused:
 )
 def leave(state: State, command: Leave) -> Left | Refused:
     """End the session now and return its tasks to their queues."""
-    worker = _session(state, command.namespace, command.worker_id)
+    worker = _session(state, command.worker_id)
     if isinstance(worker, Refused):
         return worker
-    namespace = state.namespaces[worker.namespace]
+    tables = state.tables
     if worker.status is WorkerStatus.ACTIVE:
         _retire(state, worker, WorkerStatus.DRAINING)
     state.happened_to_worker("worker_left", worker)
     task_ids = tuple(worker.leases.values())
     for task_id in task_ids:
-        leases.give_back(state, namespace.tasks[task_id], why="worker left")
+        leases.give_back(state, tables.tasks[task_id], why="worker left")
     overruns.end_all(state, worker)
     del state.sessions[worker.number]
-    del namespace.workers[worker.id]
-    namespace.roster.remove(worker)
+    del tables.workers[worker.id]
+    tables.roster.remove(worker)
     state.bytes_used -= sizes.worker_bytes(worker)
     return Left(task_ids)
 
@@ -320,7 +319,7 @@ def expire_due(state: State) -> bool:
             lose(state, worker)
         return True
 
-    tasks = state.namespaces[worker.namespace].tasks
+    tasks = state.tables.tasks
     # Prefetched tasks are not suspected of having crashed the worker.
     if worker.slots_used > worker.slots:
         return_from_lost(state, tasks[next(reversed(worker.leases.values()))])
@@ -350,7 +349,7 @@ def is_owed_time(state: State, worker: Worker) -> bool:
     task_id = next(reversed(worker.leases.values()), None)
     if task_id is None or state.machine_version < WHOLE_LEASES_FROM:
         return False
-    run = state.namespaces[worker.namespace].tasks[task_id].run
+    run = state.tables.tasks[task_id].run
     assert run is not None, "a running task must have a Run record"
     assert run.leased_at_ms is not None, "a running task must have a lease start time"
     return run.leased_at_ms + state.lease_ms > state.now.cluster_ms
@@ -426,16 +425,16 @@ def remember(state: State, worker: Worker) -> None:
 def forget(state: State, worker: Worker) -> None:
     """Remove a lost worker."""
     del state.lost[worker.number]
-    namespace = state.namespaces[worker.namespace]
-    del namespace.workers[worker.id]
-    namespace.roster.remove(worker)
+    tables = state.tables
+    del tables.workers[worker.id]
+    tables.roster.remove(worker)
     state.bytes_used -= sizes.worker_bytes(worker)
 
 
 def _retire(state: State, worker: Worker, status: WorkerStatus) -> None:
     """Change the status of a worker; if it was active, remove it from its worker group."""
     if worker.status is WorkerStatus.ACTIVE:
-        state.namespaces[worker.namespace].tally.workers_active -= 1
+        state.tables.tally.workers_active -= 1
         state.groups.dismiss(worker, state.ready)
         round_robin.count(state, worker, -1)
         worker.is_reserved = False
@@ -444,8 +443,8 @@ def _retire(state: State, worker: Worker, status: WorkerStatus) -> None:
         batches.end_unbatched(state, state.sessions.values())
 
 
-def _session(state: State, namespace: str, worker_id: str) -> Worker | Refused:
-    worker = state.namespace(namespace).workers.get(worker_id)
+def _session(state: State, worker_id: str) -> Worker | Refused:
+    worker = state.tables.workers.get(worker_id)
     if worker is None:
         return Refused(
             Refusal.WORKER_UNKNOWN,
@@ -480,7 +479,7 @@ def set_type_options(state: State, command: SetTypeOptions) -> Noted:
         stated[options.type] = options
     known = state.type_options
     before = known.bytes_used
-    news = [known.set(command.namespace, type_, new) for type_, new in stated.items()]
+    news = [known.set(type_, new) for type_, new in stated.items()]
     state.bytes_used += known.bytes_used - before
     return Noted(any(news))
 

@@ -11,9 +11,6 @@ from typing import ClassVar, NamedTuple
 
 from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.archive.search import Search
-from quorate.cluster.state_machine.new_task import (
-    DEFAULT_NAMESPACE,
-)
 from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query
 from quorate.cluster.state_machine.records.error_patterns import (
     PATTERN_CHARACTERS_MAX,
@@ -71,7 +68,6 @@ class ListFailures(Query[Failures]):
     skips_lost_bodies: ClassVar[bool] = True
     filter: TaskFilter = ANY_TASK
     cursor: int | None = None  # The `next` cursor of the previous answer.
-    namespace: str = DEFAULT_NAMESPACE
     # The end of the last time bucket, in calendar time. Later failures also count in that bucket.
     until_ms: int = 0
 
@@ -87,7 +83,7 @@ def list_failures(state: State, query: ListFailures) -> Failures:
     groups: dict[tuple[str, str], list[Task]] = {}
     following = None
     examined = passed = 0  # The work for the tasks that match the simple filters, and for these.
-    for look in Search(state, query.namespace, wanted).dead(bound, -1):
+    for look in Search(state, wanted).dead(bound, -1):
         if max(examined, passed) >= EXAMINED_MAX:
             following = bound
             break

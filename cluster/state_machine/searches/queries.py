@@ -15,7 +15,6 @@ from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.archive.search import Search
 from quorate.cluster.state_machine.model import FAILED, RaisedException, TaskStatus
 from quorate.cluster.state_machine.new_task import (
-    DEFAULT_NAMESPACE,
     NO_EXTRAS,
     Extras,
     NewTask,
@@ -99,13 +98,12 @@ class GetTask(Query[TaskView | None]):
     """One task; None if it does not exist."""
 
     task_id: str
-    namespace: str = DEFAULT_NAMESPACE
 
 
 @answers(GetTask, scope=no_queue, hides=Hides.ANSWER)
 def get_task(state: State, query: GetTask) -> TaskView | None:
     """The task, if it exists."""
-    task = lookups.read_task(state, query.namespace, query.task_id)
+    task = lookups.read_task(state, query.task_id)
     return None if task is None else task_view(state, task)
 
 
@@ -121,16 +119,15 @@ class GetStatus(Query[StatusView | None]):
     """Like `GetTask`, for callers that need no data or result."""
 
     task_id: str
-    namespace: str = DEFAULT_NAMESPACE
     skips_archive: bool = False  # If true, it never raises `BodiesMissing`.
 
 
 @answers(GetStatus, scope=no_queue, hides=Hides.ANSWER)
 def get_status(state: State, query: GetStatus) -> StatusView | None:
     """The task's queue and status, if it exists."""
-    task = state.task(query.namespace, query.task_id)
+    task = state.task(query.task_id)
     if task is None and not query.skips_archive:
-        task = lookups.read_task(state, query.namespace, query.task_id)
+        task = lookups.read_task(state, query.task_id)
     return None if task is None else StatusView(task.spec.queue, task.status)
 
 
@@ -149,7 +146,6 @@ class ListTasks(Query[TaskPage]):
     filter: TaskFilter = ANY_TASK
     limit: int = 50
     cursor: int | None = None  # The `next` cursor of the previous page.
-    namespace: str = DEFAULT_NAMESPACE
     sees: Sees | None = None
     skips_children: bool = False  # Except those whose parent the reader may be unable to see.
 
@@ -166,7 +162,7 @@ def list_tasks(state: State, query: ListTasks) -> TaskPage:
     """
     bound = state.newest_number + 1 if query.cursor is None else query.cursor
     wanted = query.filter.in_wall_time(state.calendar_offset_ms)
-    search = Search(state, query.namespace, wanted, sees=query.sees)
+    search = Search(state, wanted, sees=query.sees)
     found: list[TaskView] = []
     examined = 0
     for look in with_text(search.newest_first(bound), wanted.text, state.read):
@@ -178,7 +174,7 @@ def list_tasks(state: State, query: ListTasks) -> TaskPage:
         examined += look.examined + look.surcharge
         if examined >= EXAMINED_MAX or state.has_read(READ_BYTES_MAX):
             # Look ahead without the filters, which may take as long for one task as this step did.
-            rest = Search(state, query.namespace, ANY_TASK).newest_first(bound)
+            rest = Search(state, ANY_TASK).newest_first(bound)
             is_more = next(rest, None) is not None
             return TaskPage(tuple(found), bound if is_more else None)
     return TaskPage(tuple(found), None)
@@ -187,7 +183,7 @@ def list_tasks(state: State, query: ListTasks) -> TaskPage:
 def _is_skipped(state: State, query: ListTasks, task: Task) -> bool:
     if not (query.skips_children and task.spec.is_child):
         return False
-    parent = state.task(query.namespace, (task.extras or NO_EXTRAS).parent or "")
+    parent = state.task((task.extras or NO_EXTRAS).parent or "")
     return query.sees is None or (parent is not None and query.sees(parent.spec.queue))
 
 
@@ -206,7 +202,6 @@ class CountTasks(Query[TaskCount]):
     action: OperationKind
     filter: TaskFilter
     cursor: int | None = None  # The `next` cursor of the previous answer.
-    namespace: str = DEFAULT_NAMESPACE
     lost: Callable[[], Collection[Stored]] = tuple  # The bodies that no member has.
 
 
@@ -220,7 +215,7 @@ def count_tasks(state: State, query: CountTasks) -> TaskCount:
     action = filtered_actions.ACTIONS[query.action]
     wanted = query.filter.in_wall_time(state.calendar_offset_ms)
     among = action.applies_to_archived
-    search = Search(state, query.namespace, wanted, among=among, lost=query.lost())
+    search = Search(state, wanted, among=among, lost=query.lost())
     if query.cursor is None:
         counted, bound = state.archive.newest_block, state.newest_number + 1
     else:
@@ -253,14 +248,13 @@ class ListDead(Query[DeadPage]):
     type: str | None = None
     limit: int = 50
     cursor: int | None = None  # The `next` cursor of the previous page.
-    namespace: str = DEFAULT_NAMESPACE
 
 
 @answers(ListDead, scope=of_queue, hides=Hides.CURSORS)
 def list_dead(state: State, query: ListDead) -> DeadPage:
     """A page of the matching dead letters. Its cursor is the sort key of a task."""
-    total = state.namespace(query.namespace).dead.count(queue=query.queue, type_=query.type)
-    search = Search(state, query.namespace, TaskFilter(FAILED, query.queue, query.type))
+    total = state.tables.dead.count(queue=query.queue, type_=query.type)
+    search = Search(state, TaskFilter(FAILED, query.queue, query.type))
     views: list[TaskView] = []
     examined = cursor = 0
     for look in search.dead(query.cursor or 0, 1):
@@ -329,7 +323,7 @@ def likeness(state: State, new: NewTask) -> object:
 
     The views of tasks with equal keys differ only by the id, payload and extras as submitted.
     """
-    task = state.task(new.spec.namespace, new.id)
+    task = state.task(new.id)
     if task is None or task.run_at_ms is not None or new.spec.is_large or task.extras != new.extras:
         return None
     return (task.spec, task.created.wall_ms) if waits_like_others(state, task) else None

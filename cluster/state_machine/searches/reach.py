@@ -13,7 +13,6 @@ from typing import ClassVar, Final, Literal, NamedTuple
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.archive.search import BLOCK_WORK, Search
 from quorate.cluster.state_machine.model import COMPLETED
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.operations import ancestors, filtered_actions
 from quorate.cluster.state_machine.operations.records import Operation, OperationKind
 from quorate.cluster.state_machine.payloads import Stored
@@ -118,7 +117,7 @@ class _Count:
         self._state, self._query = state, query
         self._action = filtered_actions.ACTIONS[query.action]
         self._wanted = query.filter and query.filter.in_wall_time(state.calendar_offset_ms)
-        self._operation = Operation("", DEFAULT_NAMESPACE, query.action, None, None, 0, NEVER, 0)
+        self._operation = Operation("", query.action, None, None, 0, NEVER, 0)
         self._operation.filter = query.filter
         if query.action is OperationKind.DELETE:
             self._operation.descendants_in = ("*",)
@@ -131,11 +130,11 @@ class _Count:
         state, wanted = self._state, self._wanted
         if wanted is None:
             for at, task_id in enumerate(self._query.ids[cursor:], start=cursor + 1):
-                task = lookups.read_task(state, DEFAULT_NAMESPACE, task_id)
+                task = lookups.read_task(state, task_id)
                 yield Look(at, BLOCK_WORK, task if task and self._sees(task) else None)
         elif state.machine_version >= TREES_FROM and _has_children(state):
             among, lost = self._action.applies_to_archived, self._query.lost()
-            search = Search(state, DEFAULT_NAMESPACE, wanted, among=among, lost=lost)
+            search = Search(state, wanted, among=among, lost=lost)
             yield from with_text(search.oldest_first(cursor), wanted.text, state.read)
 
     def add_candidate(self, task: Task) -> None:
@@ -187,7 +186,7 @@ class _Count:
     def _count_children(self, parent: Parent) -> None:
         is_cancel = self._query.action is OperationKind.CANCEL
         wanted = TaskFilter(parent=parent.id)
-        search = Search(self._state, DEFAULT_NAMESPACE, wanted, among=lambda _of: not is_cancel)
+        search = Search(self._state, wanted, among=lambda _of: not is_cancel)
         self.examined += _PARENT_WORK
         for look in search.children(parent.after):
             self.examined += look.examined
@@ -232,5 +231,5 @@ class _Count:
 
 
 def _has_children(state: State) -> bool:
-    in_memory = state.namespace(DEFAULT_NAMESPACE).listing.children
+    in_memory = state.tables.listing.children
     return bool(in_memory) or any(each.is_child for each in state.archive.classes)

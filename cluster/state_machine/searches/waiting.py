@@ -107,7 +107,7 @@ def _telling_groups(state: State, spec: SharedSpec) -> list[WorkerGroup]:
     groups = state.groups
     partition = state.ready.partitions.get(spec.partition_key)
     if partition is None:
-        found = groups.by_queue.get((spec.namespace, spec.queue), [])
+        found = groups.by_queue.get(spec.queue, [])
         found = [group for group in found if all(tag in group.tags for tag in spec.requires)]
     else:
         special = [*groups.blocked_slots, *[groups.of_worker[each] for each in groups.reserved]]
@@ -190,7 +190,7 @@ def _for_pause(state: State, spec: SharedSpec) -> Waiting | None:
     ]
     if not paused:
         return None
-    until_ms, (_, _, name, tenant) = max(paused)
+    until_ms, (_, name, tenant) = max(paused)
     seconds = max(0, -(-(until_ms - state.now.wall_ms) // 1_000))
     whose = f" of the tenant {tenant}" if tenant else ""
     detail = f"a handler has paused the limit {name}{whose} for {seconds} s more"
@@ -209,7 +209,7 @@ def _for_limiter(state: State, spec: SharedSpec) -> Waiting | None:
     for what in ("limit", "queue", "tenant"):
         for limiter, units in closed if what == "limit" else full:
             if limiter.key[0] == what:
-                reason = f"limit:{limiter.key[2]}" if what == "limit" else what
+                reason = f"limit:{limiter.key[1]}" if what == "limit" else what
                 detail = _why_closed(limiter, units, now_ms)
                 if state.flow.overruns.by_token and not limiter.has_room(units):
                     detail += "; runs that have timed out count until their handlers have stopped"
@@ -220,7 +220,7 @@ def _for_limiter(state: State, spec: SharedSpec) -> Waiting | None:
 
 
 def _why_closed(limiter: Limiter, units: int, now_ms: int) -> str:
-    what, _, name, tenant = limiter.key
+    what, name, tenant = limiter.key
     whose = f" of the tenant {tenant}" if tenant else ""
     subject = f"the limit {name}{whose}" if what == "limit" else f"the queue {name}"
     if limiter.has_room(units):
@@ -249,7 +249,7 @@ def _for_saving(state: State, task: Task) -> Waiting | None:
     saving = None if is_suspect(task) else savers.saving_against(state, task)
     if saving is None:
         return None
-    what, _, name, tenant = saving.limiter.key
+    what, name, tenant = saving.limiter.key
     if what == "limit":
         reason, subject = f"limit:{name}", f"the limit {name}"
     else:

@@ -15,7 +15,6 @@ from typing import Final, Literal, NamedTuple
 
 from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.model import BLOCKED
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query, Sees
 from quorate.cluster.state_machine.records.error_patterns import pattern_of
 from quorate.cluster.state_machine.records.steps import SUPERSEDED, Steps
@@ -80,7 +79,6 @@ class ListWaits(Query[Waits]):
     queue: str | None = None
     type: str | None = None
     cursor: int | None = None  # The `next` cursor of the previous answer.
-    namespace: str = DEFAULT_NAMESPACE
     sees: Sees | None = None
 
 
@@ -92,7 +90,7 @@ def _scope(query: ListWaits) -> Scope:
 def list_waits(state: State, query: ListWaits) -> Waits:
     """Group some blocked tasks, newest first. The cursor is a task number."""
     bound = state.newest_number + 1 if query.cursor is None else query.cursor
-    listing = state.namespace(query.namespace).listing
+    listing = state.tables.listing
     tasks: list[Task] = []
     examined, following = 0, None
     for look in listing.search(bound, TaskFilter(BLOCKED, query.queue, query.type), query.sees):

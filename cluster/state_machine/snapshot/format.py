@@ -3,7 +3,7 @@
 A section is a tuple that begins with its sequence number and its name, and contains only values
 that msgpack supports. Sections are small, so the writer and the reader need no second copy of the
 state and never block for long. The parts of the state declare their sections (`parts.py`), which
-come in this order: the header, those that tasks depend on, those of each namespace, all others.
+come in this order: the header, those that tasks depend on, those of the tables, all others.
 
 Derived data (sub-queues, worker groups, timers, the listing, counts by status) is not stored. The
 parts rebuild it with the code that normally updates it. Tables and worker sessions are restored

@@ -12,7 +12,6 @@ from typing import Any
 from quorate.cluster.state_machine.bodies import Bodies
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.parts import Loading
-from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.tasks import EntryStamp
 from quorate.cluster.state_machine.snapshot.format import HEADER, SNAPSHOT_VERSION, NumberedSection
 
@@ -31,7 +30,7 @@ class Loader:
         self._loading = Loading(self._machine.state)
         self._read: dict[str, Callable[..., None]] = {
             "header": self._header,
-            "space": self._begin_namespace,
+            "space": self._open_tables,
             "end": self._end,
         }
         for section in self._machine.state.parts.sections:
@@ -79,12 +78,10 @@ class Loader:
         for name, value in zip(HEADER[4 : len(values)], values[4:], strict=True):
             setattr(state, name, value)
 
-    def _begin_namespace(
-        self, name: str, submitted_ever: int, removed_ever: int, completed_ever: int
+    def _open_tables(
+        self, _namespace: str, submitted_ever: int, removed_ever: int, completed_ever: int
     ) -> None:
-        self._loading.namespace = name
-        self._loading.namespace_record = self._machine.state.namespaces[name] = Namespace()
-        tally = self._loading.namespace_record.tally
+        tally = self._machine.state.open_tables().tally
         tally.submitted_ever = submitted_ever
         tally.removed_ever = removed_ever
         tally.completed_ever = completed_ever

@@ -10,7 +10,6 @@ from itertools import islice
 from typing import Final
 
 from quorate.cluster.state_machine.model import ARRIVALS_PER_MS, PENDING, PROCESSING
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.records.statistics import OTHER, SAMPLE_MS, Rows, row_in
 from quorate.cluster.state_machine.rule_versions import STATISTICS_FROM
 from quorate.cluster.state_machine.state import State
@@ -34,11 +33,11 @@ def advance(state: State) -> None:
 
 def sample(state: State, rows: Rows) -> None:
     """Write into *rows* how many tasks wait and run now."""
-    namespace = state.namespace(DEFAULT_NAMESPACE)
+    tables = state.tables
     other = row_in(rows, OTHER)
-    other.waiting = namespace.tally.by_status[PENDING]
-    other.running = namespace.tally.by_status[PROCESSING]
-    for queue in islice(namespace.queues, QUEUES_MAX):
+    other.waiting = tables.tally.by_status[PENDING]
+    other.running = tables.tally.by_status[PROCESSING]
+    for queue in islice(tables.queues, QUEUES_MAX):
         waiting, running = queue.by_status[PENDING], queue.by_status[PROCESSING]
         if not waiting and not running:
             continue

@@ -27,7 +27,7 @@ def cancel(state: State, command: Cancel) -> Accepted | Refused:
     """Cancel a waiting task now. If it is running or has steps, ask its handler to stop."""
     if command.force and state.machine_version < STEPS_FROM:
         return too_early(state.machine_version, "force", STEPS_FROM)
-    task = lookups.named_task(state, command.namespace, command.task_id)
+    task = lookups.named_task(state, command.task_id)
     if task is None:
         return leases.unknown(command.task_id)
     if task.status.is_final and task.status is not TaskStatus.CANCELLED:
@@ -102,7 +102,7 @@ def cancel_open_steps(state: State, task: Task, *, is_end: bool) -> None:
 def cancel_children(state: State, task: Task, children: list[str], *, force: bool) -> None:
     """Have these children cancelled, as fast as the work budget allows."""
     if children:
-        cancellation = Cancellation(task.spec.namespace, task.id, force, children)
+        cancellation = Cancellation(task.id, force, children)
         state.workflows.cancellations.append(cancellation)
 
 
@@ -137,5 +137,5 @@ def let_overrun(state: State, task: Task) -> None:
     """Let a run that is about to lose its lease keep its key and its limits until it stops."""
     run = transitions.run_of(state, task)
     assert run.worker_id is not None, "a running task must have a worker"
-    if task.spec.namespace_record.workers[run.worker_id].status is not LOST:
+    if task.spec.tables.workers[run.worker_id].status is not LOST:
         overruns.begin(state, task, run)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from quorate.cluster.state_machine.model import ARRIVALS_PER_MS, arrival_of
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.records.refused_starts import RefusedStarts
 from quorate.cluster.state_machine.records.tasks import Run, SharedSpec, Task, is_dead_letter
 from quorate.cluster.state_machine.rule_versions import REFUSED_STARTS_FROM
@@ -12,14 +11,14 @@ from quorate.cluster.state_machine.state import State
 
 def submitted(state: State, spec: SharedSpec, count: int) -> None:
     """Count new tasks."""
-    if _is_counted(state, spec):
+    if _is_counted(state):
         state.statistics.queues.row((spec.queue, "", "")).submitted += count
 
 
 def attempt_ended(state: State, task: Task, run: Run, *, has_failed: bool) -> None:
     """Count an attempt, with the wait before it. Call this before the task's status changes."""
     spec, statistics, now = task.spec, state.statistics, state.now
-    if not _is_counted(state, spec):
+    if not _is_counted(state):
         return
     leased_ms = run.leased_at_ms
     assert leased_ms is not None, "an attempt must have a lease start time"
@@ -37,7 +36,7 @@ def attempt_ended(state: State, task: Task, run: Run, *, has_failed: bool) -> No
 def start_refused(state: State, task: Task, run: Run) -> None:
     """Count a run whose data or saved steps did not fit the worker's code. It is no attempt."""
     spec, statistics, now_ms = task.spec, state.statistics, state.now.wall_ms
-    if state.machine_version < REFUSED_STARTS_FROM or not _is_counted(state, spec):
+    if state.machine_version < REFUSED_STARTS_FROM or not _is_counted(state):
         return
     version = run.code_version or ""
     state.of(RefusedStarts).add(spec.type, version, now_ms)
@@ -52,7 +51,7 @@ def failed(state: State, task: Task, run: Run) -> None:
     A child's failure is left to its parent, which either handles it or fails too.
     """
     spec, statistics = task.spec, state.statistics
-    if not (is_dead_letter(task) and _is_counted(state, spec)):
+    if not (is_dead_letter(task) and _is_counted(state)):
         return
     statistics.queues.row((spec.queue, "", "")).failed += 1
     statistics.types.row((spec.queue, spec.type, run.code_version or "")).failed += 1
@@ -60,5 +59,5 @@ def failed(state: State, task: Task, run: Run) -> None:
         statistics.tenants.row((spec.queue, spec.tenant, "")).failed += 1
 
 
-def _is_counted(state: State, spec: SharedSpec) -> bool:
-    return state.statistics.due_ms > 0 and spec.namespace == DEFAULT_NAMESPACE
+def _is_counted(state: State) -> bool:
+    return state.statistics.due_ms > 0

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import NamedTuple
 
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.parts import (
     RECORDS_MAX,
     Clock,
@@ -52,20 +53,20 @@ def get_merged(state: State, query: GetMerged) -> Merged | None:
     if len(found) != 1:
         return None
     record = found[0]
-    task = state.task(record.slot[0], record.task_id)
+    task = state.task(record.task_id)
     is_id_reused = task is not None and task.number != record.task_number
     has_joined = "" < record.first_alias <= query.alias
     is_meant = not is_id_reused and (has_joined or not query.must_have_joined)
-    return Merged(record.task_id, record.slot[1]) if is_meant else None
+    return Merged(record.task_id, record.slot[0]) if is_meant else None
 
 
 def _dump(state: State) -> Contents:
-    return batches(state.debounce_keys)
+    return batches(((DEFAULT_NAMESPACE, *slot), *rest) for slot, *rest in state.debounce_keys)
 
 
 def _load(loading: Loading, *rows: Row) -> None:
     for slot, rank, *others in rows:
-        loading.state.debounce_keys.put(DebounceKey(slot, Rank(*rank), *others))
+        loading.state.debounce_keys.put(DebounceKey(slot[1:], Rank(*rank), *others))
 
 
 def _free(state: State) -> Iterator[None]:
@@ -77,7 +78,7 @@ def _free(state: State) -> Iterator[None]:
 
 def _check(state: State) -> Iterator[str]:
     for record in state.debounce_keys:
-        task = state.task(record.slot[0], record.task_id)
+        task = state.task(record.task_id)
         is_open = (
             task is not None and task.number == record.task_number and not task.status.is_final
         )

@@ -177,12 +177,12 @@ def _rank_after(state: State, new: NewTask, newest: Rank | None) -> Rank | None:
 
 def _unstarted(state: State, record: DebounceKey) -> Task | None:
     """The task of *record*, if it is unfinished and no worker has seen its data."""
-    task = state.task(record.slot[0], record.task_id) if record.until_ms is None else None
+    task = state.task(record.task_id) if record.until_ms is None else None
     return task if task is None or task.run is None or task.run.lease_token is None else None
 
 
 def _remember(state: State, new: NewTask, record: DebounceKey) -> None:
-    if new.id > record.last_alias and tail_of(new.id) == tail_of(record.slot[2]):
+    if new.id > record.last_alias and tail_of(new.id) == tail_of(record.slot[1]):
         record = record._replace(first_alias=record.first_alias or new.id, last_alias=new.id)
     debounce, rank = _options_of(new), record.rank
     # `Forecast` need not follow this: an abandoned version with a later time has added a task.

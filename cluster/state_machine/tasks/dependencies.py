@@ -44,7 +44,7 @@ def check(
     earlier: dict[str, None] = {}
     for new, is_new in zip(news, are_new, strict=True):
         for task_id in (new.extras or NO_EXTRAS).depends_on if is_new else ():
-            task = lookups.known_task(state, new.spec.namespace, task_id)
+            task = lookups.known_task(state, task_id)
             if task_id not in earlier and (task is None or not matches(visible, task.spec.queue)):
                 return Refused(
                     Refusal.DEPENDENCY_UNKNOWN,
@@ -81,7 +81,7 @@ def begin(state: State, task: Task, replaced: Mapping[str, str]) -> None:
             added.append(step)
     steps.spend(state, len(added))
     ended = [(step, each) for step in added if (each := _earlier_ending(state, task, step))]
-    if any(_is_undecided(state, task, step) for step in added):  # Only after a retry.
+    if any(_is_undecided(state, step) for step in added):  # Only after a retry.
         ended = []
         for may_fail in (False, True):
             for step in added:
@@ -97,7 +97,7 @@ def begin(state: State, task: Task, replaced: Mapping[str, str]) -> None:
 def check_again(state: State, task: Task, step: Step, *, may_fail: bool) -> None:
     """End the open step of a dependency that had to be looked up, if that has ended."""
     ending = _earlier_ending(state, task, step)
-    if _is_undecided(state, task, step):
+    if _is_undecided(state, step):
         state.archive.awaited[task.id, step.name, may_fail] = step.task_id or ""
     elif ending is not None and (may_fail or ending.status == COMPLETED):
         copy_ending(state, task, step, ending)
@@ -108,7 +108,7 @@ def ending_of(state: State, task: Task) -> Ending:
     """How *task* has ended. An unfinished task is being deleted."""
     run = task.run
     if run is None or not task.status.is_final:
-        return _deletion(state, task.spec.namespace, task.id)
+        return _deletion(state, task.id)
     if task.status is COMPLETED:
         outcome = StepOutcome(run.result, run.result_content_type)
     elif task.status is FAILED:
@@ -118,7 +118,7 @@ def ending_of(state: State, task: Task) -> Ending:
     else:
         outcome = StepOutcome(None, None, f"task {task.id} {_verb(task.status)}")
     newest = state.workflows.newest
-    return Ending(task.spec.namespace, task.id, task.status, outcome, task.sort_key, newest)
+    return Ending(task.id, task.status, outcome, task.sort_key, newest)
 
 
 def copy_ending(state: State, task: Task, step: Step, ending: Ending) -> None:
@@ -173,20 +173,20 @@ def _lack_of_room(state: State, step: Step, ending: Ending) -> str | None:
 
 def _earlier_ending(state: State, task: Task, step: Step) -> Ending | None:
     """How a dependency has ended; None if it has not. A younger task only reuses its id."""
-    dependency = lookups.known_task(state, task.spec.namespace, step.task_id or "")
+    dependency = lookups.known_task(state, step.task_id or "")
     if dependency is None or dependency.number >= task.number:
         given = step.name.removeprefix(DEPENDENCY_PREFIX)
-        return _deletion(state, task.spec.namespace, step.task_id or given)
+        return _deletion(state, step.task_id or given)
     return ending_of(state, dependency) if dependency.status.is_final else None
 
 
-def _is_undecided(state: State, task: Task, step: Step) -> bool:
-    return lookups.is_undecided(state, task.spec.namespace, step.task_id or "")
+def _is_undecided(state: State, step: Step) -> bool:
+    return lookups.is_undecided(state, step.task_id or "")
 
 
-def _deletion(state: State, namespace: str, task_id: str) -> Ending:
+def _deletion(state: State, task_id: str) -> Ending:
     outcome = StepOutcome(None, None, f"task {task_id} was deleted")
-    return Ending(namespace, task_id, DELETED, outcome, 0, state.workflows.newest)
+    return Ending(task_id, DELETED, outcome, 0, state.workflows.newest)
 
 
 def _step_status(status: str) -> StepStatus:

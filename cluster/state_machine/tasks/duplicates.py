@@ -22,7 +22,6 @@ from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.archive.terms import KEY_PREFIX
 from quorate.cluster.state_machine.model import PROCESSING, TaskStatus
 from quorate.cluster.state_machine.new_task import (
-    DEFAULT_NAMESPACE,
     Idempotency,
     NewTask,
     TaskSpec,
@@ -32,7 +31,7 @@ from quorate.cluster.state_machine.new_task import (
 from quorate.cluster.state_machine.queue_patterns import Patterns, matches
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.idempotency import Remembered, slot_of
-from quorate.cluster.state_machine.records.namespaces import by_number
+from quorate.cluster.state_machine.records.tables import by_number
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.unique_tasks import (
     RecentSubmission,
@@ -58,7 +57,7 @@ def require_looked_up(state: State, news: Sequence[NewTask], visible: Patterns) 
     for new in news:
         ids = [new.id]
         if new.idempotency is not None:
-            slot = slot_of(new.spec.namespace, new.idempotency.key)
+            slot = slot_of(new.idempotency.key)
             names.append(KEY_PREFIX + slot)
             ids += [each.task_id for each in lookups.known_keys(state, slot)]
         if new.extras is not None:
@@ -69,20 +68,17 @@ def require_looked_up(state: State, news: Sequence[NewTask], visible: Patterns) 
                 spec = state.type_options.apply((new,))[0].spec
                 seen = None if visible is None else (*visible, spec.queue)
                 ids.append(find_equal(state, spec, new.extras.unique, seen) or new.id)
-        if new.spec.namespace == DEFAULT_NAMESPACE:
-            names += ids
-    lookups.require(state, DEFAULT_NAMESPACE, names)
+        names += ids
+    lookups.require(state, names)
 
 
-def find_key(
-    state: State, namespace: str, idempotency: Idempotency, visible: Patterns
-) -> Remembered | None:
+def find_key(state: State, idempotency: Idempotency, visible: Patterns) -> Remembered | None:
     """The record of an idempotency key. Of several, one with the same body is chosen."""
     found = None
-    for remembered in lookups.known_keys(state, slot_of(namespace, idempotency.key)):
+    for remembered in lookups.known_keys(state, slot_of(idempotency.key)):
         is_same = remembered.body == idempotency.body
         if visible is not None:
-            queue = remembered.queue or _queue_of(state, namespace, remembered.task_id)
+            queue = remembered.queue or _queue_of(state, remembered.task_id)
             if not (is_same if queue is None else matches(visible, queue)):
                 continue
         if is_same or found is None:
@@ -97,13 +93,13 @@ def remember_key(state: State, new: NewTask, task_id: str, idempotency: Idempote
     if new.extras is not None and new.extras.debounce is not None:
         queue = spec.queue  # Its task may be gone, and one of a hidden queue may have the id.
     elif state.machine_version >= DUPLICATE_SCOPES_FROM:
-        queue = _queue_of(state, spec.namespace, task_id) or spec.queue
-    slot = slot_of(spec.namespace, idempotency.key)
+        queue = _queue_of(state, task_id) or spec.queue
+    slot = slot_of(idempotency.key)
     state.keys.add(Remembered(slot, idempotency.body, task_id, state.now.wall_ms, queue))
 
 
-def _queue_of(state: State, namespace: str, task_id: str) -> str | None:
-    task = lookups.known_task(state, namespace, task_id)
+def _queue_of(state: State, task_id: str) -> str | None:
+    task = lookups.known_task(state, task_id)
     return None if task is None else task.spec.queue
 
 
@@ -161,7 +157,7 @@ def _counts(
     if state.machine_version < DUPLICATE_SCOPES_FROM:
         return True
     scope = submission.scope
-    task = state.task(submission.key[0], submission.task_id)
+    task = state.task(submission.task_id)
     if task is not None and submission.is_of(task):
         # The record is kept, because it counts again if the task is retried.
         if _is_cancelled(state, task):

@@ -39,5 +39,5 @@ def add_run(state: State, task: Task, run: Run, *, has_failed: bool) -> None:
 
 def _open(task: Task) -> TypeDurations:
     spec = task.spec
-    spec.durations = found = spec.namespace_record.durations.of(spec.type)
+    spec.durations = found = spec.tables.durations.of(spec.type)
     return found

@@ -42,7 +42,7 @@ def receivers(state: State, task: Task) -> list[Receiver]:
     found = []
     while is_wanted(task):
         extras = task.extras or NO_EXTRAS
-        parent = state.task(task.spec.namespace, extras.parent or "")
+        parent = state.task(extras.parent or "")
         # A parent that has failed may be retried, and then keeps a child that has still completed.
         if parent is None or parent.status is TaskStatus.COMPLETED:
             break

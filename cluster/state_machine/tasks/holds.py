@@ -67,7 +67,7 @@ def exclude_others(state: State, hold: Hold) -> None:
     """Take the key and the schedule of a task that has ended."""
     tell_parts(state, hold.spec, 1)
     if hold.key is not None:
-        queue = state.namespaces[hold.spec.namespace].queues.open(hold.spec.queue)
+        queue = state.tables.queues.open(hold.spec.queue)
         queue.held_keys[hold.key] = hold.task_id
 
 
@@ -105,7 +105,7 @@ def _admit_others(state: State, hold: Hold) -> None:
     tell_parts(state, hold.spec, -1)
     if hold.key is None:
         return
-    queues = state.namespaces[hold.spec.namespace].queues
+    queues = state.tables.queues
     queue = queues.by_name[hold.spec.queue]
     del queue.held_keys[hold.key]
     line = queue.keys.get(hold.key)

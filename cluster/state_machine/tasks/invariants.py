@@ -14,7 +14,7 @@ from quorate.cluster.state_machine.model import (
     due_key,
 )
 from quorate.cluster.state_machine.records.archive import TaskClass
-from quorate.cluster.state_machine.records.namespaces import Namespace, by_number
+from quorate.cluster.state_machine.records.tables import Tables, by_number
 from quorate.cluster.state_machine.records.task_index import PAGE_BITS, Page
 from quorate.cluster.state_machine.records.tasks import Run, is_dead_letter
 from quorate.cluster.state_machine.state import State, by_timeout
@@ -23,36 +23,36 @@ from quorate.cluster.state_machine.tasks import outcomes, transitions
 
 def check(state: State) -> Iterator[str]:
     """Yield a message for each violated invariant."""
-    for rule in (_namespaces, _memory, _tasks, _unstarted, _due, _timelines, _overruns):
+    for rule in (_counters, _memory, _tasks, _unstarted, _due, _timelines, _overruns):
         yield from rule(state)
-    for name, namespace in state.namespaces.items():
-        yield from _dead(name, namespace, state.archive.each_class(name))
-        for page in namespace.listing.pages():
-            yield from _page(page)
+    tables = state.tables
+    yield from _dead(tables, state.archive.each_class())
+    for page in tables.listing.pages():
+        yield from _page(page)
 
 
-def _namespaces(state: State) -> Iterator[str]:
-    """The counters and listings of a namespace match its tables."""
-    for name, namespace in state.namespaces.items():
-        tally = namespace.tally
-        archived = state.archive.each_class(name)
-        counted = Counter(task.status for task in namespace.tasks.values())
-        counted.update(each.status for each in archived)
-        for status, number in tally.by_status.items():
-            if counted[status] != number:
-                yield f"{name}: {number} tasks counted as {status}, expected {counted[status]}"
-        ran = sum(sum(row.ran[1]) - row.failed_ever for row in namespace.durations.rows())
-        if ran > tally.completed_ever:
-            yield f"{name}: {ran} completed runs counted by type, {tally.completed_ever} in total"
-        there = tally.submitted_ever - tally.removed_ever - len(archived)
-        if there != len(namespace.tasks):
-            yield f"{name}: the counters say {there} tasks, the table has {len(namespace.tasks)}"
-        listed = [task.id for task in namespace.listing]
-        if listed != [task.id for task in sorted(namespace.tasks.values(), key=by_number)]:
-            yield f"{name}: the listing does not match the tasks, or is out of order"
-        for key, task in namespace.tasks.items():
-            if key != task.id:
-                yield f"task {task.id} is stored under the key {key}"
+def _counters(state: State) -> Iterator[str]:
+    """The counters and the listing match the tables."""
+    tables = state.tables
+    tally = tables.tally
+    archived = state.archive.each_class()
+    counted = Counter(task.status for task in tables.tasks.values())
+    counted.update(each.status for each in archived)
+    for status, number in tally.by_status.items():
+        if counted[status] != number:
+            yield f"{number} tasks counted as {status}, expected {counted[status]}"
+    ran = sum(sum(row.ran[1]) - row.failed_ever for row in tables.durations.rows())
+    if ran > tally.completed_ever:
+        yield f"{ran} completed runs counted by type, {tally.completed_ever} in total"
+    there = tally.submitted_ever - tally.removed_ever - len(archived)
+    if there != len(tables.tasks):
+        yield f"the counters say {there} tasks, the table has {len(tables.tasks)}"
+    listed = [task.id for task in tables.listing]
+    if listed != [task.id for task in sorted(tables.tasks.values(), key=by_number)]:
+        yield "the listing does not match the tasks, or is out of order"
+    for key, task in tables.tasks.items():
+        if key != task.id:
+            yield f"task {task.id} is stored under the key {key}"
 
 
 def _memory(state: State) -> Iterator[str]:
@@ -67,14 +67,14 @@ def _memory(state: State) -> Iterator[str]:
         spec = task.spec
         if state.specs.shared.get(spec.plain) is not spec:
             yield f"task {task.id} has a copy of its SharedSpec instead of the shared record"
-        namespace = state.namespaces[spec.namespace]
-        queue = namespace.queues.by_name[spec.queue]
-        if (spec.namespace_record, spec.queue_record, spec.level) != (
-            namespace,
+        tables = state.tables
+        queue = tables.queues.by_name[spec.queue]
+        if (spec.tables, spec.queue_record, spec.level) != (
+            tables,
             queue,
             queue.level(spec.priority),
         ):
-            yield f"the SharedSpec of task {task.id} refers to the wrong namespace or queue"
+            yield f"the SharedSpec of task {task.id} refers to the wrong tables or queue"
     stamps = Counter(task.created for task in state.all_tasks())
     for task in state.all_tasks():
         if stamps[task.created] != task.created.tasks:
@@ -148,7 +148,7 @@ def _due(state: State) -> Iterator[str]:
 
 def _timelines(state: State) -> Iterator[str]:
     """Each timeline is sorted and not too long, and its last entry has the task's status."""
-    for task in (task for namespace in state.namespaces.values() for task in namespace.listing):
+    for task in state.tables.listing:
         if task.run is None:
             continue
         entries = list(event_history.entries(task.run.timeline))
@@ -167,7 +167,7 @@ def _timelines(state: State) -> Iterator[str]:
 def _overruns(state: State) -> Iterator[str]:
     """Queues know their overruns, and each overrun has a worker with a session."""
     overruns = list(state.flow.overruns.by_deadline)
-    for queue in (queue for namespace in state.namespaces.values() for queue in namespace.queues):
+    for queue in state.tables.queues:
         own = [each for each in overruns if each.spec.queue_record is queue]
         locked = {each.key: each.task_id for each in own if each.key is not None}
         retries = {each.task_id: None for each in own if each.holds_retry}
@@ -177,20 +177,20 @@ def _overruns(state: State) -> Iterator[str]:
         yield "a worker without a session has overruns"
 
 
-def _dead(name: str, namespace: Namespace, archived: list[TaskClass]) -> Iterator[str]:
+def _dead(tables: Tables, archived: list[TaskClass]) -> Iterator[str]:
     """The dead letters are the failed tasks, in order and counted correctly."""
-    failed = [task for task in namespace.listing if is_dead_letter(task)]
-    if list(namespace.dead) != sorted(failed, key=by_sort_key):
-        yield f"{name}: the dead letters do not match the failed tasks in order"
+    failed = [task for task in tables.listing if is_dead_letter(task)]
+    if list(tables.dead) != sorted(failed, key=by_sort_key):
+        yield "the dead letters do not match the failed tasks in order"
     pairs = Counter((task.spec.queue, task.spec.type) for task in failed)
     pairs.update((each.queue, each.type) for each in archived if each.is_dead)
     for (queue, type_), number in pairs.items():
-        counted = namespace.dead.count(queue=queue, type_=type_)
+        counted = tables.dead.count(queue=queue, type_=type_)
         if counted != number:
             where = f"{queue}, {type_}"
-            yield f"{name}: {counted} dead letters counted for {where}; expected {number}"
-    if namespace.dead.count() != pairs.total():
-        yield f"{name}: {namespace.dead.count()} dead letters counted, expected {pairs.total()}"
+            yield f"{counted} dead letters counted for {where}; expected {number}"
+    if tables.dead.count() != pairs.total():
+        yield f"{tables.dead.count()} dead letters counted, expected {pairs.total()}"
 
 
 def _page(page: Page) -> Iterator[str]:

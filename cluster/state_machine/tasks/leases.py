@@ -121,11 +121,11 @@ def begin_reports(state: State, task: Task, run: Run) -> None:
     item = batch_of(task)
     if item is None or item.is_ending:
         return
-    namespace, ending = task.spec.namespace_record, item._replace(is_ending=True)
-    held = namespace.workers[run.worker_id or ""].leases
+    tables, ending = task.spec.tables, item._replace(is_ending=True)
+    held = tables.workers[run.worker_id or ""].leases
     for token in range(item.first_token, item.first_token + item.size):
         if token in held:
-            member = namespace.tasks[held[token]]
+            member = tables.tasks[held[token]]
             own = item_of(member)
             transitions.run_of(state, member).item = (
                 ending if own is item else own._replace(is_ending=True)
@@ -136,7 +136,7 @@ def running_count(state: State, worker: Worker) -> int:
     """How many of the worker's leases have a slot. The later ones are prefetched."""
     if not worker.riders:
         return min(len(worker.leases), worker.slots)
-    tasks, ids = state.namespaces[worker.namespace].tasks, list(worker.leases.values())
+    tasks, ids = state.tables.tasks, list(worker.leases.values())
     count = 0
     for _ in range(min(worker.slots, worker.slots_used)):
         item = batch_of(tasks[ids[count]])
@@ -172,7 +172,7 @@ def take_back(state: State, task: Task) -> Worker:
     assert run is not None, "a running task must have a Run record"
     assert run.worker_id is not None, "a running task must have a worker"
     assert run.lease_token is not None, "a running task must have a token"
-    worker = task.spec.namespace_record.workers[run.worker_id]
+    worker = task.spec.tables.workers[run.worker_id]
     del worker.leases[run.lease_token]
     if run.item is not None:
         count_item(state, task, worker, -1)
@@ -263,7 +263,7 @@ def free_slots_of(worker: Worker) -> int:
 
 def held_by(state: State, worker: Worker, *, above: int) -> tuple[HeldLease, ...]:
     """The leases of *worker* with tokens higher than *above*, in the order of their tokens."""
-    tasks = state.namespaces[worker.namespace].tasks
+    tasks = state.tables.tasks
     held = []
     for token, task_id in newer(worker, above):
         run = tasks[task_id].run
@@ -276,7 +276,7 @@ def with_bodies(
     state: State, worker: Worker, wanted: list[tuple[int, str]], bytes_max: int = READ_BYTES_MAX
 ) -> tuple[Lease, ...]:
     """The *wanted* leases (see `newer`), until their stored bodies exceed *bytes_max*."""
-    tasks = state.namespaces[worker.namespace].tasks
+    tasks = state.tables.tasks
     held = []
     steps_left = step_pages.LEASES_STEPS_MAX
     for token, task_id in wanted:
@@ -354,7 +354,7 @@ def _place_in_batch(task: Task, run: Run, token: int) -> tuple[int, bool] | None
     item = batch_of(task)
     if item is None:
         return None
-    held = task.spec.namespace_record.workers[run.worker_id or ""].leases
+    held = task.spec.tables.workers[run.worker_id or ""].leases
     for later in range(token + 1, item.first_token + item.size):
         if later in held:
             return item.first_token, True

@@ -48,7 +48,7 @@ def _recorded(state: State, news: tuple[NewTask, ...]) -> tuple[NewTask, ...]:
     for given in news:
         new, extras = given, given.extras
         if extras is not None and tenant_of(new) is None:
-            tenant = _inherited(state, new.spec.namespace, extras, known)
+            tenant = _inherited(state, extras, known)
             if tenant is not None:
                 new = new._replace(extras=with_origin_tenant(extras, tenant))
         known[new.id] = tenant_of(new)
@@ -56,28 +56,26 @@ def _recorded(state: State, news: tuple[NewTask, ...]) -> tuple[NewTask, ...]:
     return tuple(changed)
 
 
-def _inherited(
-    state: State, namespace: str, extras: Extras, known: dict[str, str | None]
-) -> str | None:
+def _inherited(state: State, extras: Extras, known: dict[str, str | None]) -> str | None:
     source = extras.parent or extras.origin
-    tenant = None if source is None else _tenant(state, namespace, source, known)
+    tenant = None if source is None else _tenant(state, source, known)
     if tenant is not None or not extras.depends_on:
         return tenant
-    tenants = dict.fromkeys([_tenant(state, namespace, each, known) for each in extras.depends_on])
+    tenants = dict.fromkeys([_tenant(state, each, known) for each in extras.depends_on])
     tenants.pop(None, None)
     return next(iter(tenants)) if len(tenants) == 1 else None
 
 
-def _tenant(state: State, namespace: str, task_id: str, known: dict[str, str | None]) -> str | None:
+def _tenant(state: State, task_id: str, known: dict[str, str | None]) -> str | None:
     if task_id not in known:
-        task = lookups.known_task(state, namespace, task_id)
-        known[task_id] = _of_overrun(state, namespace, task_id) if task is None else tenant_of(task)
+        task = lookups.known_task(state, task_id)
+        known[task_id] = _of_overrun(state, task_id) if task is None else tenant_of(task)
     return known[task_id]
 
 
-def _of_overrun(state: State, namespace: str, task_id: str) -> str | None:
+def _of_overrun(state: State, task_id: str) -> str | None:
     """A handler may still submit tasks after its own was cancelled and deleted."""
     for overrun in state.flow.overruns.by_deadline:
-        if overrun.task_id == task_id and overrun.spec.namespace == namespace:
+        if overrun.task_id == task_id:
             return overrun.tenant
     return None

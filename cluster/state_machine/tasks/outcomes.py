@@ -127,7 +127,7 @@ def _count_failure(state: State, task: Task, run: Run, worker_id: str | None) ->
     run.attempts += 1
     durations.add_run(state, task, run, has_failed=True)
     if worker_id is not None and state.machine_version >= FAILURES_COUNTED_FROM:
-        task.spec.namespace_record.workers[worker_id].attempts_failed += 1
+        task.spec.tables.workers[worker_id].attempts_failed += 1
 
 
 def cut_off(state: State, task: Task, error: str, worker_id: str | None) -> None:
@@ -196,7 +196,7 @@ def fail_unstarted(
         fail_attempt(state, task, error, may_retry=False, worker_id=worker_id)
         return
     suspects.forget_losses(run)
-    worker = None if worker_id is None else task.spec.namespace_record.workers[worker_id]
+    worker = None if worker_id is None else task.spec.tables.workers[worker_id]
     run.unstarted_by += (0 if worker is None else worker.number,)
     state.bytes_used += sizes.UNSTARTED_BYTES
     times = len(run.unstarted_by)
@@ -233,8 +233,8 @@ _new: Final = tuple.__new__  # Creates an `Accepted` three times as fast as its 
 )
 def complete(state: State, command: Complete) -> Accepted | Refused:
     """Accept the result, unless a newer lease has superseded the token."""
-    task = lookups.named_task(state, command.namespace, command.task_id)
-    overruns.reported(state, command.namespace, command.task_id, command.lease_token)
+    task = lookups.named_task(state, command.task_id)
+    overruns.reported(state, command.task_id, command.lease_token)
     if len(command.result) > PAYLOAD_BYTES_MAX:
         return too_large("result", command.task_id, len(command.result))
     if task is None:
@@ -271,14 +271,14 @@ def _of_results(command: CompleteBatch) -> Scope:
 )
 def complete_batch(state: State, command: CompleteBatch) -> BatchCompleted:
     """Accept each result that `complete` would accept."""
-    tasks = state.namespace(command.namespace).tasks
+    tasks = state.tables.tasks
     content_type = command.content_type
     if state.archive.tasks:
         absent = [each[0] for each in command.results if tasks.get(each[0]) is None]
-        lookups.require(state, command.namespace, absent)
+        lookups.require(state, absent)
     refused = []
     for task_id, token, result in command.results:
-        task = tasks.get(task_id) or lookups.known_task(state, command.namespace, task_id)
+        task = tasks.get(task_id) or lookups.known_task(state, task_id)
         if task is None or len(result) > PAYLOAD_BYTES_MAX:
             refused.append(token)
         elif (run := _open_run(task, token)) is not None:
@@ -287,7 +287,7 @@ def complete_batch(state: State, command: CompleteBatch) -> BatchCompleted:
             refused.append(token)
     if refused:
         for task_id, token, _ in command.results:
-            overruns.reported(state, command.namespace, task_id, token)
+            overruns.reported(state, task_id, token)
     return BatchCompleted(tuple(refused))
 
 
@@ -301,7 +301,7 @@ def _accept(state: State, task: Task, run: Run, result: Payload, content_type: s
     run.result_content_type = content_type
     if run.error is not None:
         transitions.set_error(state, run, None)
-    task.spec.namespace_record.tally.completed_ever += 1
+    task.spec.tables.tally.completed_ever += 1
     transitions.finish(state, task, COMPLETED, worker_id, run.attempts + 1)
 
 
@@ -314,8 +314,8 @@ def fail(state: State, command: Fail) -> Accepted | Refused:
     """
     if state.machine_version < CHOSEN_RETRIES_FROM and command.chooses_retry:
         return too_early(state.machine_version, "a chosen retry", CHOSEN_RETRIES_FROM)
-    task = lookups.named_task(state, command.namespace, command.task_id)
-    overruns.reported(state, command.namespace, command.task_id, command.lease_token)
+    task = lookups.named_task(state, command.task_id)
+    overruns.reported(state, command.task_id, command.lease_token)
     if len(command.error) > PAYLOAD_BYTES_MAX:
         return too_large("error", command.task_id, len(command.error))
     if task is None:
@@ -385,8 +385,8 @@ def _accept_failure(state: State, task: Task, run: Run, command: Fail) -> None:
 )
 def release(state: State, command: Release) -> Accepted | Refused:
     """Requeue the task at its old position, or cancel it if cancellation was requested."""
-    task = lookups.named_task(state, command.namespace, command.task_id)
-    overruns.reported(state, command.namespace, command.task_id, command.lease_token)
+    task = lookups.named_task(state, command.task_id)
+    overruns.reported(state, command.task_id, command.lease_token)
     if task is None:
         return leases.unknown(command.task_id)
     if not leases.is_current(task, command.lease_token):
@@ -407,7 +407,7 @@ def report(state: State, command: Report) -> Accepted | Refused:
     """Store the newest progress, if the memory limit allows it."""
     if len(command.progress) > PAYLOAD_BYTES_MAX:
         return too_large("progress", command.task_id, len(command.progress))
-    task = lookups.named_task(state, command.namespace, command.task_id)
+    task = lookups.named_task(state, command.task_id)
     if task is None:
         return leases.unknown(command.task_id)
     if not leases.is_current(task, command.lease_token):
@@ -486,4 +486,4 @@ def hear_owner(state: State, task: Task, run: Run) -> None:
     """Extend the session of the worker that runs *task*, because it has sent something."""
     if state.machine_version >= WHOLE_LEASES_FROM:
         assert run.worker_id is not None, "a running task must have a worker"
-        leases.renew(state, task.spec.namespace_record.workers[run.worker_id])
+        leases.renew(state, task.spec.tables.workers[run.worker_id])

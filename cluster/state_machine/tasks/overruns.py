@@ -33,7 +33,7 @@ def begin(state: State, task: Task, run: Run) -> None:
     overrun = Overrun(
         spec=spec,
         token=run.lease_token,
-        worker=spec.namespace_record.workers[run.worker_id].number,
+        worker=spec.tables.workers[run.worker_id].number,
         task_id=task.id,
         key=key_of(task),
         holds_retry=_forbids_overlap(state, spec),
@@ -73,10 +73,10 @@ def reconcile(state: State, worker: Worker, named: Mapping[int, None]) -> None:
             _end(state, overrun)
 
 
-def reported(state: State, namespace: str, task_id: str, token: int) -> None:
+def reported(state: State, task_id: str, token: int) -> None:
     """End the overrun, if there is one, for which a worker has sent an outcome."""
     overrun = state.flow.overruns.by_token.get(token)
-    if overrun is not None and (overrun.spec.namespace, overrun.task_id) == (namespace, task_id):
+    if overrun is not None and overrun.task_id == task_id:
         _end(state, overrun)
 
 
@@ -113,10 +113,10 @@ def _end(state: State, overrun: Overrun) -> None:
         _let_start(state, None if line is None else line.owner)
     if overrun.holds_retry:
         del queue.overrun_tasks[overrun.task_id]
-        task = spec.namespace_record.tasks.get(overrun.task_id)
+        task = spec.tables.tasks.get(overrun.task_id)
         _let_start(state, task if task is not None and task.spec.queue_record is queue else None)
     queue.overruns -= 1
-    spec.namespace_record.queues.close_if_idle(queue)
+    spec.tables.queues.close_if_idle(queue)
     holds.overrun_ended(state, overrun.token)
 
 

@@ -11,7 +11,6 @@ from quorate.cluster.state_machine import event_history, payloads
 from quorate.cluster.state_machine.layouts import Layout
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import (
-    DEFAULT_NAMESPACE,
     Extras,
     TaskSpec,
     values_of_extras,
@@ -21,9 +20,9 @@ from quorate.cluster.state_machine.parts import (
     Clock,
     Contents,
     Loading,
-    NamespaceSection,
     Part,
     Row,
+    TablesSection,
     Timer,
     Urgency,
     batches,
@@ -31,9 +30,9 @@ from quorate.cluster.state_machine.parts import (
 )
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.items import item_of_values
-from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.overrun_records import Overrun
 from quorate.cluster.state_machine.records.streams import stream_of_values, values_of_stream
+from quorate.cluster.state_machine.records.tables import Tables
 from quorate.cluster.state_machine.records.tasks import (
     EntryStamp,
     Run,
@@ -64,7 +63,7 @@ _RUNS = Layout(
 _OVERRUNS = Layout(Overrun, last={4: "until_ms"})
 
 
-def _dump_tasks(state: State, namespace: Namespace) -> Contents:
+def _dump_tasks(state: State, tables: Tables) -> Contents:
     """The task columns, the indexes of the tasks that have a run, and the run columns.
 
     A spec that an earlier section has is replaced by its number, in the order of first use.
@@ -74,7 +73,7 @@ def _dump_tasks(state: State, namespace: Namespace) -> Contents:
     def of_spec(spec: SharedSpec) -> Row | int:
         return numbers[spec] if spec in numbers else values_of_spec(spec.plain)
 
-    for tasks in _sections(namespace, numbers):
+    for tasks in _sections(tables, numbers):
         columns = _TASKS.columns(
             state, tasks, spec=of_spec, extras=values_of_extras, created=attrgetter("plain")
         )
@@ -88,9 +87,9 @@ def _dump_tasks(state: State, namespace: Namespace) -> Contents:
         yield columns, bytes(runs), run_columns
 
 
-def _sections(namespace: Namespace, written: Container[SharedSpec]) -> Iterator[Sequence[Task]]:
+def _sections(tables: Tables, written: Container[SharedSpec]) -> Iterator[Sequence[Task]]:
     """Split the tasks by their own sizes, and then by those of the specs that are not *written*."""
-    for tasks in batches(namespace.listing, _task_bytes):
+    for tasks in batches(tables.listing, _task_bytes):
         start = size = 0
         seen: dict[SharedSpec, None] = {}
         for at, task in enumerate(tasks):
@@ -143,19 +142,19 @@ def _load_tasks(
     for at, run in zip(started, runs, strict=True):
         run.timeline = event_history.loaded(run.timeline, loading.intern)
         tasks[at].run = run
-    loading.namespace_record.listing.extend(tasks)
+    loading.state.tables.listing.extend(tasks)
     for task in tasks:
-        restoring.put_in(state, loading.namespace_record, task)
+        restoring.put_in(state, loading.state.tables, task)
 
 
 class _Specs:
-    """Finds the `SharedSpec` for its values, or for its number within the namespace."""
+    """Finds the `SharedSpec` for its values, or for its number."""
 
     def __init__(self) -> None:
-        self._numbered: dict[str, list[SharedSpec]] = {}
+        self._numbered: list[SharedSpec] = []
 
     def find(self, loading: Loading, values: Row | int) -> SharedSpec:
-        numbered = self._numbered.setdefault(loading.namespace, [])
+        numbered = self._numbered
         if isinstance(values, int):
             return numbered[values]
         plain = TaskSpec.of_plain(values)
@@ -182,11 +181,11 @@ class _Stamps:
 
 
 def _loaded(loading: Loading) -> None:
-    for name, namespace in loading.state.namespaces.items():
-        there = namespace.tally.submitted_ever - namespace.tally.removed_ever
-        there -= loading.state.archive.tasks if name == DEFAULT_NAMESPACE else 0
-        if len(namespace.tasks) != there:
-            raise ValueError(f"namespace {name} has {len(namespace.tasks)} tasks, expected {there}")
+    tables = loading.state.tables
+    there = tables.tally.submitted_ever - tables.tally.removed_ever
+    there -= loading.state.archive.tasks
+    if len(tables.tasks) != there:
+        raise ValueError(f"the snapshot has {len(tables.tasks)} tasks, expected {there}")
 
 
 def values_of_past(state: State, spec: TaskSpec) -> Row:
@@ -196,30 +195,28 @@ def values_of_past(state: State, spec: TaskSpec) -> Row:
     )
 
 
-def _dump_overruns(state: State, namespace: Namespace) -> Contents:
-    own = [
-        each for each in state.flow.overruns.by_deadline if each.spec.namespace_record is namespace
-    ]
+def _dump_overruns(state: State, _tables: Tables) -> Contents:
+    own = state.flow.overruns.by_deadline
     rows = _OVERRUNS.rows(state, own, spec=lambda spec: values_of_past(state, spec.plain))
     return batches(rows, packed_size)
 
 
 def _load_overruns(loading: Loading, *rows: Row) -> None:
     """Load overruns, before the tasks that they hold back."""
-    namespace = loading.namespace_record
+    tables = loading.state.tables
     for values, *rest in rows:
         plain = TaskSpec.of_plain(values)
         # The record is not shared, because no task of this spec need exist any more.
-        spec = SharedSpec(plain, namespace, namespace.queues.open(plain.queue))
+        spec = SharedSpec(plain, tables, tables.queues.open(plain.queue))
         overruns.enter(loading.state, Overrun(spec, *rest))
 
 
-def _dump_durations(_state: State, namespace: Namespace) -> Contents:
-    return batches(namespace.durations.rows())
+def _dump_durations(_state: State, tables: Tables) -> Contents:
+    return batches(tables.durations.rows())
 
 
 def _load_durations(loading: Loading, *rows: Row) -> None:
-    loading.namespace_record.durations.load(*rows)
+    loading.state.tables.durations.load(*rows)
 
 
 def _free(state: State) -> Iterator[None]:
@@ -228,17 +225,17 @@ def _free(state: State) -> Iterator[None]:
     for spec in state.specs.shared.values():
         yield from spec.level.drain()
     state.specs = SharedSpecs()
-    for namespace in state.namespaces.values():
-        for queue in namespace.queues:
-            while queue.keys:
-                for _ in range(min(KEYS_A_STEP, len(queue.keys))):
-                    queue.keys.popitem()
-                yield
-        # `listing` comes last, so that it holds the last reference to each task. It has the tasks
-        # in the order in which they were allocated. Freeing them in that order returns memory
-        # gradually instead of all at the end.
-        for tasks in (namespace.dead, namespace.ended, namespace.tasks, namespace.listing):
-            yield from tasks.drain()
+    tables = state.tables
+    for queue in tables.queues:
+        while queue.keys:
+            for _ in range(min(KEYS_A_STEP, len(queue.keys))):
+                queue.keys.popitem()
+            yield
+    # `listing` comes last, so that it holds the last reference to each task. It has the tasks
+    # in the order in which they were allocated. Freeing them in that order returns memory
+    # gradually instead of all at the end.
+    for tasks in (tables.dead, tables.ended, tables.tasks, tables.listing):
+        yield from tasks.drain()
 
 
 def _bytes_used(state: State) -> int:
@@ -254,9 +251,9 @@ def _bytes_used(state: State) -> int:
 TASKS = Part(
     records=None,
     sections=(
-        NamespaceSection("overruns", _dump_overruns, _load_overruns),
-        NamespaceSection("durations", _dump_durations, _load_durations),
-        NamespaceSection("tasks", _dump_tasks, _load_tasks),
+        TablesSection("overruns", _dump_overruns, _load_overruns),
+        TablesSection("durations", _dump_durations, _load_durations),
+        TablesSection("tasks", _dump_tasks, _load_tasks),
     ),
     loaded=_loaded,
     free=_free,

@@ -13,7 +13,6 @@ from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.event_history import Entry
 from quorate.cluster.state_machine.events import Event, Position, worker_and_actor
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.durations import DurationsRow
 from quorate.cluster.state_machine.records.tasks import Task
@@ -40,23 +39,21 @@ class Counts(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class GetCounts(Query[Counts]):
-    """The counters of a namespace. They are kept up to date, so this needs no scan."""
-
-    namespace: str = DEFAULT_NAMESPACE
+    """The counters. They are kept up to date, so this needs no scan."""
 
 
 @answers(GetCounts, scope=no_queue, hides=Hides.COUNTS)
-def count(state: State, query: GetCounts) -> Counts:
-    """The namespace's counters."""
-    tally = state.namespace(query.namespace).tally
+def count(state: State, _query: GetCounts) -> Counts:
+    """The counters."""
+    tally = state.tables.tally
     blocked = state.groups.blocked_slots.items()
     return Counts(
         by_status=tuple(tally.by_status.items()),
         completed_ever=tally.completed_ever,
         workers_active=tally.workers_active,
         submitted_ever=tally.submitted_ever,
-        slots_blocked=sum(slots for group, slots in blocked if group.profile[0] == query.namespace),
-        dead_letters=state.namespace(query.namespace).dead.count(),
+        slots_blocked=sum(slots for _, slots in blocked),
+        dead_letters=state.tables.dead.count(),
     )
 
 
@@ -64,13 +61,11 @@ def count(state: State, query: GetCounts) -> Counts:
 class ListDurations(Query[tuple[DurationsRow, ...]]):
     """How long the tasks of each type waited and ran."""
 
-    namespace: str = DEFAULT_NAMESPACE
-
 
 @answers(ListDurations, scope=all_queues, hides=Hides.NOTHING)
-def list_durations(state: State, query: ListDurations) -> tuple[DurationsRow, ...]:
+def list_durations(state: State, _query: ListDurations) -> tuple[DurationsRow, ...]:
     """The wait and run times of each task type, in the order in which the types first ran."""
-    return tuple(state.namespace(query.namespace).durations.rows())
+    return tuple(state.tables.durations.rows())
 
 
 class TaskTimeline(NamedTuple):
@@ -89,13 +84,12 @@ class GetTimeline(Query[TaskTimeline | None]):
     """A task's transitions; None if the task does not exist."""
 
     task_id: str
-    namespace: str = DEFAULT_NAMESPACE
 
 
 @answers(GetTimeline, scope=of_task, hides=Hides.NOTHING)
 def timeline(state: State, query: GetTimeline) -> TaskTimeline | None:
     """The transitions of a task, if it exists."""
-    task = lookups.read_task(state, query.namespace, query.task_id)
+    task = lookups.read_task(state, query.task_id)
     if task is None:
         return None
     later = event_history.EMPTY if task.run is None else task.run.timeline

@@ -8,7 +8,7 @@ from quorate.cluster.state_machine.flow_control import usage
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.records import disk_use, keys, sizes
-from quorate.cluster.state_machine.records.namespaces import Namespace
+from quorate.cluster.state_machine.records.tables import Tables
 from quorate.cluster.state_machine.records.tasks import Task, key_of, steps_of
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, steps, transitions
@@ -35,11 +35,11 @@ def restore(state: State, task: Task) -> None:
     number, position, _ = lookups.carried(state, task.id)[-1]
     plain = task.spec.plain
     spec = task.spec = state.specs.find(plain) or state.open_spec(plain)
-    for neighbour in spec.namespace_record.listing.insert(task):
+    for neighbour in spec.tables.listing.insert(task):
         if neighbour.created.plain == task.created.plain:
             task.created = neighbour.created
     quota.count_in(state, task)
-    put_in(state, spec.namespace_record, task)
+    put_in(state, spec.tables, task)
     if steps_of(task) is not None:
         steps.count_shared(state, task, users=1, unfinished=0)
         steps.discard(state, task, [])  # Workers may keep steps from before a backup was restored.
@@ -47,12 +47,12 @@ def restore(state: State, task: Task) -> None:
     summaries.take_out(state, state.archive.blocks[number], [(position, rows.class_of(task))])
 
 
-def put_in(state: State, namespace: Namespace, task: Task) -> None:
+def put_in(state: State, tables: Tables, task: Task) -> None:
     """Enter a task that is listed already in all other tables and counts, except memory."""
-    namespace.tasks[task.id] = task
+    tables.tasks[task.id] = task
     task.spec.tasks += 1
     task.created.tasks += 1
-    namespace.tally.by_status[task.status] += 1
+    tables.tally.by_status[task.status] += 1
     queue = task.spec.queue_record
     queue.size += 1
     queue.by_status[task.status] += 1
@@ -73,4 +73,4 @@ def put_in(state: State, namespace: Namespace, task: Task) -> None:
 
 
 def _is_archived(state: State, task: Task) -> bool:
-    return state.task(task.spec.namespace, task.id) is not task
+    return state.task(task.id) is not task

@@ -50,7 +50,7 @@ def retry(state: State, command: Retry) -> Accepted | Refused:
         return too_early(state.machine_version, "discarding signals", DISCARDED_SIGNALS_FROM)
     if (command.anew or command.keeps_keys) and state.machine_version < THIRD_REPLAY_FROM:
         return too_early(state.machine_version, "this option of a retry", THIRD_REPLAY_FROM)
-    task = lookups.named_task(state, command.namespace, command.task_id)
+    task = lookups.named_task(state, command.task_id)
     if task is None:
         return leases.unknown(command.task_id)
     if task.status not in RETRYABLE:

@@ -67,8 +67,8 @@ def remove_replaced_copies(state: State) -> None:
 
     A removal reads up to the whole output, and a lost worker can restart many children at once.
     """
-    for key, replaced in state.workflows.replaced.items():
-        task = state.task(*key)
+    for task_id, replaced in state.workflows.replaced.items():
+        task = state.task(task_id)
         output = None if task is None or task.run is None else task.run.output
         if task is None or output is None or output.sources is None:
             continue
@@ -88,8 +88,7 @@ def _replace_copies(state: State, task: Task, sources: Sources, outdated: list[S
         if output is None or output.sources is None:
             return
         outdated = [receiver.source_for(sources, source) for source in outdated]
-        key = task.spec.namespace, receiver.task.id
-        state.workflows.replaced.setdefault(key, []).extend(outdated)
+        state.workflows.replaced.setdefault(receiver.task.id, []).extend(outdated)
         sources = output.sources
 
 
@@ -100,7 +99,7 @@ def replace_children(state: State, task: Task, names: list[str]) -> None:
         recent = [e for at, e in output.sources.by_number.items() if at >= output.sources.settled]
         outdated = [each for each in recent if each.step in wanted]
         _replace_copies(state, task, output.sources, outdated)
-        state.workflows.replaced.setdefault((task.spec.namespace, task.id), []).extend(outdated)
+        state.workflows.replaced.setdefault(task.id, []).extend(outdated)
 
 
 def restarted(state: State, run: Run) -> None:

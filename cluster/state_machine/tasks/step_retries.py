@@ -125,7 +125,7 @@ def give_up_children(state: State, task: Task, own: Steps, names: list[str]) -> 
     """Forget these entries of `Steps.resumable`, and let their children expire."""
     for name in names:
         child = (own.resumable or {})[name]
-        state.workflows.released.append(Release(task.spec.namespace, child.task_id, task.id))
+        state.workflows.released.append(Release(child.task_id, task.id))
         set_resumable(state, task, own, name, None)
 
 

@@ -144,7 +144,7 @@ def discard(state: State, task: Task, discarded: list[Step]) -> None:
         _count_anew(state, task, own)
     before = sizes.READER_BYTES * len(own.readers) + sizes.names_bytes(own.former_children)
     ids = [*own.former_children, *children_of(discarded)]
-    tasks = task.spec.namespace_record.tasks
+    tasks = task.spec.tables.tasks
     children = [tasks.get(each) for each in ids]
     own.former_children = tuple([each.id for each in children if each and each.status not in FINAL])
     own.renumber(state.now.index)

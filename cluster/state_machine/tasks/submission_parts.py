@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 
-from quorate.cluster.state_machine.new_task import TypeOptions
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, TypeOptions
 from quorate.cluster.state_machine.parts import (
     Clock,
     Contents,
@@ -34,19 +34,18 @@ from quorate.cluster.state_machine.tasks import deadlines
 
 
 def _dump_options(state: State) -> Contents:
-    items = state.type_options.items()
-    for batch in batches(items, lambda named: sizes.type_options_bytes(named[1])):
-        yield [(namespace, options.plain) for namespace, options in batch]
+    for batch in batches(state.type_options, sizes.type_options_bytes):
+        yield [(DEFAULT_NAMESPACE, options.plain) for options in batch]
 
 
 def _load_options(loading: Loading, *named: tuple[str, Row]) -> None:
-    for namespace, values in named:
+    for _, values in named:
         options = TypeOptions.of_plain(values)
-        loading.state.type_options.set(namespace, options.type, options)
+        loading.state.type_options.set(options.type, options)
 
 
 def _options_bytes(state: State) -> int:
-    return sum(sizes.type_options_bytes(options) for _, options in state.type_options.items())
+    return sum(map(sizes.type_options_bytes, state.type_options))
 
 
 TYPE_OPTIONS = Part(
@@ -109,12 +108,12 @@ IDEMPOTENCY_KEYS = Part(
 
 
 def _dump_submissions(state: State) -> Contents:
-    return batches(each.plain for each in state.unique_tasks)
+    return batches(((DEFAULT_NAMESPACE, *each.key), *each.plain[1:]) for each in state.unique_tasks)
 
 
 def _load_submissions(loading: Loading, *rows: Row) -> None:
-    for row in rows:
-        loading.state.unique_tasks.remember(RecentSubmission(*row))
+    for key, *rest in rows:
+        loading.state.unique_tasks.remember(RecentSubmission(key[1:], *rest))
 
 
 def _free_unique(state: State) -> Iterator[None]:
@@ -125,12 +124,11 @@ def _free_unique(state: State) -> Iterator[None]:
 def _check_unique(state: State) -> Iterator[str]:
     """The index of unfinished unique tasks matches the task table."""
     expected: defaultdict[UniqueKey, dict[str, dict[str, Task]]] = defaultdict(dict)
-    for namespace in state.namespaces.values():
-        for task in namespace.tasks.values():
-            unique = None if task.extras is None else task.extras.unique
-            if unique is not None and not task.status.is_final:
-                by_scope = expected[unique_key(task.spec, unique)]
-                by_scope.setdefault(scope_of(task.spec, unique), {})[task.id] = task
+    for task in state.tables.tasks.values():
+        unique = None if task.extras is None else task.extras.unique
+        if unique is not None and not task.status.is_final:
+            by_scope = expected[unique_key(task.spec, unique)]
+            by_scope.setdefault(scope_of(task.spec, unique), {})[task.id] = task
     if state.unique_tasks.unfinished != expected:
         yield "the index of unfinished unique tasks does not match the task table"
     recent: defaultdict[UniqueKey, dict[str | None, RecentSubmission]] = defaultdict(dict)

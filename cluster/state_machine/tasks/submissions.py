@@ -12,7 +12,6 @@ from quorate.cluster.state_machine.descriptions import all_fields, task_fields
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import BLOCKED, PENDING, SCHEDULED
 from quorate.cluster.state_machine.new_task import (
-    DEFAULT_NAMESPACE,
     EXTRAS_COMPARED_FROM,
     NO_EXTRAS,
     Extras,
@@ -111,7 +110,7 @@ def _restriction(state: State, news: tuple[NewTask, ...]) -> Refused | None:
 def _require_looked_up(state: State, news: tuple[NewTask, ...], visible: Patterns) -> None:
     duplicates.require_looked_up(state, news, visible)
     if state.debounce_keys.expiring.first is not None:
-        lookups.require(state, DEFAULT_NAMESPACE, debouncing.earlier_ids(state, news))
+        lookups.require(state, debouncing.earlier_ids(state, news))
 
 
 def _submit_each(
@@ -196,9 +195,7 @@ def _submit(state: State, news: tuple[NewTask, ...], visible: Patterns) -> Submi
         ]
         # As a dependency, a duplicate stands for the earlier task, but never for a hidden one.
         replaced = {
-            new.id: task_id
-            if task or not lookups.known_task(state, new.spec.namespace, task_id)
-            else ""
+            new.id: task_id if task or not lookups.known_task(state, task_id) else ""
             for new, (task_id, task, is_known) in zip(news, results, strict=True)
             if is_known
         }
@@ -224,28 +221,23 @@ def _forbidden(state: State, spec: TaskSpec, visible: Patterns) -> str | None:
 def _find_new(state: State, tasks: tuple[NewTask, ...], visible: Patterns) -> list[bool] | Refused:
     """Find out which tasks are new and reserve memory for them, or refuse the whole command."""
     are_new = []
-    by_id: dict[tuple[str, str], NewTask] = {}  # The new tasks that were found so far.
-    bodies: dict[tuple[str, str], bytes] = {}  # By namespace and new idempotency key.
+    by_id: dict[str, NewTask] = {}  # The new tasks that were found so far.
+    bodies: dict[str, bytes] = {}  # By new idempotency key.
     unique: dict[tuple[UniqueKey, str | None], None] = {}
-    namespace = None
-    has_settings = False
+    tables = state.tables
+    has_settings = bool(tables.queues.with_settings)
     forecast: debouncing.Forecast | None = None
     for new in tasks:
-        if namespace is None or new.spec.namespace != namespace:
-            namespace = new.spec.namespace
-            namespace_record = state.namespace(namespace)
-            has_settings = has_settings or bool(namespace_record.queues.with_settings)
         if new.idempotency is not None:
-            body = _earlier_body(state, namespace, new.idempotency, bodies, visible)
+            body = _earlier_body(state, new.idempotency, bodies, visible)
             if body == new.idempotency.body:  # A stored key alone decides: the id is ignored.
                 are_new.append(False)
                 continue
             if body is not None:
                 return _key_conflict(new.idempotency.key)
-        key = (namespace, new.id)
-        known = namespace_record.tasks.get(new.id) or by_id.get(key)
+        known = tables.tasks.get(new.id) or by_id.get(new.id)
         if known is None and state.looked_up:
-            known = lookups.known_task(state, namespace, new.id)
+            known = lookups.known_task(state, new.id)
         if new.extras is not None and new.extras.debounce is not None:
             forecast = forecast or debouncing.Forecast(state)
             is_new = forecast.adds_task(new, known)
@@ -254,7 +246,7 @@ def _find_new(state: State, tasks: tuple[NewTask, ...], visible: Patterns) -> li
         else:
             is_new = _id_conflict(new, known, visible) or False
         if is_new is True:
-            by_id[key] = new
+            by_id[new.id] = new
         elif is_new is not False:
             return is_new
         are_new.append(is_new)
@@ -293,16 +285,15 @@ def _claim(
 
 def _earlier_body(
     state: State,
-    namespace: str,
     idempotency: Idempotency,
-    earlier: dict[tuple[str, str], bytes],
+    earlier: dict[str, bytes],
     visible: Patterns,
 ) -> bytes | None:
     """The body for which a key is stored, or was used earlier in this command."""
-    remembered = duplicates.find_key(state, namespace, idempotency, visible)
-    body = earlier.get((namespace, idempotency.key)) if remembered is None else remembered.body
+    remembered = duplicates.find_key(state, idempotency, visible)
+    body = earlier.get(idempotency.key) if remembered is None else remembered.body
     if body is None:
-        earlier[namespace, idempotency.key] = idempotency.body
+        earlier[idempotency.key] = idempotency.body
     return body
 
 
@@ -336,7 +327,7 @@ def _over_length(state: State, tasks: Iterable[NewTask]) -> Refused | None:
     """Return a refusal if *tasks* would make a queue exceed its `max_length`."""
     added: dict[Queue, int] = {}  # How many tasks each queue would get.
     for new in tasks:
-        queue = state.namespace(new.spec.namespace).queues.by_name.get(new.spec.queue)
+        queue = state.tables.queues.by_name.get(new.spec.queue)
         if queue is not None:
             added[queue] = added.get(queue, 0) + 1
     for queue, count in added.items():
@@ -353,12 +344,12 @@ def _over_length(state: State, tasks: Iterable[NewTask]) -> Refused | None:
 
 def _known(state: State, new: NewTask, visible: Patterns) -> tuple[str, Task | None, bool]:
     """Return `(id, task, True)` for a duplicate submission. The task is None if it was removed."""
-    namespace, key = new.spec.namespace, new.idempotency
-    remembered = None if key is None else duplicates.find_key(state, namespace, key, visible)
+    key = new.idempotency
+    remembered = None if key is None else duplicates.find_key(state, key, visible)
     task_id = _join(state, new, visible) if remembered is None else remembered.task_id
     if key is not None and remembered is None:
         duplicates.remember_key(state, new, task_id, key)
-    task = lookups.known_task(state, namespace, task_id)
+    task = lookups.known_task(state, task_id)
     # If the task was removed, a task in a hidden queue may have reused its id.
     is_shown = task is not None and matches(visible, task.spec.queue)
     return task_id, task if is_shown else None, True
@@ -367,7 +358,7 @@ def _known(state: State, new: NewTask, visible: Patterns) -> tuple[str, Task | N
 def _join(state: State, new: NewTask, visible: Patterns) -> str:
     """The id of the earlier task that stands for *new*. A debounced one may take its data."""
     extras = new.extras
-    if extras is None or lookups.known_task(state, new.spec.namespace, new.id) is not None:
+    if extras is None or lookups.known_task(state, new.id) is not None:
         return new.id
     if extras.unique is None:
         return new.id if extras.debounce is None else debouncing.merge(state, new)
@@ -452,7 +443,7 @@ def _add(state: State, news: tuple[NewTask, ...]) -> list[Task]:
             waiting.append(task)
         elif task.status is BLOCKED:
             spec.moved(SCHEDULED, BLOCKED)  # `submitted` counts it as scheduled.
-    spec.namespace_record.listing.extend(tasks)
+    spec.tables.listing.extend(tasks)
     spec.submitted(len(waiting), len(tasks) - len(waiting))
     if waiting:
         spec.level.extend(waiting)
@@ -514,7 +505,7 @@ def _new_task(state: State, new: NewTask, spec: SharedSpec) -> Task:
         task.expires_at_ms = max(now.wall_ms, begins_ms) + ttl_ms
     if is_early or ttl_ms is not None:
         transitions.set_timer(state, task)
-    spec.namespace_record.tasks[task_id] = task
+    spec.tables.tasks[task_id] = task
     state.task_opened(task)
     if extras is not None:
         _remember(state, new, task, extras)

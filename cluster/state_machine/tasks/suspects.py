@@ -45,12 +45,12 @@ def is_on_trial(run: Run) -> bool:
 
 def charge(state: State, worker: Worker) -> None:
     """Count the loss of a worker against its tasks."""
-    table = state.namespaces[worker.namespace].tasks
+    table = state.tables.tasks
     tasks = [table[task_id] for task_id in worker.leases.values()]
     runs = [transitions.run_of(state, task) for task in tasks]
     running = runs[: leases.running_count(state, worker)]
     for run in running:
-        _count(state, worker, run)
+        _count(state, run)
     if worker.has_child_processes:
         running = [run for run in running if run.losses >= LOSSES_SUSPECTED_IN_PROCESSES]
     tried = [run for run in running if is_on_trial(run)]
@@ -101,7 +101,7 @@ def acquit(state: State, task: Task, run: Run) -> None:
     if run.is_suspect:
         run.is_suspect = False
         assert run.worker_id is not None, "a running task must have a worker"
-        worker = task.spec.namespace_record.workers[run.worker_id]
+        worker = task.spec.tables.workers[run.worker_id]
         state.groups.remove_suspect(worker, run.lease_token or 0)
         state.groups.release(worker)
 
@@ -126,12 +126,12 @@ def adopt(state: State) -> None:
             transitions.set_error(state, run, _why_it_runs_again(run))
 
 
-def _count(state: State, worker: Worker, run: Run) -> None:
+def _count(state: State, run: Run) -> None:
     """Add a loss to a task that was running. If it was a witness, the loss clears the accused."""
     if not run.losses and not run.is_suspect:
         run.killed = 0  # Before version 3, `killed` also counted workers that had other tasks.
     run.losses += 1
-    accused = None if run.witness_of is None else state.task(worker.namespace, run.witness_of)
+    accused = None if run.witness_of is None else state.task(run.witness_of)
     if accused is not None:
         transitions.run_of(state, accused).killed_in_company = 0
     run.witness_of = None

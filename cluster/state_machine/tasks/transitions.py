@@ -72,7 +72,7 @@ def move(state: State, task: Task, status: TaskStatus, sort_key: int | None = No
     task.status = status
     run.late_token = None
     spec.moved(before, status)
-    spec.namespace_record.listing.moved(task, before)
+    spec.tables.listing.moved(task, before)
     set_timer(state, task)
     if status is not PROCESSING:
         enter(state, task)
@@ -88,9 +88,9 @@ def enter(state: State, task: Task) -> None:
         if key is None or keys.claim(spec.queue_record, task, key):
             show(state, task)
     elif status is FAILED and is_dead_letter(task):
-        task.spec.namespace_record.dead.add(task)
+        task.spec.tables.dead.add(task)
     elif status in FINAL:
-        task.spec.namespace_record.ended.add(task)
+        task.spec.tables.ended.add(task)
 
 
 def show(state: State, task: Task) -> None:
@@ -130,9 +130,9 @@ def _leave(state: State, task: Task) -> None:
         elif not keys.is_held_back(task):
             state.ready.remove(task)
     elif status is FAILED and is_dead_letter(task):
-        task.spec.namespace_record.dead.remove(task)
+        task.spec.tables.dead.remove(task)
     elif status in FINAL:
-        task.spec.namespace_record.ended.remove(task)
+        task.spec.tables.ended.remove(task)
 
 
 def set_timer(state: State, task: Task) -> None:
@@ -294,7 +294,7 @@ def keep_children_until(state: State, task: Task, until_ms: int, *, is_retryable
     if own.children:
         _tell_children(state, task, own.by_name.values(), until_ms, is_retryable=is_retryable)
     for child in own.resumable_children():
-        release = Release(task.spec.namespace, child, task.id, until_ms, is_retryable)
+        release = Release(child, task.id, until_ms, is_retryable)
         state.workflows.released.append(release)
 
 
@@ -323,7 +323,7 @@ def _tell_children(
     if state.machine_version < TREES_FROM:
         steps = [step for step in steps if step.status is StepStatus.FAILED]
     for child in children_of(steps):
-        release = Release(task.spec.namespace, child, task.id, until_ms, is_retryable)
+        release = Release(child, task.id, until_ms, is_retryable)
         state.workflows.released.append(release)
 
 
@@ -334,19 +334,19 @@ def _let_children_expire(state: State, task: Task) -> None:
 
 def _remove(state: State, task: Task, why: str | None) -> None:
     _take_out(state, task)
-    namespace = task.spec.namespace_record
-    namespace.tally.removed_ever += 1
-    namespace.queues.close_if_idle(task.spec.queue_record)
+    tables = task.spec.tables
+    tables.tally.removed_ever += 1
+    tables.queues.close_if_idle(task.spec.queue_record)
     state.happened("removed", task, error=why)
 
 
 def _take_out(state: State, task: Task) -> None:
-    namespace = task.spec.namespace_record
+    tables = task.spec.tables
     queue = task.spec.queue_record
     _leave(state, task)
     drop_timer(state, task)
-    namespace.listing.remove(task)
-    del namespace.tasks[task.id]
+    tables.listing.remove(task)
+    del tables.tasks[task.id]
     if not task.status.is_final:
         state.task_ended(task)
     if task.run is not None and task.run.steps is not None:
@@ -356,6 +356,6 @@ def _take_out(state: State, task: Task) -> None:
                 part.steps_removed(state, task)
     if task.has_key:
         release_key(state, task)
-    namespace.tally.by_status[task.status] -= 1
+    tables.tally.by_status[task.status] -= 1
     queue.removed(task.status)
     quota.count_out(state, task)

@@ -25,7 +25,7 @@ def wake(state: State, command: Wake) -> Accepted | Refused:
     """Wake the task, if it is a blocked workflow. Refused: TASK_ENDED."""
     if state.machine_version < WAKING_FROM:
         return too_early(state.machine_version, "waking", WAKING_FROM)
-    task = lookups.named_task(state, command.namespace, command.task_id)
+    task = lookups.named_task(state, command.task_id)
     if task is None:
         return leases.unknown(command.task_id)
     if task.status.is_final:

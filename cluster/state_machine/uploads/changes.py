@@ -140,7 +140,7 @@ def _append(state: State, upload: Upload | None, command: AddChunk) -> Upload | 
 
 def _exempt_task(state: State, command: AddChunk) -> str | None:
     """The id in `result_of`, if that task can accept a result."""
-    task = state.task(command.namespace, command.result_of or "")
+    task = state.task(command.result_of or "")
     if task is None or task.run is None:
         return None
     is_open = task.status is PROCESSING or task.run.late_token is not None

@@ -7,7 +7,6 @@ from typing import NamedTuple
 
 from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.archive import lookups
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.payloads import Payload
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.steps import StepOutcome
@@ -37,14 +36,13 @@ class GetChunk(Query[Chunk | None]):
     number: int
     is_result: bool = False
     step: str | None = None  # Read the result of this step, and not that of the task.
-    namespace: str = DEFAULT_NAMESPACE
     skips_large: bool = False  # Do not read a chunk of a large body.
 
 
 @answers(GetChunk, scope=no_queue, hides=Hides.ANSWER)
 def get_chunk(state: State, query: GetChunk) -> Chunk | None:
     """The chunk, if the task exists."""
-    task = lookups.read_task(state, query.namespace, query.task_id)
+    task = lookups.read_task(state, query.task_id)
     if task is None:
         return None
     body = _body_of(task, query)

@@ -84,7 +84,7 @@ def add_steps(state: State, command: AddSteps) -> Accepted | Refused:
 
     Refused: TOO_LARGE, CLUSTER_FULL, and for a child ID_CONFLICT and DEPENDENCY_UNKNOWN.
     """
-    task = runs.find(state, command.namespace, command.task_id)
+    task = runs.find(state, command.task_id)
     if not isinstance(task, Task):
         return task
     if not leases.is_current(task, command.lease_token):
@@ -162,7 +162,7 @@ def _refusal(
         need += 0 if new.attempt is None else sizes.ATTEMPTS_BYTES
         stored += payloads.new_stored_size(new.result) + payloads.new_stored_size(new.exception)
     if given:
-        if refused := children.check(state, command.namespace, given, command.visible):
+        if refused := children.check(state, given, command.visible):
             return refused
         need += sum([sizes.new_task_bytes(child, version) for child in given])
         need += dependencies.bytes_needed(given)

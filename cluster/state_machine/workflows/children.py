@@ -32,12 +32,12 @@ from quorate.cluster.state_machine.tasks import (
 )
 
 
-def check(state: State, namespace: str, given: list[NewTask], visible: Patterns) -> Refused | None:
+def check(state: State, given: list[NewTask], visible: Patterns) -> Refused | None:
     """Refuse children whose ids are in use, or whose uploads or dependencies do not exist."""
     duplicates.require_looked_up(state, given, visible)
     ids: dict[str, None] = {}
     for new in given:
-        if new.id in ids or lookups.known_task(state, namespace, new.id) is not None:
+        if new.id in ids or lookups.known_task(state, new.id) is not None:
             return Refused(Refusal.ID_CONFLICT, f"the id {new.id} is in use: use another id")
         ids[new.id] = None
     return uploads.check(state, given) or dependencies.check(
@@ -137,7 +137,6 @@ def _inheriting(parent: Task, wanted: list[tuple[Step, NewTask]]) -> tuple[NewTa
 
 def _child_spec(parent: SharedSpec, spec: TaskSpec) -> TaskSpec:
     return spec._replace(
-        namespace=parent.namespace,
         priority=parent.priority if spec.left_out & LEFT_OUT_BITS["priority"] else spec.priority,
         tenant=parent.tenant if spec.tenant is None else spec.tenant,
         holds_key=False,

@@ -34,7 +34,7 @@ def task_ended(state: State, task: Task) -> None:
         cancellation.cancel_open_steps(state, task, is_end=True)
     if spec.is_child or spec.has_steps:
         holds.task_ended(state, task)
-    if workflows.dependants and (spec.namespace, task.id) in workflows.dependants:
+    if workflows.dependants and task.id in workflows.dependants:
         workflows.endings.append(dependencies.ending_of(state, task))
     if spec.is_child:
         _tell_parent(state, task)
@@ -86,7 +86,7 @@ def follow_up(state: State) -> bool:
 
 def _cancel_child(state: State) -> None:
     first = state.workflows.cancellations[0]
-    child = state.task(first.namespace, first.children.pop())
+    child = state.task(first.children.pop())
     if not first.children:
         state.workflows.cancellations.popleft()
     if child is None or (child.extras or NO_EXTRAS).parent != first.parent:
@@ -99,7 +99,7 @@ def _cancel_child(state: State) -> None:
 
 def _tell_dependant(state: State) -> None:
     ending = state.workflows.endings[0]
-    waiting = state.workflows.dependants.get((ending.namespace, ending.task_id))
+    waiting = state.workflows.dependants.get(ending.task_id)
     step = None if waiting is None else waiting.first
     if step is None or step.order > ending.order_max:
         state.workflows.endings.popleft()

@@ -11,16 +11,16 @@ from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.parts import (
     Contents,
     Loading,
-    NamespaceSection,
     Part,
     Row,
     Section,
+    TablesSection,
     batches,
     packed_size,
 )
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.hold_records import Hold
-from quorate.cluster.state_machine.records.namespaces import Namespace
+from quorate.cluster.state_machine.records.tables import Tables
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import holds
 from quorate.cluster.state_machine.tasks.part import values_of_past
@@ -28,9 +28,8 @@ from quorate.cluster.state_machine.tasks.part import values_of_past
 _HOLDS = Layout(Hold, last={})
 
 
-def _dump(state: State, namespace: Namespace) -> Contents:
-    every = state.workflows.holds.by_number.values()
-    own = (each for each in every if state.namespace(each.spec.namespace) is namespace)
+def _dump(state: State, _tables: Tables) -> Contents:
+    own = state.workflows.holds.by_number.values()
     return batches(_HOLDS.rows(state, own, spec=partial(values_of_past, state)), packed_size)
 
 
@@ -60,13 +59,12 @@ def _check(state: State) -> Iterator[str]:
     if counts != {number: hold.members for number, hold in by_number.items()}:
         yield "the holds do not match their active members"
     kept = {
-        (name, queue.name, key): task_id
-        for name, namespace in state.namespaces.items()
-        for queue in namespace.queues
+        (queue.name, key): task_id
+        for queue in state.tables.queues
         for key, task_id in queue.held_keys.items()
     }
     ended = [hold for hold in by_number.values() if hold.has_ended and hold.key is not None]
-    if kept != {(hold.spec.namespace, hold.spec.queue, hold.key): hold.task_id for hold in ended}:
+    if kept != {(hold.spec.queue, hold.key): hold.task_id for hold in ended}:
         yield "the held keys do not match the holds"
 
 
@@ -78,7 +76,7 @@ def _bytes_used(state: State) -> int:
 HOLDS = Part(
     records=None,
     sections=(
-        NamespaceSection("holds", _dump, _load),
+        TablesSection("holds", _dump, _load),
         Section("hold_members", _dump_members, _load_members),
     ),
     free=None,

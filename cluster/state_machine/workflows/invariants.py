@@ -61,7 +61,7 @@ def _open_steps(state: State, owners: list[tuple[Task, Steps]]) -> Iterator[str]
     workflows = state.workflows
     indexes = (workflows.sleeps, workflows.dated, *workflows.dependants.values())
     indexed = {step: step.owner for index in indexes for step in index}
-    ending = {(each.namespace, each.task_id): each.order_max for each in workflows.endings}
+    ending = {each.task_id: each.order_max for each in workflows.endings}
     expected = {}
     for task, own in owners:
         for step in own.open_steps():
@@ -69,10 +69,10 @@ def _open_steps(state: State, owners: list[tuple[Task, Steps]]) -> Iterator[str]
                 expected[step] = task
             if (task.id, step.name, True) in state.archive.awaited:
                 continue
-            key = task.spec.namespace, step.task_id or task.id
-            other = state.task(*key)
-            if (other is None or other.status.is_final) and step.order > ending.get(key, -1):
-                yield f"task {task.id}: step {step.name} is open, but task {key[1]} has ended"
+            other_id = step.task_id or task.id
+            other = state.task(other_id)
+            if (other is None or other.status.is_final) and step.order > ending.get(other_id, -1):
+                yield f"task {task.id}: step {step.name} is open, but task {other_id} has ended"
     if indexed != expected:
         yield "the indexes of sleeps and dependants do not match the open steps"
 

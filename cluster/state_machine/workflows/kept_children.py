@@ -23,7 +23,13 @@ from quorate.cluster.state_machine.archiving import sealing
 from quorate.cluster.state_machine.commands import Command, Noted
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.model import COMPLETED
-from quorate.cluster.state_machine.new_task import LEFT_OUT_BITS, NO_EXTRAS, Policy, TaskSpec
+from quorate.cluster.state_machine.new_task import (
+    DEFAULT_NAMESPACE,
+    LEFT_OUT_BITS,
+    NO_EXTRAS,
+    Policy,
+    TaskSpec,
+)
 from quorate.cluster.state_machine.parts import (
     Clock,
     Contents,
@@ -93,7 +99,7 @@ def _time(state: State, child: Task, until_ms: int, *, is_retryable: bool) -> in
 def _has_own_retention(state: State, spec: TaskSpec) -> bool:
     if not spec.left_out & _RETENTION_LEFT_OUT or spec.policy.retention_ms != _USUAL_RETENTION_MS:
         return True
-    options = state.type_options.get(spec.namespace, spec.type)
+    options = state.type_options.get(spec.type)
     return options is not None and options.retention_ms is not None
 
 
@@ -106,7 +112,7 @@ def _set(state: State, child: Task, until_ms: int) -> None:
 def needs_rows(state: State) -> bool:
     """Whether the next child to release may be archived. The leader then looks it up."""
     released = state.workflows.released
-    return bool(released) and lookups.is_undecided(state, *released[0][:2])
+    return bool(released) and lookups.is_undecided(state, released[0].child)
 
 
 @dataclass(frozen=True, slots=True)
@@ -161,7 +167,7 @@ def _release_next(state: State) -> bool:
     if not state.workflows.released or needs_rows(state):
         return False
     release = state.workflows.released.popleft()
-    child = lookups.known_task(state, release.namespace, release.child)
+    child = lookups.known_task(state, release.child)
     if child and child.status.is_final and (child.extras or NO_EXTRAS).parent == release.parent:
         _release(state, child, release)
     return True
@@ -177,7 +183,7 @@ def _release(state: State, child: Task, release: Release) -> None:
     run = transitions.run_of(state, child)
     if until_ms == (NEVER if run.is_kept else run.kept_until_ms):
         return
-    was_archived = state.task(release.namespace, child.id) is None
+    was_archived = state.task(child.id) is None
     restoring.restore(state, child)
     _set(state, child, until_ms)
     transitions.pass_on_retention(state, child)
@@ -186,11 +192,12 @@ def _release(state: State, child: Task, release: Release) -> None:
 
 
 def _dump(state: State) -> Contents:
-    return batches(each if each.until_ms else each[:3] for each in state.workflows.released)
+    rows = (each if each.until_ms else each[:2] for each in state.workflows.released)
+    return batches((DEFAULT_NAMESPACE, *row) for row in rows)
 
 
 def _load(loading: Loading, *rows: Row) -> None:
-    loading.state.workflows.released.extend([Release(*row) for row in rows])
+    loading.state.workflows.released.extend([Release(*row[1:]) for row in rows])
 
 
 KEPT_CHILDREN = Part(

@@ -56,7 +56,6 @@ def submit(state: State, task: Task, notify: Notify) -> None:
         notify.type,
         content_type,
         queue=notify.queue or DEFAULT_QUEUE,
-        namespace=task.spec.namespace,
         left_out=_LEFT_OUT - (LEFT_OUT_BITS["queue"] if notify.queue else 0),
     )
     tenant = tenant_of(task) if state.machine_version >= ERASING_FROM else None
@@ -87,7 +86,7 @@ def _unused_id(state: State, task: Task) -> str:
     """A UUIDv7 that is the same on every node."""
     time = f"{calendar.date_ms(state, state.now.wall_ms) % (1 << 48):012x}"
     task_id = task.id
-    while state.task(task.spec.namespace, task_id) is not None:
+    while state.task(task_id) is not None:
         rest = blake2b(f"{task_id} {task.sort_key}".encode(), digest_size=9).hexdigest()
         task_id = f"{time[:8]}-{time[8:]}-7{rest[:3]}-8{rest[3:6]}-{rest[6:]}"
     return task_id

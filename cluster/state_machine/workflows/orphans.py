@@ -63,7 +63,7 @@ def delete_orphans(state: State, command: DeleteOrphans) -> Noted:
     if [(each.parent, each.after) for each, _ in searched] != [at[:2] for at in command.searched]:
         return Noted(is_news=False)
     # One may have been archived since the search. The leader then searches again.
-    lookups.require(state, DEFAULT_NAMESPACE, command.tasks)
+    lookups.require(state, command.tasks)
     by_parent: dict[str | None, list[Orphans]] = {}
     for orphans, (_, _, after) in searched:
         pending.popleft()
@@ -72,7 +72,7 @@ def delete_orphans(state: State, command: DeleteOrphans) -> Noted:
         )
     pending.extendleft([each._replace(after=at[2]) for each, at in searched if at[2] < each.until])
     for task_id in command.tasks:
-        if child := lookups.known_task(state, DEFAULT_NAMESPACE, task_id):
+        if child := lookups.known_task(state, task_id):
             parts = by_parent.get((child.extras or NO_EXTRAS).parent, [])
             for orphans in [each for each in parts if each.after < child.number <= each.until][:1]:
                 deleting.delete_child(state, child, orphans.deletion)
@@ -93,7 +93,7 @@ def plan_orphans(state: State, _query: PlanOrphans) -> Command[Noted] | None:
         return None
     selection, searched = Selection(state), []
     for orphans in state.workflows.orphans:
-        if selection.is_full or orphans.namespace != DEFAULT_NAMESPACE:
+        if selection.is_full:
             break
         searched.append((orphans.parent, orphans.after, _search(state, orphans, selection)))
     ids = tuple([task.id for task in selection.tasks])
@@ -102,7 +102,7 @@ def plan_orphans(state: State, _query: PlanOrphans) -> Command[Noted] | None:
 
 def _search(state: State, orphans: Orphans, selection: Selection) -> int:
     """Add *orphans* to *selection*, and return the number up to which it has all of them."""
-    search = Search(state, DEFAULT_NAMESPACE, TaskFilter(parent=orphans.parent))
+    search = Search(state, TaskFilter(parent=orphans.parent))
     selection.examined += _PARENT_WORK
     for look in search.children(orphans.after):
         if look.task is not None and look.cursor <= orphans.until:
@@ -120,9 +120,13 @@ def _next_ms(state: State) -> int | None:
     return state.now.cluster_ms if is_due else None
 
 
+def _dump_orphans(state: State) -> Contents:
+    return batches(((DEFAULT_NAMESPACE, *each) for each in state.workflows.orphans), packed_size)
+
+
 def _load_orphans(loading: Loading, *rows: Row) -> None:
-    for namespace, parent, after, until, deletion in rows:
-        orphans = Orphans(namespace, parent, after, until, Deletion(*deletion))
+    for _, parent, after, until, deletion in rows:
+        orphans = Orphans(parent, after, until, Deletion(*deletion))
         loading.state.workflows.orphans.append(orphans)
 
 
@@ -136,25 +140,23 @@ def _load_doomed(loading: Loading, *rows: Row) -> None:
 
 def _check(state: State) -> Iterator[str]:
     """Only unfinished children are doomed, and the listing has the children of each parent."""
-    tasks = [task for namespace in state.namespaces.values() for task in namespace.listing]
+    tasks = state.tables.listing
     unfinished = [each.number for each in tasks if each.spec.is_child and not each.status.is_final]
     if state.workflows.doomed.keys() - unfinished:
         yield "a task is doomed, but it is no unfinished child"
-    for namespace in state.namespaces.values():
-        expected: dict[str, list[object]] = {}
-        for task in namespace.listing:
-            if task.spec.is_child:
-                expected.setdefault((task.extras or NO_EXTRAS).parent or "", []).append(task)
-        if namespace.listing.children != expected:
-            yield "the listing has the wrong children"
+    tables = state.tables
+    expected: dict[str, list[object]] = {}
+    for task in tables.listing:
+        if task.spec.is_child:
+            expected.setdefault((task.extras or NO_EXTRAS).parent or "", []).append(task)
+    if tables.listing.children != expected:
+        yield "the listing has the wrong children"
 
 
 ORPHANS = Part(
     records=None,
     sections=(
-        Section(
-            "orphans", lambda state: batches(state.workflows.orphans, packed_size), _load_orphans
-        ),
+        Section("orphans", _dump_orphans, _load_orphans),
         Section("doomed", _dump_doomed, _load_doomed),
     ),
     free=None,

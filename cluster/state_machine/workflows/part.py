@@ -5,21 +5,22 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.parts import (
     Clock,
     Contents,
     Loading,
-    NamespaceSection,
     Part,
     Row,
     Section,
+    TablesSection,
     Timer,
     Urgency,
     batches,
 )
 from quorate.cluster.state_machine.records import sizes, step_rows
-from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.steps import StepOutcome, Steps, outcome_size
+from quorate.cluster.state_machine.records.tables import Tables
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.workflows import (
     Cancellation,
@@ -54,20 +55,20 @@ def _load_shared(loading: Loading, *rows: Row) -> None:
         loading.state.workflows.shared[key] = SharedOutcome(StepOutcome(*outcome))
 
 
-def _with_steps(namespace: Namespace) -> Iterator[tuple[Task, Steps]]:
-    for task in namespace.listing:
+def _with_steps(tables: Tables) -> Iterator[tuple[Task, Steps]]:
+    for task in tables.listing:
         if task.run is not None and task.run.steps is not None:
             yield task, task.run.steps
 
 
-def _dump_steps(_state: State, namespace: Namespace) -> Contents:
+def _dump_steps(_state: State, tables: Tables) -> Contents:
     """For each task, a row that begins with None, and then a row for each of its steps."""
-    for batch in batches(_rows(namespace), lambda sized: sized[1]):
+    for batch in batches(_rows(tables), lambda sized: sized[1]):
         yield [row for row, _ in batch]
 
 
-def _rows(namespace: Namespace) -> Iterator[tuple[Row, int]]:
-    for task, own in _with_steps(namespace):
+def _rows(tables: Tables) -> Iterator[tuple[Row, int]]:
+    for task, own in _with_steps(tables):
         yield (None, task.id, *step_rows.head_of(own)), sizes.tables_bytes(own)
         for step in own.by_name.values():
             outcome = None if step.shared else step.outcome
@@ -87,7 +88,7 @@ def _load_steps(loading: Loading, *rows: Row) -> None:
         if row[0] is not None:
             _load_step(loading, current.task, current.steps, row)
             continue
-        task = current.task = loading.namespace_record.tasks[row[1]]
+        task = current.task = loading.state.tables.tasks[row[1]]
         current.steps = transitions.run_of(loading.state, task).steps = step_rows.of_head(row[2:])
 
 
@@ -105,46 +106,46 @@ def _load_step(loading: Loading, task: Task, own: Steps, row: Row) -> None:
 
 
 def _dump_endings(state: State) -> Contents:
-    return batches(state.workflows.endings, lambda ending: outcome_size(ending.outcome))
+    for some in batches(state.workflows.endings, lambda ending: outcome_size(ending.outcome)):
+        yield [(DEFAULT_NAMESPACE, *each) for each in some]
 
 
 def _load_endings(loading: Loading, *rows: Row) -> None:
-    for namespace, task_id, status, outcome, *rest in rows:
-        ending = Ending(namespace, task_id, status, StepOutcome(*outcome), *rest)
+    for _, task_id, status, outcome, *rest in rows:
+        ending = Ending(task_id, status, StepOutcome(*outcome), *rest)
         loading.state.workflows.endings.append(ending)
 
 
 def _dump_cancellations(state: State) -> Contents:
-    return batches(state.workflows.cancellations, lambda each: sum(map(len, each.children)))
+    for some in batches(state.workflows.cancellations, lambda each: sum(map(len, each.children))):
+        yield [(DEFAULT_NAMESPACE, *each) for each in some]
 
 
 def _load_cancellations(loading: Loading, *rows: Row) -> None:
-    for namespace, parent, force, ids in rows:
-        loading.state.workflows.cancellations.append(Cancellation(namespace, parent, force, [*ids]))
+    for _, parent, force, ids in rows:
+        loading.state.workflows.cancellations.append(Cancellation(parent, force, [*ids]))
 
 
 def _free(state: State) -> Iterator[None]:
     """Drop the steps, some of which refer to their task."""
     work = 0
-    for namespace in state.namespaces.values():
-        for task in namespace.listing:
-            work += 1
-            if task.run is not None and task.run.steps is not None:
-                work += 5 + len(task.run.steps.by_name)
-                for step in task.run.steps.open_steps():
-                    state.workflows.unwatch(step)
-                task.run.steps = None
-            if work >= _FREED_A_STEP:
-                work = 0
-                yield
+    for task in state.tables.listing:
+        work += 1
+        if task.run is not None and task.run.steps is not None:
+            work += 5 + len(task.run.steps.by_name)
+            for step in task.run.steps.open_steps():
+                state.workflows.unwatch(step)
+            task.run.steps = None
+        if work >= _FREED_A_STEP:
+            work = 0
+            yield
     state.workflows = Workflows()
 
 
 def _new_cluster(state: State) -> None:
     """Invalidate all cursors, because workers may keep steps that are newer than the backup."""
-    for namespace in state.namespaces.values():
-        for task, _ in _with_steps(namespace):
-            steps.discard(state, task, [])
+    for task, _ in _with_steps(state.tables):
+        steps.discard(state, task, [])
 
 
 WORKFLOWS = Part(
@@ -152,7 +153,7 @@ WORKFLOWS = Part(
     sections=(
         Section("step_counter", _dump_counter, _load_counter),
         Section("shared_outcomes", _dump_shared, _load_shared, is_before_tasks=True),
-        NamespaceSection("steps", _dump_steps, _load_steps),
+        TablesSection("steps", _dump_steps, _load_steps),
         Section("endings", _dump_endings, _load_endings),
         Section("cancellations", _dump_cancellations, _load_cancellations),
     ),

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.model import COMPLETED
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, NO_EXTRAS
+from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.queue_patterns import Patterns, matches
 from quorate.cluster.state_machine.records.steps import Steps, children_of
@@ -36,13 +36,12 @@ class GetSteps(Query[StepPage | None]):
     task_id: str
     after: StepCursor | None = None
     limit: int = BATCH_STEPS_MAX
-    namespace: str = DEFAULT_NAMESPACE
 
 
 @answers(GetSteps, scope=no_queue, hides=Hides.ANSWER)
 def get_steps(state: State, query: GetSteps) -> StepPage | None:
     """The next page of the steps, if the task exists."""
-    task = lookups.read_task(state, query.namespace, query.task_id)
+    task = lookups.read_task(state, query.task_id)
     return None if task is None else step_pages.page_after(state, task, query.after, query.limit)
 
 
@@ -60,13 +59,12 @@ class GetLaterSignals(Query[LaterSignals | None]):
 
     task_id: str
     from_step: str
-    namespace: str = DEFAULT_NAMESPACE
 
 
 @answers(GetLaterSignals, scope=no_queue, hides=Hides.ANSWER)
 def get_later_signals(state: State, query: GetLaterSignals) -> LaterSignals | None:
     """The signals that arrived after the step."""
-    task = lookups.read_task(state, query.namespace, query.task_id)
+    task = lookups.read_task(state, query.task_id)
     if task is None:
         return None
     own = steps_of(task)
@@ -97,19 +95,18 @@ class GetNewKeys(Query[StepNames | None]):
 
     task_id: str
     visible: Patterns = None  # Descendants in other queues are left out.
-    namespace: str = DEFAULT_NAMESPACE
 
 
 @answers(GetNewKeys, scope=no_queue, hides=Hides.ANSWER)
 def get_new_keys(state: State, query: GetNewKeys) -> StepNames | None:
     """The first of those functions. Each level of descendants follows the one above it."""
-    root = lookups.read_task(state, query.namespace, query.task_id)
+    root = lookups.read_task(state, query.task_id)
     if root is None:
         return None
     names: list[str] = []
     found, examined = [("", root.id)], 0
     for path, task_id in found:
-        task = lookups.read_task(state, query.namespace, task_id)
+        task = lookups.read_task(state, task_id)
         own = None if task is None else steps_of(task)
         if task is None or own is None or not matches(query.visible, task.spec.queue):
             continue
@@ -132,13 +129,12 @@ class GetStrangers(Query[StepNames | None]):
 
     task_id: str
     ids: tuple[str, ...]
-    namespace: str = DEFAULT_NAMESPACE
 
 
 @answers(GetStrangers, scope=no_queue, hides=Hides.ANSWER)
 def get_strangers(state: State, query: GetStrangers) -> StepNames | None:
     """The ids that are not those of descendants, or whose tasks have completed."""
-    root = lookups.read_task(state, query.namespace, query.task_id)
+    root = lookups.read_task(state, query.task_id)
     if root is None:
         return None
     own = steps_of(root) or Steps(0)
@@ -146,15 +142,15 @@ def get_strangers(state: State, query: GetStrangers) -> StepNames | None:
     known = dict.fromkeys([*children_of(unfinished), *own.resumable_children(), *own.anew])
     # Only the error of a stopped retry still names a descendant that is gone.
     known |= dict.fromkeys(resuming.named_in(root.run.error if root.run else None))
-    strangers = [each for each in query.ids if not _descends(state, query.namespace, each, known)]
+    strangers = [each for each in query.ids if not _descends(state, each, known)]
     return StepNames(root.spec.queue, tuple(strangers))
 
 
-def _descends(state: State, namespace: str, task_id: str, known: dict[str, None]) -> bool:
+def _descends(state: State, task_id: str, known: dict[str, None]) -> bool:
     """Whether the task is one of the *known* ones, or an uncompleted descendant of one."""
     below = inf  # A younger task only reuses the id of a parent.
     while task_id not in known:
-        task = lookups.read_task(state, namespace, task_id)
+        task = lookups.read_task(state, task_id)
         if task is None or task.status is COMPLETED or task.number >= below:
             return False
         task_id, below = (task.extras or NO_EXTRAS).parent or "", task.number

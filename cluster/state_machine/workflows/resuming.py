@@ -83,7 +83,7 @@ def plan(
         NotLookedUp: the archive may have some of them.
     """
     root, table = steps.of(state, family.lineage(state, task)[-1]), own.resumable or {}
-    namespace, anew = task.spec.namespace, dict.fromkeys(root.anew)
+    anew = dict.fromkeys(root.anew)
     wanted = [
         (new, given[new.task], table[new.name])
         for new in news
@@ -92,12 +92,12 @@ def plan(
     if len(wanted) > RESUMED_MAX:
         return _too_many("children", len(wanted), RESUMED_MAX)
     ids = [earlier.task_id for _, _, earlier in wanted]
-    if undecided := [each for each in ids if lookups.is_undecided(state, namespace, each)]:
+    if undecided := [each for each in ids if lookups.is_undecided(state, each)]:
         raise NotLookedUp(tuple(undecided), needs_whole_rows=True)
 
     found = Plan({}, [], [])
     for new, submitted, earlier in wanted:
-        child = lookups.known_task(state, namespace, earlier.task_id)
+        child = lookups.known_task(state, earlier.task_id)
         if child is not None and (child.extras or NO_EXTRAS).parent != task.id:
             child = None
         may_be_replaced = earlier.stake != STEPS_AT_STAKE and not root.keeps_keys
@@ -191,7 +191,7 @@ def _refusal(state: State, resumed: list[Task]) -> Refused | None:
     count = sum([len(own.by_name) for own in map(steps_of, resumed) if own is not None])
     if count > STEPS_MAX and len(resumed) > 1:
         return _too_many("steps of children", count, STEPS_MAX)
-    archived = [each for each in resumed if state.task(each.spec.namespace, each.id) is None]
+    archived = [each for each in resumed if state.task(each.id) is None]
     need = sum([sizes.task_bytes(each) for each in archived])
     stored = sum([disk_use.task_bytes(each) for each in archived])
     return quota.refuse_steps(state, need, stored, "the resumed children need")

@@ -38,11 +38,11 @@ from quorate.cluster.state_machine.workflows.commands import Restart, Suspend
 READERS_MAX: Final = 16  # For this many workers, a task remembers which of its steps they keep.
 
 
-def find(state: State, namespace: str, task_id: str) -> Task | Refused:
+def find(state: State, task_id: str) -> Task | Refused:
     """The task that a command about steps names."""
     if state.machine_version < STEPS_FROM:
         return too_early(state.machine_version, "a step", STEPS_FROM)
-    return lookups.named_task(state, namespace, task_id) or leases.unknown(task_id)
+    return lookups.named_task(state, task_id) or leases.unknown(task_id)
 
 
 def begin(state: State, task: Task, run: Run, replay: int) -> Steps:
@@ -98,7 +98,7 @@ def suspend(state: State, command: Suspend) -> Accepted | Refused:
 
     Refused: STEP_UNKNOWN for a name that is neither a step's nor a signal's. The lease goes on.
     """
-    task = _ending_run(state, command.namespace, command.task_id, command.lease_token)
+    task = _ending_run(state, command.task_id, command.lease_token)
     if not isinstance(task, Task):
         return task
     run = transitions.run_of(state, task)
@@ -137,7 +137,7 @@ def suspend(state: State, command: Suspend) -> Accepted | Refused:
 )
 def restart(state: State, command: Restart) -> Accepted | Refused:
     """Discard the steps and queue the task, unless a newer lease has superseded the token."""
-    task = _ending_run(state, command.namespace, command.task_id, command.lease_token)
+    task = _ending_run(state, command.task_id, command.lease_token)
     if not isinstance(task, Task):
         return task
     run, checkpoint = transitions.run_of(state, task), command.checkpoint
@@ -148,7 +148,7 @@ def restart(state: State, command: Restart) -> Accepted | Refused:
     if refused := quota.refuse_steps(state, grown, stored, "the checkpoint needs"):
         return refused
 
-    replay = task.spec.namespace_record.workers[run.worker_id or ""].replay
+    replay = task.spec.tables.workers[run.worker_id or ""].replay
     own = begin(state, task, run, replay)
     if replay > task.spec.plain.replay:
         quota.change_spec(state, task, with_steps(task.spec.plain, replay))
@@ -172,12 +172,10 @@ def restart(state: State, command: Restart) -> Accepted | Refused:
     return Accepted(task.id, task.status)
 
 
-def _ending_run(
-    state: State, namespace: str, task_id: str, token: int
-) -> Task | Accepted | Refused:
+def _ending_run(state: State, task_id: str, token: int) -> Task | Accepted | Refused:
     """The task that runs under *token*, or else the reply."""
-    task = find(state, namespace, task_id)
-    overruns.reported(state, namespace, task_id, token)
+    task = find(state, task_id)
+    overruns.reported(state, task_id, token)
     if not isinstance(task, Task) or leases.is_current(task, token):
         return task
     if outcomes.was_accepted(task, token):

@@ -38,7 +38,7 @@ def signal(state: State, command: Signal) -> Signalled | Refused:
     """
     if refused := state.maintenance.refuse_work():
         return refused
-    task = runs.find(state, command.namespace, command.task_id)
+    task = runs.find(state, command.task_id)
     if not isinstance(task, Task):
         return task
     before = steps_of(task) or Steps(0)

@@ -59,9 +59,7 @@ def test_routine_heartbeats_share_an_entry_that_records_them(fleet):
     assert seen["first"] < seen["a"] == seen["b"] == seen["c"]
 
 
-@pytest.mark.parametrize(
-    "news", [{"lease_tokens": (7,)}, {"node": "other"}, {"blocked_slots": 1}, {"namespace": "x"}]
-)
+@pytest.mark.parametrize("news", [{"lease_tokens": (7,)}, {"node": "other"}, {"blocked_slots": 1}])
 def test_a_heartbeat_with_news_does_not_wait(fleet, news):
     fleet.begin_round()
 

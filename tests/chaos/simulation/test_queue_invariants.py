@@ -11,7 +11,7 @@ from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, Idempotency, NewTask, Policy
+from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Policy
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue, RetryDead
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
@@ -236,7 +236,7 @@ def test_a_suspect_may_start_out_of_order_but_uses_its_tenants_turn(
     ids = ("a1", "a2", "b1", "b2", "b-suspect")
     log.entry(RaiseVersion(3))
     log.entry(Submit(tuple(NewTask.of(id_, "echo", b"", "json", tenant=id_[0]) for id_ in ids)))
-    suspect = log.machine.state.task(DEFAULT_NAMESPACE, "b-suspect")
+    suspect = log.machine.state.task("b-suspect")
     suspect.run = Run(is_suspect=True)
 
     broken = [

@@ -48,7 +48,7 @@ def forgets(_state, _command, _original):
 
 def miscounts(state, command, original):
     """No event and no reply shows this."""
-    state.namespace("default").tally.completed_ever += 1
+    state.tables.tally.completed_ever += 1
     return original(state, command)
 
 

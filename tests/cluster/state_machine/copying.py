@@ -58,15 +58,15 @@ def content_of(machine):
     """The content of all records as text, so that a comparison includes types and order."""
     state = machine.state
     lines = [f"{name}: {getattr(state, name)!r}" for name in NUMBERS]
-    for name, namespace in state.namespaces.items():
-        lines.append(f"namespace {name}: {values_of(namespace.tally)}")
-        lines += [repr(task) for task in namespace.listing]
-        lines += [f"{queue.name}: {queue.is_paused}" for queue in namespace.queues]
-        lines += [f"{key}: {worker!r}" for key, worker in namespace.workers.items()]
+    tables = state.tables
+    lines.append(f"tally {values_of(tables.tally)}")
+    lines += [repr(task) for task in tables.listing]
+    lines += [f"{queue.name}: {queue.is_paused}" for queue in tables.queues]
+    lines += [f"{key}: {worker!r}" for key, worker in tables.workers.items()]
     lines.append(f"suspended: {sorted(machine.worker_nodes.items())}")
     lines += [f"ring: after {state.ring.dropped}", *map(json.dumps, state.ring)]
     lines += [repr(record) for record in (*state.of(Operations), *state.keys)]
-    lines += [repr(named) for named in state.type_options.items()]
+    lines += map(repr, state.type_options)
     lines += [repr(schedule) for schedule in state.of(Schedules)]
     lines += workflow_lines(state)
     return [*lines, f"sessions: {list(state.sessions)}, lost: {list(state.lost)}"]
@@ -75,9 +75,8 @@ def content_of(machine):
 def workflow_lines(state):
     workflows = state.workflows
     lines = [repr((workflows.newest, workflows.endings, workflows.cancellations))]
-    for namespace in state.namespaces.values():
-        for own in filter(None, map(steps_of, namespace.listing)):
-            lines += [slots_of(each) for each in (own, own.wait, *own.changes) if each]
+    for own in filter(None, map(steps_of, state.tables.listing)):
+        lines += [slots_of(each) for each in (own, own.wait, *own.changes) if each]
     return lines
 
 

@@ -146,6 +146,6 @@ def test_a_past_date_is_no_delay_after_the_clocks_were_set_forward(remembering):
     remembering.submit("a", run_at_ms=date_ms, ttl_ms=500)
 
     assert remembering.task("a").run_at_ms == date_ms
-    assert not was_early(copy_of(remembering.machine).state.task("default", "a"))
+    assert not was_early(copy_of(remembering.machine).state.task("a"))
     remembering.after(500)
     assert remembering.status("a") == "expired"

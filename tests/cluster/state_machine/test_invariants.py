@@ -39,11 +39,11 @@ def state(driver):
 
 
 def task(state, task_id):
-    return state.namespaces["default"].tasks[task_id]
+    return state.tables.tasks[task_id]
 
 
 def worker(state, worker_id="w"):
-    return state.namespaces["default"].workers[worker_id]
+    return state.tables.workers[worker_id]
 
 
 def give_run(state, **fields):
@@ -56,7 +56,7 @@ def available(number):
 
 
 def copied(spec):
-    other = SharedSpec(spec.plain, spec.namespace_record, spec.queue_record)
+    other = SharedSpec(spec.plain, spec.tables, spec.queue_record)
     other.tasks = spec.tasks
     return other
 
@@ -71,7 +71,7 @@ def group(state):
 
 
 def page(state):
-    (only,) = state.namespaces["default"].listing.pages()
+    (only,) = state.tables.listing.pages()
     return only
 
 
@@ -100,7 +100,7 @@ FAULTS = {
     "waits has a copy of its SharedSpec": lambda s: setattr(
         task(s, "waits"), "spec", copied(task(s, "waits").spec)
     ),
-    "the SharedSpec of task waits refers to the wrong namespace": lambda s: setattr(
+    "the SharedSpec of task waits refers to the wrong tables": lambda s: setattr(
         task(s, "waits").spec, "level", Ordered(by_sort_key)
     ),
     "its log entry counts 9 tasks": lambda s: setattr(task(s, "waits").created, "tasks", 9),
@@ -115,30 +115,26 @@ FAULTS = {
     "the events are wrongly counted as 7 bytes": lambda s: setattr(s.ring, "bytes_used", 7),
     "the events are not in order": lambda s: setattr(s.ring, "dropped", s.ring.newest),
     "the newest entry 10": lambda s: setattr(s.now, "index", 10),
-    "1 completed runs counted by type, 0 in total": lambda s: s.namespaces[
-        "default"
-    ].durations.load(("t", 0, (0, ()), (5, (1,)))),
-    "0 tasks counted as failed, expected 1": lambda s: s.namespaces[
-        "default"
-    ].tally.by_status.update({TaskStatus.FAILED: 0}),
+    "1 completed runs counted by type, 0 in total": lambda s: s.tables.durations.load(
+        ("t", 0, (0, ()), (5, (1,)))
+    ),
+    "0 tasks counted as failed, expected 1": lambda s: s.tables.tally.by_status.update(
+        {TaskStatus.FAILED: 0}
+    ),
     "the counters say 7 tasks, the table has 6": lambda s: setattr(
-        s.namespaces["default"].tally, "submitted_ever", 7
+        s.tables.tally, "submitted_ever", 7
     ),
     "7 workers counted as active, expected 1": lambda s: setattr(
-        s.namespaces["default"].tally, "workers_active", 7
+        s.tables.tally, "workers_active", 7
     ),
-    "the worker list does not match the workers": lambda s: s.namespaces["default"].roster.remove(
-        worker(s)
-    ),
-    "the listing does not match the tasks": lambda s: s.namespaces["default"].listing.remove(
-        task(s, "waits")
-    ),
+    "the worker list does not match the workers": lambda s: s.tables.roster.remove(worker(s)),
+    "the listing does not match the tasks": lambda s: s.tables.listing.remove(task(s, "waits")),
     "wrong number of blocked slots": lambda s: s.groups.blocked_slots.update({group(s): 7}),
     "page 0 of the listing has wrong counts": lambda s: page(s).types.update(t=1),
     "page 0 of the listing has wrong": lambda s: page(s).queues.update(default=1),
     "page 0 of the listing has": lambda s: page(s).statuses.clear(),
     "page 7 of the listing has a task of another": lambda s: setattr(page(s), "number", 7),
-    "is stored under the key other": lambda s: s.namespaces["default"].tasks.__setitem__(
+    "is stored under the key other": lambda s: s.tables.tasks.__setitem__(
         "other", task(s, "waits")
     ),
     "waits is pending, but its end time is 1": lambda s: give_run(s, finished_at_ms=1),
@@ -162,12 +158,12 @@ FAULTS = {
     ),
     "holds lease 9 on task nothing": lambda s: worker(s).leases.update({9: "nothing"}),
     "runs has lease 3, which no worker holds": lambda s: worker(s).leases.clear(),
-    "is missing from the index by queue": lambda s: s.ready.by_queue.pop(("default", "y")),
-    "('a', 'b', ()) is empty": lambda s: s.ready.partitions.update(
-        {("a", "b", ()): QueuePartition(("a", "b", ()), is_paused=False)}
+    "is missing from the index by queue": lambda s: s.ready.by_queue.pop("y"),
+    "('b', ()) is empty": lambda s: s.ready.partitions.update(
+        {("b", ()): QueuePartition(("b", ()), is_paused=False)}
     ),
-    "contains a removed queue partition": lambda s: s.ready.by_queue["default", "y"].append(
-        QueuePartition(("default", "y", ()), is_paused=False)
+    "contains a removed queue partition": lambda s: s.ready.by_queue["y"].append(
+        QueuePartition(("y", ()), is_paused=False)
     ),
     "waits is in 0 sub-queues": lambda s: sub_queue(s).tasks.remove(sub_queue(s).tasks.first),
     "waits has arrival number 99, ": lambda s: setattr(
@@ -203,7 +199,7 @@ FAULTS = {
     "without a session has overruns": lambda s: s.flow.overruns.by_worker.update({77: {}}),
     "suspects_of does not match": lambda s: s.groups.add_suspect(worker(s), 9, 1),
     "waits: is_suspect does not match": lambda s: give_run(s, is_suspect=True),
-    "type x in ('default', 'default', ()) is empty": lambda s: s.ready.suspects.update(
+    "type x in ('default', ()) is empty": lambda s: s.ready.suspects.update(
         {SubQueue(sub_queue(s).partition, "x", sub_queue(s).queue): None}
     ),
     "crashed a worker are waiting, but worker w is free": keep_a_suspect_waiting,

@@ -3,17 +3,16 @@
 import pytest
 
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.scheduling.commands import Drain, Leave
 from quorate.cluster.state_machine.scheduling.queries import GetWorker, ListWorkers, WorkerLeases
 from quorate.cluster.state_machine.searches.queries import GetTask, ListTasks
-from quorate.cluster.state_machine.tasks.commands import Cancel, Submit
+from quorate.cluster.state_machine.tasks.commands import Cancel
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 
 
-def listed(driver, *, limit=50, cursor=None, namespace="default", **filters):
-    page = driver.machine.answer(ListTasks(TaskFilter(**filters), limit, cursor, namespace))
+def listed(driver, *, limit=50, cursor=None, **filters):
+    page = driver.machine.answer(ListTasks(TaskFilter(**filters), limit, cursor))
     return [task.id for task in page.tasks], page.next
 
 
@@ -28,12 +27,6 @@ def test_what_is_not_there_is_none(driver):
     assert machine.answer(GetTask("a")) is None
     assert machine.answer(GetWorker("w")) is None
     assert machine.answer(WorkerLeases("w")) == ()
-
-
-def test_asking_about_a_namespace_does_not_make_one(driver):
-    driver.machine.answer(GetCounts("theirs"))
-
-    assert driver.machine.state.namespaces == {}
 
 
 def test_tasks_are_listed_newest_first(driver):
@@ -102,13 +95,6 @@ def test_every_filter_must_match(driver):
     assert listed(driver, status=TaskStatus.PENDING)[0] == ["c", "b"]
     assert listed(driver, worker_id="w")[0] == ["a"]
     assert listed(driver, worker_id="w", type="y")[0] == []
-
-
-def test_a_listing_is_of_one_namespace(driver):
-    driver.submit("a")
-    driver.do(Submit((NewTask.of("b", "t", b"", "json", namespace="theirs"),)))
-
-    assert listed(driver) == (["a"], None)
 
 
 def test_a_worker_reads_as_it_stands(driver):

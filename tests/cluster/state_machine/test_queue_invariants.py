@@ -33,7 +33,7 @@ def state(driver, monkeypatch):
 
 
 def queues(state):
-    return state.namespaces["default"].queues
+    return state.tables.queues
 
 
 def queue(state):
@@ -41,19 +41,19 @@ def queue(state):
 
 
 def dead(state):
-    return state.namespaces["default"].dead
+    return state.tables.dead
 
 
 def task(state, task_id):
-    return state.namespaces["default"].tasks[task_id]
+    return state.tables.tasks[task_id]
 
 
 def operation(state, operation_id):
-    return state.of(Operations).find("default", operation_id)
+    return state.of(Operations).find(operation_id)
 
 
 def swap_finished(state):
-    state.of(Operations).finished.move_to_end(("default", "finished"))
+    state.of(Operations).finished.move_to_end("finished")
 
 
 def unlist(state):
@@ -64,7 +64,7 @@ def unlist(state):
 FAULTS = {
     "the queues differ from those that have tasks": lambda s: queues(s).open("empty"),
     "the queues are not sorted by name": unlist,
-    "default: 2 queues counted as paused, 1 found": lambda s: setattr(queues(s), "paused", 2),
+    "2 queues counted as paused, 1 found": lambda s: setattr(queues(s), "paused", 2),
     "queue other is stored under the name default": lambda s: setattr(queue(s), "name", "other"),
     "queue default: 7 tasks counted as pending, expected 2": lambda s: queue(s).by_status.update(
         {TaskStatus.PENDING: 7}
@@ -79,18 +79,14 @@ FAULTS = {
     "the list for priority 9 is unsorted or has wrong tasks": lambda s: queue(s).pending.update(
         {9: queue(s).pending.pop(4)}
     ),
-    "is_paused differs from its queue": lambda s: s.ready.set_paused(
-        ("default", "default"), is_paused=True
-    ),
+    "is_paused differs from its queue": lambda s: s.ready.set_paused("default", is_paused=True),
     "the dead letters do not match the failed tasks in order": lambda s: dead(s).add(
         task(s, "runs")
     ),
     "2 dead letters counted for default, t; expected 1": lambda s: dead(s)._counts.update(
         {("default", "t"): 2}
     ),
-    "default: 2 dead letters counted, expected 1": lambda s: dead(s)._counts.update(
-        {(None, None): 2}
-    ),
+    "2 dead letters counted, expected 1": lambda s: dead(s)._counts.update({(None, None): 2}),
     "operation open is stored under the key ('a', 'b')": lambda s: s.of(Operations).open.update(
         {("a", "b"): operation(s, "open")}
     ),
@@ -100,7 +96,7 @@ FAULTS = {
     "operation open has done 9 of 2": lambda s: setattr(operation(s, "open"), "done", 9),
     "the finished operations are not sorted by end time": swap_finished,
     "an operation is both open and finished": lambda s: s.of(Operations).finished.update(
-        {("default", "open"): operation(s, "open")}
+        {"open": operation(s, "open")}
     ),
     "the key of task second is missing from the index": lambda s: s.keys._by_slot.__delitem__(
         list(s.keys)[1].slot

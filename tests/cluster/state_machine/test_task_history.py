@@ -52,7 +52,7 @@ def test_a_waiting_task_was_submitted_and_pays_nothing_for_it(driver):
 
     assert now == ((1, 1, 7, "submitted", TaskStatus.PENDING, None, None, None, None),)
     assert later == ((2, 1, 7, "submitted", TaskStatus.SCHEDULED, None, None, None, None),)
-    assert driver.machine.state.task("default", "a").run is None
+    assert driver.machine.state.task("a").run is None
 
 
 def test_every_transition_has_its_entry(driver):
@@ -131,7 +131,7 @@ def test_timelines_and_events_are_one_story(seed, monkeypatch):
                 places[event.task_id].append(event.position)
 
     told_places = set()
-    kept = {task.id for task in machine.state.namespaces["default"].listing}
+    kept = {task.id for task in machine.state.tables.listing}
     assert len(kept) > 5
     oldest = machine.state.ring.dropped
     for task_id in kept:

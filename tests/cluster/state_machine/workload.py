@@ -242,7 +242,7 @@ def uploading(index: int) -> list[Command[Any]]:
 
 def rare_commands(machine: StateMachine) -> list[Command[Any]]:
     """Starts tasks, and then lets them cause the events that few seeds draw."""
-    task = machine.state.task("default", "rare")
+    task = machine.state.task("rare")
     if task is None:
         new = NewTask.of("rare", "rare", b"{}", "json", queue="rare", limits=(("rare", 1),))
         waiting = {"depends_on": ("rare",), "runs_anyway": True, "delay_ms": 60_000}
@@ -472,7 +472,7 @@ def retry_draws(
 ) -> tuple[tuple[int, Command[Any]], ...]:
     if machine.version < 4:
         return ()
-    limited = [each for each in leases if machine.state.task("default", each[0]).spec.limits]
+    limited = [each for each in leases if machine.state.task(each[0]).spec.limits]
     chosen = {"retry_after_ms": rng.choice((None, 0, 4_000)), "counts": rng.random() < 0.3}
     return (
         (1, ResumeLimit("api", rng.choice((None, "a")))),
@@ -500,7 +500,9 @@ def plan_schedules(rng: random.Random, machine: StateMachine) -> PlanSchedules:
         )
         until_ms = first_ms + every_ms * (missed - 1)
         is_last = rng.random() < 0.1
-        plans.append(Plan(*each[:4], occurrences, is_last, missed, until_ms if missed else 0))
+        plans.append(
+            Plan("default", *each[:3], occurrences, is_last, missed, until_ms if missed else 0)
+        )
     return PlanSchedules(tuple(plans))
 
 

@@ -74,12 +74,12 @@ def _tree_retry(rng, tasks):
 
 def _resuming(rng, machine, command, new_task):
     """Often, in place of *command*, the steps of the children that wait to be resumed."""
-    own = machine.state.task("default", command.task_id).run.steps
+    own = machine.state.task(command.task_id).run.steps
     if not (own and own.resumable) or rng.random() < 0.3:
         return command
     steps, children = [], []
     for name, earlier in own.resumable.items():
-        child, new = machine.state.task("default", earlier.task_id), new_task()
+        child, new = machine.state.task(earlier.task_id), new_task()
         spec = new.spec._replace(type=child.spec.type) if child else new.spec
         steps.append(NewStep(name, task=len(children), inputs=earlier.inputs))
         payload = child.payload if child and isinstance(child.payload, bytes) else new.payload
@@ -89,7 +89,7 @@ def _resuming(rng, machine, command, new_task):
 
 
 def _tasks(machine):
-    return list(machine.state.namespace("default").listing)
+    return list(machine.state.tables.listing)
 
 
 def _of_worker(rng, machine, task, new_task):

@@ -129,6 +129,6 @@ def test_it_runs_while_the_time_is_frozen() -> None:
 def test_a_stopped_cluster_frees_the_memory_of_its_tasks() -> None:
     with MemoryCluster() as cluster, BlockingClient(cluster.url) as client:
         client.submit("nobody-runs-this", "x" * 1_000)
-        (task,) = cluster._replica.machine.state.namespace("default").listing
+        (task,) = cluster._replica.machine.state.tables.listing
 
     assert sys.getrefcount(task) == 2  # The variable and the argument.

@@ -13,7 +13,7 @@ from quorate.cluster.state_machine.commands import Command, NotLookedUp, Refused
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, NO_EXTRAS, Extras, TaskSpec
+from quorate.cluster.state_machine.new_task import NO_EXTRAS, Extras, TaskSpec
 from quorate.cluster.state_machine.output.queries import GetOutput, OutputPage
 from quorate.cluster.state_machine.records.steps import Steps
 from quorate.cluster.state_machine.records.tasks import Run
@@ -222,9 +222,7 @@ class _Replay:
         )
 
     def _copy(self, task_id: str, old: TaskCopy | None) -> TaskCopy | None:
-        task = self._machine.state.answer(
-            lambda state, key: read_task(state, DEFAULT_NAMESPACE, key), task_id, {}
-        )
+        task = self._machine.state.answer(read_task, task_id, {})
         if task is None:
             return None
         run = task.run or _NO_RUN

@@ -27,11 +27,10 @@ BUNDLED_MIN = 8  # Fewer sub-queues of a type are not bundled.
 class Bundles:
     """The bundles of one type in a partition. Each `LimitedSubQueue` of that type is in one."""
 
-    __slots__ = ("_flow", "_namespace", "_uses", "by_key", "common")
+    __slots__ = ("_flow", "_uses", "by_key", "common")
 
-    def __init__(self, flow: FlowControl, namespace: str, common: Iterable[str]) -> None:
+    def __init__(self, flow: FlowControl, common: Iterable[str]) -> None:
         self._flow = flow
-        self._namespace = namespace
         self._uses: dict[str, dict[LimitedSubQueue, None]] = {}  # By the name of a limit.
         self.common: dict[str, None] = dict.fromkeys(common)
         self.by_key: dict[tuple[Limits, int], Bundle] = {}
@@ -69,10 +68,10 @@ class Bundles:
         bundle = self.by_key.get(key)
         if bundle is None:
             bundle = self.by_key[key] = Bundle(sub_queue, key[0], key[1])
-            self._flow.attach(bundle, self._flow.shared_limiters(self._namespace, bundle.limits))
+            self._flow.attach(bundle, self._flow.shared_limiters(bundle.limits))
         bundle.size += 1
         sub_queue.bundle = bundle
-        self._flow.attach_own(self._namespace, sub_queue)
+        self._flow.attach_own(sub_queue)
         for lane in sub_queue.lanes.values():
             attach_lane(self._flow, lane)
             lane.refresh()
@@ -106,7 +105,7 @@ def bundle_all(
     flow: FlowControl, partition: QueuePartition, type_: str, common: Iterable[str]
 ) -> list[LimitedSubQueue]:
     """Begin to bundle the sub-queues of a type, and return them."""
-    bundles = partition.bundles[type_] = Bundles(flow, partition.key[0], common)
+    bundles = partition.bundles[type_] = Bundles(flow, common)
     sub_queues = list(partition.limited[type_].values())
     for sub_queue in sub_queues:
         bundles.add(sub_queue)

@@ -10,12 +10,12 @@ from quorate.cluster.state_machine.records.tasks import Task, item_of
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 GroupKey = tuple[PartitionKey, str, str | None]  # With the type and the tenant.
-TypeKey = tuple[str, str, str]
+TypeKey = tuple[str, str]
 
 
 def type_of(task: Task) -> TypeKey:
-    """The task's namespace, queue and type."""
-    return task.spec.namespace, task.spec.queue, task.spec.type
+    """The task's queue and type."""
+    return task.spec.queue, task.spec.type
 
 
 def is_gathering(task: Task) -> bool:

@@ -24,8 +24,6 @@ from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
 from quorate.cluster.state_machine.records.turns import Tenants
 from quorate.cluster.state_machine.rule_versions import RENEWED_PARTITIONS_FROM
 
-QueueKey = tuple[str, str]  # Namespace and queue.
-
 
 def partition_key(task: Task) -> PartitionKey:
     """The key of the queue partition of *task*."""
@@ -45,7 +43,7 @@ class Ready:
     def __init__(self, flow: FlowControl) -> None:
         self.flow = flow
         self.partitions: dict[PartitionKey, QueuePartition] = {}
-        self.by_queue: dict[QueueKey, list[QueuePartition]] = {}
+        self.by_queue: dict[str, list[QueuePartition]] = {}
         self.version = 0  # The state machine version of the current entry; 0 in a loading state.
         self.started = 0  # How many task lists hold started work.
         # All sub-queues that hold suspects, across all queue partitions.
@@ -61,10 +59,10 @@ class Ready:
         partition = self.partitions[key] = QueuePartition(key, is_paused=queue.is_paused)
         if queue.limiter is not None:
             self.flow.attach(partition, ((queue.limiter, 1),))
-        self.by_queue.setdefault(key[:2], []).append(partition)
+        self.by_queue.setdefault(key[0], []).append(partition)
         return partition
 
-    def set_paused(self, queue: QueueKey, *, is_paused: bool) -> None:
+    def set_paused(self, queue: str, *, is_paused: bool) -> None:
         """Pause or resume a queue's partitions.
 
         After a resume, the caller must call `WorkerGroups.look_again`.
@@ -78,10 +76,10 @@ class Ready:
             return
         self.flow.attach(partition, ())
         del self.partitions[partition.key]
-        neighbours = self.by_queue[partition.key[:2]]
+        neighbours = self.by_queue[partition.key[0]]
         neighbours.remove(partition)
         if not neighbours:
-            del self.by_queue[partition.key[:2]]
+            del self.by_queue[partition.key[0]]
 
     def list_for(self, spec: SharedSpec, partition: QueuePartition) -> TaskList:
         """Return the `SubQueue` or `Lane` for tasks of *spec*, creating it if necessary.
@@ -101,10 +99,7 @@ class Ready:
         if isinstance(task_list, Lane):
             attach_lane(self.flow, task_list)
         else:
-            namespace = task_list.offered_in().partition.key[0]
-            self.flow.attach(
-                task_list, self.flow.tenant_limiters(namespace, task_list.queue, None, ())
-            )
+            self.flow.attach(task_list, self.flow.tenant_limiters(task_list.queue, None, ()))
 
     def remove(self, task: Task) -> None:
         """Remove *task*, which is no longer pending."""
@@ -144,11 +139,11 @@ class Ready:
             sub_queue = LimitedSubQueue(partition, spec.type, queue, spec.limits)
             by_limits[spec.limits] = sub_queue
             partition.count += 1
-            self.flow.enlist(spec.namespace, sub_queue)
+            self.flow.enlist(sub_queue)
         lane = sub_queue.lanes.get(spec.tenant)
         if lane is None:
             if spec.tenant is not None and queue.tenants is None:
-                self._begin_sharing(queue, (spec.namespace, spec.queue))
+                self._begin_sharing(queue)
             lane = sub_queue.lanes[spec.tenant] = Lane(sub_queue, spec.tenant)
             self._join(lane, spec)
         return lane
@@ -161,10 +156,10 @@ class Ready:
         if spec.has_limiters:
             self.attach(task_list)
 
-    def _begin_sharing(self, queue: Queue, key: QueueKey) -> None:
+    def _begin_sharing(self, queue: Queue) -> None:
         """Start fair scheduling in a queue that has just received its first task with a tenant."""
         tenants = queue.tenants = Tenants(queue.tenant_weights)
-        for partition in self.by_queue[key]:
+        for partition in self.by_queue[queue.name]:
             for task_list in partition.task_lists():
                 task_list.turn = tenants.join(task_list.tenant, task_list, self.version)
                 task_list.refresh()
@@ -190,7 +185,7 @@ class Ready:
             if not sub_queue.lanes:
                 if sub_queue.bundle is not None:
                     partition.bundles[spec.type].remove(sub_queue)
-                self.flow.dismiss(spec.namespace, sub_queue)
+                self.flow.dismiss(sub_queue)
                 del partition.limited[spec.type][spec.limits]
                 partition.count -= 1
                 if not partition.limited[spec.type]:

@@ -12,10 +12,7 @@ def first_of(found: list[SubQueue]) -> SubQueue:
     """Choose among sub-queues that can start a task. They must include each queue's first ones."""
     if len(found) == 1:
         return found[0]
-    # Namespaces share nothing, so the order between them does not matter.
-    turns = min(found, key=by_sort_key).queue.turns
-    rivals = [each for each in found if each.queue.turns is turns]
-    return started_first(next_of(rivals), rivals)
+    return started_first(next_of(found), found)
 
 
 def next_of(found: list[SubQueue]) -> SubQueue:

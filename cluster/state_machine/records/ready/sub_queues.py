@@ -1,6 +1,6 @@
 """Sub-queues: sorted groups of pending tasks that the same workers can run.
 
-A *sub-queue* contains the pending tasks of one namespace, queue, type and set of required tags, so
+A *sub-queue* contains the pending tasks of one queue, type and set of required tags, so
 a worker can run either all of these tasks or none. Tasks that have limits or a tenant are in
 sub-queues of their own, one for each type and set of limits. Such a `LimitedSubQueue` keeps a
 separate list of tasks, called a *lane*, for each tenant. If a type has many such sub-queues, the
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from quorate.cluster.state_machine.records.ready.worker_groups import WorkerGroup
     from quorate.cluster.state_machine.records.ready.worker_pools import Pool, PoolKey
 
-# Namespace, queue and required tags. For started work, the priority follows.
+# Queue and required tags. For started work, the priority follows.
 PartitionKey = tuple[Any, ...]
 SuspectsKey = tuple[str, str | None, Limits, int]  # Type, tenant, limits and `Run.suspects_max`.
 
@@ -419,8 +419,8 @@ class QueuePartition(Waiter):
     def __init__(self, key: PartitionKey, *, is_paused: bool) -> None:
         super().__init__()
         self.key = key
-        self.started_priority: int | None = key[3] if key[3:] else None
-        self.is_main = key[2:] == ((),)  # Each queue has one partition of new tasks without tags.
+        self.started_priority: int | None = key[2] if key[2:] else None
+        self.is_main = key[1:] == ((),)  # Each queue has one partition of new tasks without tags.
         self.is_paused = is_paused  # Whether the queue is paused, so that no task is leased.
         self.sub_queues: dict[str, SubQueue] = {}  # By type.
         self.limited: dict[str, dict[Limits, LimitedSubQueue]] = {}  # By type and limits.

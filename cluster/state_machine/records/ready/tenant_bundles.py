@@ -63,8 +63,7 @@ def attach_lane(flow: FlowControl, lane: Lane) -> None:
     """Make a lane wait for its tenant's current limiters. Call `lane.refresh` afterwards."""
     sub_queue = lane.sub_queue
     former, joined = lane.bundled_in, _bundle_for(flow, lane)
-    namespace = sub_queue.partition.key[0]
-    limiters = flow.tenant_limiters(namespace, lane.queue, lane.tenant, sub_queue.limits)
+    limiters = flow.tenant_limiters(lane.queue, lane.tenant, sub_queue.limits)
     if joined is not None:
         limiters = tuple([each for each in limiters if joined not in each[0].waiters])
     flow.attach(lane, limiters)
@@ -93,7 +92,7 @@ def _bundle_for(flow: FlowControl, lane: Lane) -> TenantBundle | None:
     bundle = lane.sub_queue.bundle
     if bundle is None:
         return None
-    limiters = flow.tenant_limiters(bundle.partition.key[0], lane.queue, lane.tenant, bundle.limits)
+    limiters = flow.tenant_limiters(lane.queue, lane.tenant, bundle.limits)
     if not limiters:
         return None
     found = bundle.by_tenant.get(lane.tenant)

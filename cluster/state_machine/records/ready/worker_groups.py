@@ -1,6 +1,6 @@
 """The active workers, in groups of workers that serve the same tasks.
 
-A worker group contains the active workers of one namespace that are connected to the same node and
+A worker group contains the active workers that are connected to the same node and
 have the same queues, types and tags. Its members with free slots are sorted by load (the fraction
 of slots in use, in thousandths). Among equally loaded workers, the one that has waited longest for
 a task goes first. A group gets no tasks while its node is suspended. This module does not assign
@@ -15,7 +15,7 @@ from typing import Final
 
 from quorate.cluster.state_machine.records.ready import precedence
 from quorate.cluster.state_machine.records.ready.bundles import bundle_new
-from quorate.cluster.state_machine.records.ready.partitions import QueueKey, Ready
+from quorate.cluster.state_machine.records.ready.partitions import Ready
 from quorate.cluster.state_machine.records.ready.sub_queues import (
     LimitedSubQueue,
     QueuePartition,
@@ -33,8 +33,8 @@ from quorate.cluster.state_machine.records.workers import Worker, ability_tags
 from quorate.cluster.state_machine.rule_versions import BUNDLES_FROM, POOLS_FROM
 from quorate.cluster.state_machine.sorted_records import Ordered
 
-# Namespace, queues, types, tags, and the node that the members are connected to.
-Profile = tuple[str, tuple[str, ...], tuple[str, ...], tuple[str, ...], str]
+# Queues, types, tags, and the node that the members are connected to.
+Profile = tuple[tuple[str, ...], tuple[str, ...], tuple[str, ...], str]
 
 by_load: Final = attrgetter("load_key")
 _by_profile = attrgetter("profile")
@@ -69,11 +69,11 @@ class WorkerGroup(Ranked):
         super().__init__()
         self.profile = profile
         self.node = node
-        self.types: dict[str, None] = dict.fromkeys(profile[2])
-        self.tags = profile[3]
+        self.types: dict[str, None] = dict.fromkeys(profile[1])
+        self.tags = profile[2]
         # The queue partitions that this group serves.
         self.partitions: list[QueuePartition] = []
-        self.pool_key: PoolKey = (profile[2], profile[4])
+        self.pool_key: PoolKey = (profile[1], profile[3])
         self.members: dict[int, Worker] = {}  # By worker number.
         self.available: Ordered[Worker] = Ordered(by_load)  # The members with free slots.
 
@@ -82,7 +82,7 @@ class WorkerGroup(Ranked):
 
     def team_key(self, partition: QueuePartition) -> TeamKey:
         """Identifies its team in the pool of *partition*."""
-        return self.profile[0], self.profile[1], partition.key[2], self.pool_key
+        return self.profile[0], partition.key[1], self.pool_key
 
     def serves(self, type_: str) -> bool:
         """Whether its members run tasks of this type."""
@@ -136,7 +136,7 @@ class WorkerGroups:
 
     def __init__(self) -> None:
         self.by_profile: dict[Profile, WorkerGroup] = {}
-        self.by_queue: dict[QueueKey, list[WorkerGroup]] = {}
+        self.by_queue: dict[str, list[WorkerGroup]] = {}
         self.nodes: dict[str, WorkerNode] = {}
         self.teams: dict[TeamKey, Ranking] = {}
         self.of_worker: dict[int, WorkerGroup] = {}  # By worker number.
@@ -158,7 +158,6 @@ class WorkerGroups:
     def enlist(self, worker: Worker, ready: Ready) -> None:
         """Add an active worker. It has no free slots until it sends its first `Offer`."""
         profile = (
-            worker.namespace,
             tuple(sorted(dict.fromkeys(worker.queues))),
             tuple(sorted(dict.fromkeys(worker.types))),
             tuple(
@@ -333,32 +332,32 @@ class WorkerGroups:
     def _open(self, spec: SharedSpec, ready: Ready) -> QueuePartition:
         key = spec.partition_key
         partition = ready.open(key, spec.queue_record)
-        for group in self.by_queue.get(key[:2], ()):
+        for group in self.by_queue.get(key[0], ()):
             self._attend(group, partition)
         return partition
 
     def _found(self, profile: Profile, ready: Ready) -> WorkerGroup:
-        node = self.nodes.get(profile[4])
+        node = self.nodes.get(profile[3])
         if node is None:
-            node = self.nodes[profile[4]] = WorkerNode(profile[4])
+            node = self.nodes[profile[3]] = WorkerNode(profile[3])
         group = self.by_profile[profile] = node.groups[profile] = WorkerGroup(profile, node)
-        for queue in profile[1]:
-            self.by_queue.setdefault((profile[0], queue), []).append(group)
-            for partition in ready.by_queue.get((profile[0], queue), ()):
+        for queue in profile[0]:
+            self.by_queue.setdefault(queue, []).append(group)
+            for partition in ready.by_queue.get(queue, ()):
                 self._attend(group, partition)
         return group
 
     def _disband(self, group: WorkerGroup, ready: Ready) -> None:
-        namespace, queues, _, _, _ = group.profile
+        queues = group.profile[0]
         del self.by_profile[group.profile]
         del group.node.groups[group.profile]
         if not group.node.groups:
             del self.nodes[group.node.id]
         for queue in queues:
-            neighbours = self.by_queue[namespace, queue]
+            neighbours = self.by_queue[queue]
             neighbours.remove(group)
             if not neighbours:
-                del self.by_queue[namespace, queue]
+                del self.by_queue[queue]
         for partition in group.partitions:
             partition.groups.remove(group)
             pool = partition.pools[group.pool_key]
@@ -369,7 +368,7 @@ class WorkerGroups:
             ready.close_if_idle(partition)
 
     def _attend(self, group: WorkerGroup, partition: QueuePartition) -> None:
-        if all(tag in group.tags for tag in partition.key[2]):
+        if all(tag in group.tags for tag in partition.key[1]):
             group.partitions.append(partition)
             partition.groups.append(group)
             pool = partition.pools.get(group.pool_key)

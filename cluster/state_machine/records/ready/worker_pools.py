@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 
 PoolKey = tuple[tuple[str, ...], str]  # Types and node.
-TeamKey = tuple[str, tuple[str, ...], tuple[str, ...], PoolKey]  # Namespace, queues, required tags.
+TeamKey = tuple[tuple[str, ...], tuple[str, ...], PoolKey]  # Queues and required tags.
 
 _by_load: Final = attrgetter("load_key")
 

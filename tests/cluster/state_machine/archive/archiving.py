@@ -69,5 +69,5 @@ class Archiving(Driver):
         raise AssertionError("the work does not end")
 
     def is_archived(self, task_id):
-        is_in_memory = self.machine.state.task("default", task_id) is not None
+        is_in_memory = self.machine.state.task(task_id) is not None
         return not is_in_memory and self.find(task_id) is not None

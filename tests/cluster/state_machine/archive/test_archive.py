@@ -81,7 +81,7 @@ def removed(driver):
 @pytest.mark.skipif(compiled.is_compiled(), reason="compiled fields take only their own type")
 def test_a_row_has_every_field_that_an_ended_task_can_have(driver):
     end(driver, "a", archives=False)
-    task = driver.machine.state.task("default", "a")
+    task = driver.machine.state.task("a")
     never_set = {"has_key", "timer", "late_token", "retry_at_ms", "timeout", "item"}
     records = {"spec", "extras", "created", "status", "run", "output", "logs", "steps"}
     plain = [(of, f) for of in (Task, Run) for f in fields(of) if f.name not in never_set | records]
@@ -465,15 +465,9 @@ def test_the_status_of_an_archived_task_is_read_unless_the_archive_is_skipped(dr
     assert driver.machine.answer(queries.GetStatus("a", skips_archive=True)) is None
 
 
-def test_an_archived_id_is_new_in_another_namespace(driver):
-    end(driver, "a", "b")
-
-    assert not first_reply(driver, submission("a", namespace="other")).tasks[0].is_duplicate
-
-
 def test_a_body_that_rows_share_is_counted_once(driver):
     end(driver, "a", payload=bytes(50_000), archives=False)
-    task = driver.machine.state.task("default", "a")
+    task = driver.machine.state.task("a")
 
     assert 50_000 < dict(blocks.write([task, task]).sizes)["default"] < 60_000
 

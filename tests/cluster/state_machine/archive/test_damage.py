@@ -85,7 +85,7 @@ def test_the_filter_selects_exactly_what_is_lost_and_no_lost_body_stays():
     state = driver.machine.state
     in_block = packing.references_in(state.bodies.get(blocks[2].manifest.body))[0]
     keys = driver.archive.sections[KEYS].blocks.first
-    lose(driver, blocks[0].body, in_block, keys.body, state.task("default", "waiting").payload)
+    lose(driver, blocks[0].body, in_block, keys.body, state.task("waiting").payload)
     counted = driver.machine.answer(
         CountTasks(OperationKind.DELETE, DAMAGED, lost=lambda: driver.lost)
     )

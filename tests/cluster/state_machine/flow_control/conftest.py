@@ -27,7 +27,7 @@ class FlowDriver(Driver):
 
     def running(self):
         """The ids of all running tasks, in the order of their leases."""
-        workers = self.machine.state.namespace("default").workers.values()
+        workers = self.machine.state.tables.workers.values()
         leases = {token: task for worker in workers for token, task in worker.leases.items()}
         return [leases[token] for token in sorted(leases)]
 

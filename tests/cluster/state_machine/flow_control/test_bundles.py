@@ -31,7 +31,7 @@ def crawl(driver, concurrency=1, tenant=None):
 
 
 def waiters(machine):
-    return list(machine.state.flow.by_key["default", "shared"].limiter(None).waiters)
+    return list(machine.state.flow.by_key["shared"].limiter(None).waiters)
 
 
 def test_all_hosts_wait_for_their_common_limit_as_one(driver):

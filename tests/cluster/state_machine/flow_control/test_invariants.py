@@ -33,11 +33,11 @@ def state(driver):
 
 
 def queue(state):
-    return state.namespaces["default"].queues.by_name["default"]
+    return state.tables.queues.by_name["default"]
 
 
 def task(state, task_id):
-    return state.namespaces["default"].tasks[task_id]
+    return state.tables.tasks[task_id]
 
 
 def limited(state):
@@ -47,7 +47,7 @@ def limited(state):
 
 
 def limiter(state):
-    return state.flow.by_key["default", "api"].limiters[None]
+    return state.flow.by_key["api"].limiters[None]
 
 
 def forget_a_key(state):
@@ -72,11 +72,11 @@ def copy_the_defaults(state):
 
 def keep_a_limiter(state):
     limiters = queue(state).tenant_limiters
-    limiters["gone"] = Limiter(("tenant", "default", "default", "gone"), 1, None, limiters, "gone")
+    limiters["gone"] = Limiter(("tenant", "default", "gone"), 1, None, limiters, "gone")
 
 
 def forget_the_limiters_of_a_limit(state):
-    state.flow.by_key["default", "own"].limiters.clear()
+    state.flow.by_key["own"].limiters.clear()
 
 
 def change(read, name, value):
@@ -104,9 +104,7 @@ FAULTS = {
     "its tenants do not match": lambda state: queue(state).tenants.by_name.popitem(),
     "the index of unfinished unique": lambda state: state.unique_tasks.unfinished.clear(),
     "the list of recent submissions": lambda state: state.unique_tasks.recent.clear(),
-    "queues counted with settings": change(
-        lambda state: state.namespaces["default"].queues, "with_settings", 7
-    ),
+    "queues counted with settings": change(lambda state: state.tables.queues, "with_settings", 7),
     "counts 7 sub-queues": change(lambda state: limited(state).partition, "count", 7),
     "under the wrong limits": change(limited, "limits", ()),
     "its order does not match its lanes": lambda state: (

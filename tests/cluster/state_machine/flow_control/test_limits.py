@@ -294,7 +294,6 @@ def test_limits_need_later_rules():
 
 
 def test_limits_are_listed_by_name(driver):
-    driver.do(SetLimit("other", LimitSettings(1), namespace="later"))
     for name in "cab":
         driver.limit(name, concurrency=1)
 
@@ -302,8 +301,6 @@ def test_limits_are_listed_by_name(driver):
 
     assert ([limit.name for limit in page.limits], page.next) == (["a", "b"], "b")
     assert [limit.name for limit in driver.machine.answer(ListLimits(cursor="b")).limits] == ["c"]
-    later = driver.machine.answer(ListLimits(namespace="later"))
-    assert [limit.name for limit in later.limits] == ["other"]
 
 
 def test_the_same_settings_again_change_nothing(driver):
@@ -458,7 +455,7 @@ def test_a_replaced_state_keeps_no_limiter_of_a_running_task(driver):
     driver.worker()
     driver.submit("a", tenant="a", limits=API)
     state = driver.machine.state
-    limiters = state.flow.limiters_of(state.task("default", "a").spec)
+    limiters = state.flow.limiters_of(state.task("a").spec)
 
     list(driver.machine.become(StateMachine()))
 

@@ -85,7 +85,7 @@ def test_a_waiter_in_the_wrong_place_is_found(driver):
     driver.submit("a", limits=API)
     state = driver.machine.state
 
-    state.flow.by_key["default", "api"].limiter(None).sorted_lines[None].first.line_key += 1
+    state.flow.by_key["api"].limiter(None).sorted_lines[None].first.line_key += 1
 
     assert any("its line does not match" in each for each in invariants.check(state))
 

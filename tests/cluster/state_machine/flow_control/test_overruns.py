@@ -6,7 +6,7 @@ from quorate.cluster.state_machine.commands import RaiseVersion, Refusal
 from quorate.cluster.state_machine.new_task import Policy
 from quorate.cluster.state_machine.schedules.commands import PutSchedule
 from quorate.cluster.state_machine.schedules.records import Overlap
-from quorate.cluster.state_machine.scheduling.commands import BeginTerm, Heartbeat, Leave, Offer
+from quorate.cluster.state_machine.scheduling.commands import BeginTerm, Heartbeat, Leave
 from quorate.cluster.state_machine.tasks.commands import (
     Cancel,
     Complete,
@@ -187,17 +187,6 @@ def test_a_limit_that_is_set_after_the_timeout_counts_the_run(driver, name):
     driver.do(Release("a", 1))
 
     assert (before, driver.running()) == ([], ["b"])
-
-
-def test_a_snapshot_keeps_the_run_in_its_namespace(driver):
-    time_out(driver)
-    driver.submit("x", key="k", namespace="other")
-    driver.register("v", namespace="other")
-    driver.machine = copy_of(driver.machine)
-
-    offered = driver.do(Offer("v", 1, 1, is_standing=True, namespace="other"))
-
-    assert ([lease.task_id for lease in offered.leases], driver.running()) == (["x"], [])
 
 
 def schedule_with_a_timeout(overlap, max_attempts):

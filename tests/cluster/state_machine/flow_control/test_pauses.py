@@ -212,7 +212,7 @@ def test_nothing_is_saved_for_a_task_whose_other_limit_is_paused(driver):
 def test_the_invariants_find_a_pause_that_only_its_timer_knows(shared):
     pause(shared, "a")
 
-    shared.machine.state.flow.by_key["default", "api"].pauses.clear()
+    shared.machine.state.flow.by_key["api"].pauses.clear()
 
     found = " ".join(check(shared.machine))
     assert "the timers of pauses" in found

@@ -138,7 +138,7 @@ class History:
             unique = new.extras and new.extras.unique
             if equal is None and unique and unique.among is UniqueAmong.RECENT:
                 owner = new.spec.tenant if unique.in_queue else None
-                task = self.driver.machine.state.task("default", new.id)
+                task = self.driver.machine.state.task(new.id)
                 self.recent[new.spec.queue, unique.digest, unique.in_queue, owner] = task
 
     def new_task(self):
@@ -151,7 +151,7 @@ class History:
             return None
         since_ms = self.driver.wall_ms - unique.period_ms
         # In these histories, only a deletion removes a task.
-        tasks = self.driver.machine.state.namespace("default").tasks
+        tasks = self.driver.machine.state.tables.tasks
         equal = [task for task in tasks.values() if is_equal(new, task, visible)]
         if unique.among is UniqueAmong.RECENT:
             equal = [task for task in equal if task.created.wall_ms > since_ms]
@@ -224,7 +224,7 @@ class History:
     def steer(self):
         rng = self.rng
         task_id = f"t{rng.randint(max(1, self.count - 20), self.count + 1)}"
-        workers = [*self.driver.machine.state.namespace("default").workers, "none"]
+        workers = [*self.driver.machine.state.tables.workers, "none"]
         queue = rng.choice(QUEUES)
         self.driver.do(
             rng.choice(
@@ -262,7 +262,7 @@ class History:
 
     def nobody_waits_in_vain(self):
         state = self.driver.machine.state
-        for task in state.namespace("default").tasks.values():
+        for task in state.tables.tasks.values():
             if task.status is not PENDING or (task.run is not None and task.run.is_suspect):
                 continue
             if task.spec.queue_record.is_paused or not self.driver.judge.may_start(task.id):
@@ -271,7 +271,7 @@ class History:
                 continue
             free = [
                 worker.id
-                for group in state.groups.by_queue.get(("default", task.spec.queue), ())
+                for group in state.groups.by_queue.get(task.spec.queue, ())
                 for worker in group.available
                 if group.serves(task.spec.type)
                 and all(tag in group.tags for tag in task.spec.requires)

@@ -182,7 +182,7 @@ def test_an_operation_that_is_held_outside_the_mode_breaks_an_invariant():
     driver = WorkflowDriver()
     driver.do(PurgeQueue("purge", "default"))
 
-    driver.machine.state.of(Operations).find("default", "purge").is_held = True
+    driver.machine.state.of(Operations).find("purge").is_held = True
 
     assert check(driver.machine) == [
         "operation purge is held, but it has finished or the mode is off"

@@ -31,17 +31,12 @@ def test_nothing_of_what_was_replaced_is_kept(driver):
     driver.submit("runs", "waits", "waits-too", "other", timeout_ms=5, ttl_ms=9, requires=())
     driver.submit("gpu", requires=("gpu",), type="x")
     driver.submit("later", delay_ms=100)
-    driver.submit("theirs", namespace="theirs")
     driver.fail("runs", retry=False)
     driver.do(Cancel("other"))
     driver.do(Leave("lost"))
-    namespaces = driver.machine.state.namespaces.values()
-    records = [
-        each
-        for namespace in namespaces
-        for each in (*namespace.listing, *namespace.workers.values())
-    ]
-    assert len(records) == 8
+    tables = driver.machine.state.tables
+    records = [*tables.listing, *tables.workers.values()]
+    assert len(records) == 7
 
     for _ in driver.machine.become(StateMachine()):
         pass
@@ -54,7 +49,7 @@ def test_no_suspect_of_what_was_replaced_is_kept(driver):
     driver.worker("lost", slots=2)
     driver.submit("a", "b")
     driver.after(15_000)
-    tasks = [*driver.machine.state.namespaces["default"].listing]
+    tasks = [*driver.machine.state.tables.listing]
 
     for _ in driver.machine.become(StateMachine()):
         pass
@@ -74,7 +69,7 @@ def test_no_step_frees_more_than_a_page_of_tasks(driver):
     page = 1 << PAGE_BITS
     driver.submit(*(f"t{n}" for n in range(4 * page)))
     # All tasks share this `TaskSpec` object, so its reference count shows how many tasks are left.
-    spec = driver.machine.state.task("default", "t0").spec
+    spec = driver.machine.state.task("t0").spec
 
     held = [sys.getrefcount(spec) for _ in driver.machine.become(StateMachine())]
 

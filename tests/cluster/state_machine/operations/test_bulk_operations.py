@@ -19,7 +19,6 @@ from quorate.cluster.state_machine.tasks.commands import (
     RemoveDead,
     Retry,
 )
-from quorate.cluster.state_machine.tasks.queries import GetCounts
 from tests.cluster.state_machine.records.test_dead_letters import dead, die
 
 
@@ -84,14 +83,12 @@ def test_a_purge_leaves_what_ended(driver):
     assert progress(driver) == (0, 0, True)
 
 
-def test_a_purge_leaves_other_queues_and_namespaces_alone(driver):
+def test_a_purge_leaves_other_queues_alone(driver):
     driver.submit("a", queue="other")
-    driver.submit("b", namespace="theirs")
 
     driver.do(PurgeQueue("o", "default"))
 
     assert driver.status("a") == "pending"
-    assert dict(driver.machine.answer(GetCounts("theirs")).by_status)["pending"] == 1
 
 
 def test_purging_a_queue_that_has_nothing_is_over_at_once(driver):
@@ -285,12 +282,6 @@ def test_an_id_is_of_one_operation(driver, other):
     )
 
 
-def test_an_id_is_of_one_namespace(driver):
-    driver.do(PurgeQueue("o", "default"))
-
-    assert driver.do(PurgeQueue("o", "other", "theirs")) == Started("o", is_duplicate=False)
-
-
 def test_no_more_operations_are_open_than_are_kept(driver, monkeypatch):
     monkeypatch.setattr(bulk_operations, "OPEN_MAX", 2)
     monkeypatch.setattr(timers, "UNITS_MAX", 0)
@@ -328,7 +319,6 @@ def test_of_finished_operations_the_newest_are_remembered(driver, monkeypatch):
 
 def test_an_unknown_operation_is_none(driver):
     assert operation(driver) is None
-    assert driver.machine.answer(GetOperation("o", "theirs")) is None
 
 
 @pytest.mark.usefixtures("slow")

@@ -241,7 +241,7 @@ def test_the_log_shows_no_values(append):
 
 
 def test_the_invariants_notice_a_stream_that_is_too_large_or_of_no_lease(driver):
-    logs = driver.machine.state.task("default", "a").run.logs = Stream(9)
+    logs = driver.machine.state.task("a").run.logs = Stream(9)
     logs.extend([bytes(LOGS_BYTES_MAX)])
 
     assert check(driver.machine)[-2:] == [

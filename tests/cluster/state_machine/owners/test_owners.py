@@ -186,7 +186,7 @@ def test_a_snapshot_with_owners_of_nothing_is_refused():
 def test_owners_out_of_order_break_an_invariant():
     item = Item(Kind.LIMIT)
     item.put(1)
-    item.driver.machine.state.flow.by_key["default", "a"].owners = ("b", "a")
+    item.driver.machine.state.flow.by_key["a"].owners = ("b", "a")
 
     assert check(item.driver.machine) == ["limit a has the owners ('b', 'a')"]
 

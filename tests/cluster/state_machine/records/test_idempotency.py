@@ -1,13 +1,11 @@
 """Idempotency keys: for a day, a key identifies one task."""
 
-import pytest
-
 from quorate.cluster.state_machine import timers
 from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import Idempotency, NewTask
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
-from quorate.cluster.state_machine.records.idempotency import REMEMBERED_MS, slot_of
+from quorate.cluster.state_machine.records.idempotency import REMEMBERED_MS
 from quorate.cluster.state_machine.tasks import submissions
 from quorate.cluster.state_machine.tasks.commands import Cancel, Submit, SubmittedTask
 from quorate.cluster.state_machine.tasks.queries import GetCounts
@@ -76,19 +74,6 @@ def test_a_repeat_within_a_command_is_the_same_task(driver):
         SubmittedTask("a", PENDING, is_duplicate=True),
         SubmittedTask("c", PENDING, is_duplicate=False),
     ]
-
-
-def test_a_key_is_of_one_namespace(driver):
-    submit(driver, keyed("a"))
-
-    theirs = submitted(driver, keyed("b", body=b"other", namespace="theirs"))
-
-    assert theirs == [SubmittedTask("b", PENDING, is_duplicate=False)]
-
-
-@pytest.mark.parametrize(("one", "other"), [(("a", "bc"), ("ab", "c")), (("", "1:a"), ("a", ""))])
-def test_namespace_and_key_do_not_run_together(one, other):
-    assert slot_of(*one) != slot_of(*other)
 
 
 def test_a_task_that_is_known_by_its_id_is_remembered_by_the_key(driver):

@@ -97,13 +97,6 @@ def test_a_cursor_whose_queue_is_gone_is_still_good(driver):
     assert names(driver, cursor=cursor) == (["b"], None)
 
 
-def test_namespaces_have_queues_of_their_own(driver):
-    driver.submit("a", namespace="theirs")
-
-    assert names(driver) == ([], None)
-    assert names(driver, namespace="theirs") == (["default"], None)
-
-
 def test_the_oldest_pending_task_is_told_by_when_it_became_so(driver):
     driver.submit("delayed", delay_ms=400)
     driver.after(100)

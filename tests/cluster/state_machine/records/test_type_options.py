@@ -154,20 +154,12 @@ def test_tasks_of_several_types_may_come_together(driver):
     assert [driver.task(task_id).queue for task_id in "abc"] == ["money", "default", "money"]
 
 
-def test_options_of_another_namespace_are_none_of_ours(driver):
-    driver.do(SetTypeOptions((), (PAY,), "theirs"))
-
-    driver.do(pay())
-
-    assert driver.task("a").queue == "default"
-
-
 def test_options_are_bounded_and_the_oldest_go_first(driver, monkeypatch):
     monkeypatch.setattr(type_options, "BYTES_MAX", 2_000)
 
     set_options(driver, *(TypeOptions(type_, queue="q") for type_ in ("pay", "b", "c")))
 
-    assert [options.type for _, options in driver.machine.state.type_options.items()] == ["b", "c"]
+    assert [options.type for options in driver.machine.state.type_options] == ["b", "c"]
 
 
 def test_the_rules_of_version_2_know_no_options():
@@ -185,7 +177,7 @@ def test_options_that_equal_what_was_submitted_change_nothing(driver):
 
     driver.do(pay())
 
-    assert driver.machine.state.task("default", "a").spec.plain == pay().tasks[0].spec
+    assert driver.machine.state.task("a").spec.plain == pay().tasks[0].spec
 
 
 def test_submissions_that_share_a_spec_share_what_comes_of_it(driver):
@@ -195,7 +187,7 @@ def test_submissions_that_share_a_spec_share_what_comes_of_it(driver):
     driver.do(Submit((first,)))
     driver.do(Submit((first._replace(id="b"),)))
 
-    tasks = [driver.machine.state.task("default", task_id) for task_id in "ab"]
+    tasks = [driver.machine.state.task(task_id) for task_id in "ab"]
     assert tasks[0].spec is tasks[1].spec
 
 

@@ -43,7 +43,9 @@ class Planner(Driver):
     def plans(self, count=OCCURRENCES_MIN, **changes):
         """Plan due times, which may be in the past, for each schedule that needs more of them."""
         return [
-            Plan(*each[:4], self.occurrences(each, count), is_last_known=False)._replace(**changes)
+            Plan("default", *each[:3], self.occurrences(each, count), is_last_known=False)._replace(
+                **changes
+            )
             for each in self.machine.answer(ListUnplanned(100))
         ]
 

@@ -226,7 +226,6 @@ def test_the_events_of_a_task_name_its_schedule(planner):
 def test_schedules_are_listed_by_name(planner):
     for name in "cab":
         planner.put(name, overlap=Overlap.ALLOW)
-    planner.do(PutSchedule("0", definition("0"), namespace="theirs"))
 
     first = planner.machine.answer(ListSchedules(limit=2))
     second = planner.machine.answer(ListSchedules(limit=2, cursor=first.next))
@@ -245,7 +244,8 @@ def test_schedules_that_depend_on_time_zone_data_are_listed(planner):
         planner.do(PutSchedule(name, known._replace(timing=timing)))
     unplanned = planner.machine.answer(ListZoned(10))
     plans = [
-        Plan(*each[:4], (START_MS + 1,), True) for each in planner.machine.answer(ListUnplanned(9))
+        Plan("default", *each[:3], (START_MS + 1,), True)
+        for each in planner.machine.answer(ListUnplanned(9))
     ]
     planner.do(PlanSchedules(tuple(plans)))
 
@@ -254,7 +254,7 @@ def test_schedules_that_depend_on_time_zone_data_are_listed(planner):
 
     assert unplanned.schedules == second.schedules == ()
     assert [each.name for each in first.schedules] == ["a"]
-    assert (first.next, second.next) == (("default", "a"), None)
+    assert (first.next, second.next) == ("a", None)
 
 
 def test_schedules_and_moments_are_counted(planner):

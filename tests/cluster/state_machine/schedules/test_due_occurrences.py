@@ -51,9 +51,7 @@ def test_each_moment_gives_one_task(planner):
     first, second = planner.tasks()
     assert planner.minutes() == [1, 2]
     assert (first.schedule, first.status, first.meta) == ("s", "pending", (("k", "v"),))
-    assert (first.id, second.id) == tuple(
-        task_id_of(("default", "s"), START_MS + n * MINUTE_MS) for n in (1, 2)
-    )
+    assert (first.id, second.id) == tuple(task_id_of("s", START_MS + n * MINUTE_MS) for n in (1, 2))
 
 
 def test_an_occurrence_uses_no_more_actions_than_the_entry_has_left(planner, monkeypatch):

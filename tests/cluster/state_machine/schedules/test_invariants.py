@@ -57,7 +57,7 @@ def test_a_broken_state_is_noticed(breaks):
     planner.do(RunSchedule("s", "a"))
     schedules = planner.machine.state.of(Schedules)
 
-    breaks(schedules, schedules.by_key["default", "s"])
+    breaks(schedules, schedules.by_key["s"])
 
     assert check(planner.machine)
 
@@ -67,6 +67,6 @@ def test_a_task_without_a_moment_is_noticed():
     planner.put()
     planner.do(RunSchedule("s", "a"))
 
-    planner.machine.state.task("default", "a").run_at_ms = None
+    planner.machine.state.task("a").run_at_ms = None
 
     assert any("has no run_at_ms" in sentence for sentence in check(planner.machine))

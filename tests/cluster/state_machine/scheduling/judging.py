@@ -26,8 +26,8 @@ class Limits(dict):
 
     def __init__(self, state):
         self.state = state
-        namespace = state.namespace("default")
-        runs = [task.spec for task in namespace.tasks.values() if task.status == "processing"]
+        tables = state.tables
+        runs = [task.spec for task in tables.tasks.values() if task.status == "processing"]
         for spec in runs + [overrun.spec for overrun in state.flow.overruns.by_deadline]:
             for limit, units in self.needs_of(spec).items():
                 limit.free -= units
@@ -35,7 +35,7 @@ class Limits(dict):
     def needs_of(self, spec):
         queue, tenant, needs = spec.queue_record, spec.tenant, {}
         for name, units in spec.limits:
-            if limit := self.state.flow.by_key.get(("default", name)):
+            if limit := self.state.flow.by_key.get(name):
                 settings = limit.settings
                 owner = tenant if settings.per_tenant else None
                 key = "limit", name, owner
@@ -69,15 +69,15 @@ class Limits(dict):
 
 def cluster_of(state):
     """The model's view of a state."""
-    namespace, limits = state.namespace("default"), Limits(state)
+    tables, limits = state.tables, Limits(state)
     workers = [
         worker_of(each)
-        for each in namespace.workers.values()
+        for each in tables.workers.values()
         if each.status == "active" and not state.groups.nodes[each.node].is_suspended
     ]
     cluster = model.Cluster([], workers, state.now.cluster_ms)
-    ids = {worker.number: worker.id for worker in namespace.workers.values()}
-    for task in namespace.tasks.values():
+    ids = {worker.number: worker.id for worker in tables.workers.values()}
+    for task in tables.tasks.values():
         if task.has_key:
             cluster.key_holders[task.spec.queue, key_of(task)] = task.id
         if (
@@ -93,10 +93,10 @@ def cluster_of(state):
             cluster.gathering.append((task_of(state, task, limits, ids), tenant))
         elif task.status == "processing" and (item := batch_of(task)) and item.is_ending:
             cluster.ending.append((task.spec.queue, task.spec.type, item.size))
-    cluster.paused_queues = [queue.name for queue in namespace.queues if queue.is_paused]
-    has_weights = any(queue.settings.weight != 1 for queue in namespace.queues)
-    asking = [w for w in namespace.workers.values() if w.is_round_robin and w.status == "active"]
-    for queue in namespace.queues:
+    cluster.paused_queues = [queue.name for queue in tables.queues if queue.is_paused]
+    has_weights = any(queue.settings.weight != 1 for queue in tables.queues)
+    asking = [w for w in tables.workers.values() if w.is_round_robin and w.status == "active"]
+    for queue in tables.queues:
         if any(queue.name in each.queues for each in asking):
             cluster.round_robin[queue.name] = queue.served
         if has_weights:
@@ -170,9 +170,9 @@ class Judge:
         token = state.newest_token
         is_done = self._assign(state, task, sub_queue, worker)
         if state.newest_token > token:
-            assert state.newest_token in state.namespace("default").workers[its_worker.id].leases
+            assert state.newest_token in state.tables.workers[its_worker.id].leases
             self.note(cluster, expected)
-        chosen = state.namespace("default").workers[its_worker.id]
+        chosen = state.tables.workers[its_worker.id]
         leased = [each for at, each in chosen.leases.items() if at > token]
         is_replaced = task.status == "expired" or leased[:1] not in ([], [task.id])
         if is_done and not is_replaced and (batching := chosen.batching.get(expected.type)):

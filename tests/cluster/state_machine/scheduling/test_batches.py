@@ -442,9 +442,9 @@ def test_items_that_have_lost_two_workers_run_singly(driver):
 def test_a_wrong_count_of_riders_is_found(driver):
     driver.submit("a")
 
-    driver.machine.state.task("default", "a").spec.queue_record.riders = 1
+    driver.machine.state.task("a").spec.queue_record.riders = 1
 
-    assert "default: the counts of riders do not match the running batches" in check(driver.machine)
+    assert "the counts of riders do not match the running batches" in check(driver.machine)
 
 
 @pytest.mark.slow

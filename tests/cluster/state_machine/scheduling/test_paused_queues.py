@@ -4,7 +4,6 @@ from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.scheduling import paused_queues
 from quorate.cluster.state_machine.scheduling.commands import (
-    Offer,
     PauseChanged,
     PauseQueue,
     ResumeQueue,
@@ -87,15 +86,6 @@ def test_other_queues_are_not_touched(driver):
     driver.submit("there", queue="other")
 
     assert (driver.status("here"), driver.status("there")) == ("pending", "processing")
-
-
-def test_a_namespaces_queue_of_the_same_name_is_not_touched(driver):
-    pause(driver)
-    driver.register(namespace="theirs")
-    driver.do(Offer("w", 1, 1, is_standing=True, namespace="theirs"))
-    driver.submit("a", namespace="theirs")
-
-    assert driver.kinds() == ["submitted", "leased"]
 
 
 def test_every_required_tag_of_a_paused_queue_waits(driver):

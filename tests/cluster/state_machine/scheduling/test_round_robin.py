@@ -62,9 +62,9 @@ def test_a_queue_that_has_lost_its_turns_is_noticed():
     driver = FlowDriver()
     driver.register(queues=BOTH, is_round_robin=True)
 
-    del driver.machine.state.namespace("default").queues.turns.round_robin["mail"]
+    del driver.machine.state.tables.queues.turns.round_robin["mail"]
 
-    assert "default: the queues that take turns do not match the workers" in check(driver.machine)
+    assert "the queues that take turns do not match the workers" in check(driver.machine)
 
 
 def test_a_snapshot_without_queues_keeps_the_level_of_the_turns():
@@ -76,9 +76,7 @@ def test_a_snapshot_without_queues_keeps_the_level_of_the_turns():
     driver.wall_ms += 10**11
     driver.do(Tick())
 
-    own, copied = (
-        each.state.namespace("default").queues for each in (driver.machine, copy_of(driver.machine))
-    )
+    own, copied = (each.state.tables.queues for each in (driver.machine, copy_of(driver.machine)))
 
     assert not own.by_name
     assert copied.turns.clock == own.turns.clock > 0

@@ -110,13 +110,6 @@ def test_a_worker_is_given_nothing_of_other_queues(driver):
     assert driver.held() == []
 
 
-def test_a_worker_is_given_nothing_of_other_namespaces(driver):
-    driver.submit("a", namespace="theirs")
-    driver.worker()
-
-    assert driver.held() == []
-
-
 def test_a_worker_is_given_only_types_that_it_names(driver):
     driver.worker(slots=2, types=("x",))
 

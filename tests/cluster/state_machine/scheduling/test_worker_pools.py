@@ -25,7 +25,7 @@ def random_work(seed, version, *, tags, requires=((),), copy_every=1_000):
     driver.queue(max_concurrency=rng.choice((None, 4)), weight=rng.choice((1, 1, 2)))
     tenants = (None,) if seed % 2 else "abc"
     for number in range(50):
-        workers = [*driver.machine.state.namespace("default").workers]
+        workers = [*driver.machine.state.tables.workers]
         chance, running = rng.random(), driver.running()
         if len(workers) < 6:
             # A queue without tasks puts some of the workers with tags into a second team.

@@ -26,7 +26,6 @@ from quorate.cluster.state_machine.records.items import Item
 from quorate.cluster.state_machine.records.keys import KeyLine
 from quorate.cluster.state_machine.records.limit_registry import FlowControl, Limit
 from quorate.cluster.state_machine.records.limiters import Limiter, Waiter
-from quorate.cluster.state_machine.records.namespaces import Namespace, Tally
 from quorate.cluster.state_machine.records.queues import Queue, Queues
 from quorate.cluster.state_machine.records.ready.partitions import Ready
 from quorate.cluster.state_machine.records.ready.sub_queues import (
@@ -42,6 +41,7 @@ from quorate.cluster.state_machine.records.ready.worker_groups import (
 )
 from quorate.cluster.state_machine.records.steps import Steps
 from quorate.cluster.state_machine.records.streams import Stream
+from quorate.cluster.state_machine.records.tables import Tables, Tally
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.tasks import EntryStamp, Run, Task
 from quorate.cluster.state_machine.records.turns import QueueTurns, Tenant, Tenants
@@ -73,14 +73,15 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
         "looked_up",
         "bodies", "_loaded", "_reader",  # These are not replicated.
         *NUMBERS,
-        "namespaces", "sessions", "lost", "ready", "groups", "timeouts", "timers", "dated", "ring",
+        "tables", "has_opened_tables",
+        "sessions", "lost", "ready", "groups", "timeouts", "timers", "dated", "ring",
         "parts", "records", "_on_opened", "_on_ended",
         "keys", "type_options", "specs", "flow", "unique_tasks", "workflows", "disk",
         "actor", "events", "units_left",  # These belong to the entry that is being applied.
         "last_task", "last_schedule",
     }  # fmt: skip
     assert set(Ring.__slots__) == {"dropped", "_events", "bytes_used", "_first", "_texts"}
-    assert set(Namespace.__slots__) == {
+    assert set(Tables.__slots__) == {
         "listing", "roster", "tally", "tasks", "workers", "queues", "dead", "ended",
         "durations",
     }  # fmt: skip
@@ -121,7 +122,7 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
         "blocked_waiters", "largest", "tenant", "timer", "used", "waiters", "unsorted",
         "paused_until_ms",  # A copy of the limit's pause.
     }  # fmt: skip
-    assert set(Limit.__slots__) == {"limiters", "key", "settings", "owners", "pauses"}
+    assert set(Limit.__slots__) == {"limiters", "name", "settings", "owners", "pauses"}
     assert set(FlowControl.__slots__) == {
         "by_key", "listing", "now_ms", "opening", "postponed", "sub_queues", "timers", "version",
         "overruns",
@@ -170,12 +171,12 @@ def test_every_field_of_a_task_is_kept():
     machine = StateMachine()
     machine.state.machine_version = NEWEST_VERSION
     task.spec = machine.state.open_spec(SPEC)
-    namespace = task.spec.namespace_record
-    namespace.tasks[task.id] = task
-    namespace.listing.extend([task])
-    namespace.tally.submitted_ever = 1
+    tables = task.spec.tables
+    tables.tasks[task.id] = task
+    tables.listing.extend([task])
+    tables.tally.submitted_ever = 1
 
-    (loaded,) = load(msgpacked(dump(machine))).state.namespaces["s"].listing
+    (loaded,) = load(msgpacked(dump(machine))).state.tables.listing
 
     assert repr(loaded) == repr(task)
 
@@ -189,28 +190,14 @@ def test_every_field_of_a_worker_is_kept():
     worker.batching, worker.batches, worker.riders = {"t": Batching(3, 5, True)}, {}, 0
     machine = StateMachine()
     machine.state.machine_version = NEWEST_VERSION
-    namespace = machine.state.namespaces["s"] = Namespace()
-    namespace.workers[worker.id] = worker
-    namespace.roster.add(worker)
+    tables = machine.state.open_tables()
+    tables.workers[worker.id] = worker
+    tables.roster.add(worker)
     machine.state.lost[worker.number] = worker
 
-    (loaded,) = load(msgpacked(dump(machine))).state.namespaces["s"].workers.values()
+    (loaded,) = load(msgpacked(dump(machine))).state.tables.workers.values()
 
     assert repr(loaded) == repr(worker)
-
-
-def test_namespaces_stay_apart_and_in_order(driver):
-    for namespace in ("b", "default", "a"):
-        driver.submit("t", namespace=namespace)
-        driver.register("w", namespace=namespace)
-
-    machine = copy_of(driver.machine)
-
-    assert list(machine.state.namespaces) == ["b", "default", "a"]
-    assert all(
-        [task.id for task in namespace_record.listing] == ["t"]
-        for namespace_record in machine.state.namespaces.values()
-    )
 
 
 def test_sessions_keep_their_order(driver):
@@ -240,7 +227,7 @@ def test_a_paused_queue_stays_paused(driver):
     driver.machine = copy_of(driver.machine)
     driver.worker()
 
-    queues = driver.machine.state.namespaces["default"].queues
+    queues = driver.machine.state.tables.queues
     assert [(queue.name, queue.is_paused) for queue in queues] == [
         ("default", True),
         ("empty", True),
@@ -344,7 +331,7 @@ def test_a_section_holds_256_records_at_most(driver):
     assert kinds_of(driver.machine) == [
         "header", "space", "tasks", "tasks", "ring", "events", "events", "end",
     ]  # fmt: skip
-    assert len(copy_of(driver.machine).state.namespaces["default"].tasks) == RECORDS_MAX + 1
+    assert len(copy_of(driver.machine).state.tables.tasks) == RECORDS_MAX + 1
 
 
 THIRD = BYTES_MAX // 3 + 1
@@ -360,7 +347,7 @@ LARGE = {
 @pytest.mark.parametrize("field", LARGE)
 def test_a_section_is_cut_where_its_tasks_would_be_too_large(driver, field):
     driver.submit(*"abcde")
-    for task in driver.machine.state.namespaces["default"].listing:
+    for task in driver.machine.state.tables.listing:
         task.run = Run()
         LARGE[field](task)
 
@@ -370,7 +357,7 @@ def test_a_section_is_cut_where_its_tasks_would_be_too_large(driver, field):
 def test_a_section_is_cut_where_its_workers_would_be_too_large(driver):
     for n in range(5):
         driver.register(f"w{n}")
-    for worker in driver.machine.state.namespaces["default"].workers.values():
+    for worker in driver.machine.state.tables.workers.values():
         worker.leases = dict.fromkeys(range(THIRD // 50 + 1), "a")
 
     assert kinds_of(driver.machine).count("workers") == 3
@@ -382,7 +369,7 @@ def test_a_record_that_is_too_large_has_a_section_of_its_own(driver):
     driver.submit("c")
 
     assert kinds_of(driver.machine).count("tasks") == 2
-    assert copy_of(driver.machine).state.task("default", "a").payload == bytes(BYTES_MAX + 1)
+    assert copy_of(driver.machine).state.task("a").payload == bytes(BYTES_MAX + 1)
 
 
 @pytest.mark.slow(compiled=True)
@@ -392,7 +379,7 @@ def test_what_many_share_is_one_in_memory(driver):
         fields = {"type": "resize", "queue": "images", "requires": ("gpu",), "max_attempts": 7}
         driver.submit(f"task{n}", submitted_by="somebody", **fields)
 
-    tasks = load(msgpacked(dump(driver.machine))).state.namespaces["default"].tasks
+    tasks = load(msgpacked(dump(driver.machine))).state.tables.tasks
 
     first, last = tasks["task0"], tasks[f"task{RECORDS_MAX}"]
     assert first.spec is last.spec
@@ -402,7 +389,7 @@ def test_tasks_of_one_entry_share_its_moment(driver):
     driver.submit(*(f"t{n}" for n in range(RECORDS_MAX + 1)))  # More than fit into one section.
     driver.submit("later")
 
-    tasks = load(msgpacked(dump(driver.machine))).state.namespaces["default"].tasks
+    tasks = load(msgpacked(dump(driver.machine))).state.tables.tasks
 
     assert tasks["t0"].created is tasks[f"t{RECORDS_MAX}"].created
     assert tasks["t0"].created != tasks["later"].created
@@ -412,10 +399,10 @@ def test_a_worker_and_its_tasks_share_their_ids(driver):
     driver.worker("worker", 1)
     driver.submit("task")
 
-    namespace = load(msgpacked(dump(driver.machine))).state.namespaces["default"]
+    tables = load(msgpacked(dump(driver.machine))).state.tables
 
-    (task,) = namespace.tasks.values()
-    (worker,) = namespace.workers.values()
+    (task,) = tables.tasks.values()
+    (worker,) = tables.workers.values()
     assert task.run.worker_id is worker.id
     assert worker.leases[1] is task.id
 
@@ -427,7 +414,7 @@ def test_fields_that_an_older_program_did_not_dump_have_their_defaults(driver):
     number, kind, columns, *runs = sections[2]
     sections[2] = (number, kind, columns[:-1], *runs)
 
-    assert load(sections).state.task("default", "a").expires_at_ms is None
+    assert load(sections).state.task("a").expires_at_ms is None
 
 
 def test_a_machine_becomes_another_for_all_who_hold_it(driver):
@@ -496,7 +483,7 @@ def test_tasks_that_were_never_dumped_are_missed(driver):
     driver.submit("a", "b")
     contents = [content for _, *content in dump(driver.machine) if content[0] != "tasks"]
 
-    with pytest.raises(ValueError, match="namespace default has 0 tasks, expected 2"):
+    with pytest.raises(ValueError, match="the snapshot has 0 tasks, expected 2"):
         load(renumbered(contents))
 
 
@@ -532,11 +519,11 @@ def test_events_are_kept_with_what_was_dropped_before_them(driver, monkeypatch):
     )
 
 
-def test_records_of_no_namespace_are_refused(driver):
+def test_tasks_without_their_counters_are_refused(driver):
     driver.submit("a")
     contents = [content for _, *content in dump(driver.machine) if content[0] != "space"]
 
-    with pytest.raises(ValueError, match="section 1 is damaged"):
+    with pytest.raises(ValueError, match="the snapshot has 1 tasks, expected 0"):
         load(renumbered(contents))
 
 

@@ -197,7 +197,7 @@ def test_a_record_that_would_never_expire_violates_an_invariant(driver):
     driver.do(Cancel("a"))
     state = driver.machine.state
 
-    state.debounce_keys.opened(state.task("default", "a"))
+    state.debounce_keys.opened(state.task("a"))
 
     assert check(driver.machine) == ["the debounced key of task a expires at None"]
 

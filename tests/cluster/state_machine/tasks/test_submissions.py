@@ -33,7 +33,7 @@ def test_independent_submissions_are_accepted_or_refused_separately(driver):
 
 def test_the_fast_constructors_set_every_field_to_its_default(driver):
     driver.submit("a")
-    known = driver.machine.state.task("default", "a")
+    known = driver.machine.state.task("a")
     expected = Task("b", b"", known.spec, None, known.status, known.created, 7)
 
     assert repr(blank_task("b", b"", known.spec, known.created, 7)) == repr(expected)
@@ -106,7 +106,7 @@ def test_tasks_of_equal_specs_share_one_record(driver):
     for task_id, each in (("a", spec), ("b", spec), ("c", TaskSpec(*spec))):
         driver.do(Submit((NewTask(task_id, b"{}", each),)))
 
-    a, b, c = (driver.machine.state.task("default", task_id) for task_id in "abc")
+    a, b, c = (driver.machine.state.task(task_id) for task_id in "abc")
 
     assert a.spec is b.spec is c.spec
 
@@ -173,14 +173,6 @@ def test_another_delay_is_another_body(driver):
     driver.submit("a", delay_ms=500)
 
     assert driver.submit("a", delay_ms=501).refusal is Refusal.ID_CONFLICT
-
-
-def test_ids_of_two_namespaces_do_not_meet(driver):
-    driver.submit("a")
-
-    reply = driver.do(Submit((new("a", type="other", namespace="theirs"),)))
-
-    assert not reply.tasks[0].is_duplicate
 
 
 def test_a_delayed_task_becomes_pending_when_its_delay_has_passed(driver):

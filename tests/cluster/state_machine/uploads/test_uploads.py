@@ -201,4 +201,4 @@ def test_uploaded_data_can_be_read_as_a_whole(newest):
     submit(newest, upload(newest))
     state = newest.machine.state
 
-    assert state.answer(whole, state.task("default", "a").payload, {}) == b"".join(CHUNKS)
+    assert state.answer(whole, state.task("a").payload, {}) == b"".join(CHUNKS)

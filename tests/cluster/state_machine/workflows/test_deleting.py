@@ -229,14 +229,14 @@ def test_the_invariants_notice_a_wrong_child(driver):
     driver.block("a", new("b"))
     state = driver.machine.state
     state.workflows.doomed[0] = Deletion(("*",), None, None)
-    state.namespace("default").listing.children.clear()
+    state.tables.listing.children.clear()
 
     assert len(list(ORPHANS.check(state))) == 2
 
 
 def test_a_replaced_state_frees_its_children(driver):
     driver.block("a", new("b"))
-    listing = driver.machine.state.namespace("default").listing
+    listing = driver.machine.state.tables.listing
 
     list(driver.machine.become(StateMachine()))
 

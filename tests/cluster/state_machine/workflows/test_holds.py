@@ -93,7 +93,7 @@ def test_a_hold_and_its_queue_go_when_the_worker_of_a_forced_child_is_lost(drive
 
     driver.after(LEASE_MS)
 
-    assert list(driver.machine.state.namespace("default").queues) == []
+    assert list(driver.machine.state.tables.queues) == []
 
 
 def test_a_compensation_cannot_wait_for_the_key_that_it_holds(driver):
@@ -115,10 +115,10 @@ def test_a_schedule_is_busy_until_the_child_has_stopped(driver):
 
     driver.complete("a")
     driver.reload()
-    assert driver.machine.state.of(Schedules).is_busy(("default", "nightly"))
+    assert driver.machine.state.of(Schedules).is_busy("nightly")
     driver.stop("c")
 
-    assert not driver.machine.state.of(Schedules).is_busy(("default", "nightly"))
+    assert not driver.machine.state.of(Schedules).is_busy("nightly")
 
 
 def test_the_invariants_notice_a_wrong_hold():

@@ -15,9 +15,7 @@ DAMAGES = {
     "no parent waits": lambda _, own: own.by_name.pop("c"),
     "indexes of sleeps": lambda state, own: state.workflows.unwatch(own.by_name["s"]),
     "shared outcomes": lambda _, own: setattr(own.by_name["s"], "shared", 1),
-    "counted with steps": lambda state, _: state.task("default", "a").spec.count_workflow(
-        BLOCKED, 1
-    ),
+    "counted with steps": lambda state, _: state.task("a").spec.count_workflow(BLOCKED, 1),
 }
 
 
@@ -27,6 +25,6 @@ def test_damage_is_reported(message):
     driver.block("a", sleep("s"), new("c"))
     state = driver.machine.state
 
-    DAMAGES[message](state, state.task("default", "a").run.steps)
+    DAMAGES[message](state, state.task("a").run.steps)
 
     assert message in "\n".join(check(driver.machine))

@@ -24,7 +24,7 @@ def reloaded(machine):
 
 
 def answers(machine):
-    ids = [task.id for task in machine.state.namespace("default").listing]
+    ids = [task.id for task in machine.state.tables.listing]
     return [machine.answer(query(task_id)) for task_id in ids for query in (GetTask, GetSteps)]
 
 

@@ -359,9 +359,7 @@ def test_a_resumed_child_holds_the_key_of_its_parent(driver):
 
     driver.fail("a", retry=False)
 
-    assert driver.machine.state.namespace("default").queues.by_name["default"].held_keys == {
-        "k": "a"
-    }
+    assert driver.machine.state.tables.queues.by_name["default"].held_keys == {"k": "a"}
 
 
 @pytest.mark.parametrize(("anew", "values"), [((), (b"1",)), (("b",), ())])

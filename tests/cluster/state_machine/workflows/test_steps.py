@@ -280,7 +280,7 @@ def test_a_task_remembers_few_workers_that_keep_its_steps(driver):
     for _ in range(READERS_MAX + 1):
         driver.suspend("a", "f", cursor=driver.start("a").steps.next)
 
-    assert len(driver.machine.state.task("default", "a").run.steps.readers) == READERS_MAX
+    assert len(driver.machine.state.task("a").run.steps.readers) == READERS_MAX
 
 
 def test_the_log_shows_the_names_of_steps_but_no_results():

@@ -305,7 +305,7 @@ class Worker(RuleBasedStateMachine):
         for task_id in (f"t{number}" for number in range(1, self.submitted + 1)):
             is_done = self.cluster.completions[task_id] == 1 or task_id in self.cancelled
             assert is_done or self.is_given_up(task_id)
-        worker = self.cluster.machine.state.namespace("default").workers[self.session.worker_id]
+        worker = self.cluster.machine.state.tables.workers[self.session.worker_id]
         assert worker.asked == SLOTS, "no slot was lost on the way"
         self.session.drain()
         self.act()

@@ -1,4 +1,4 @@
-"""The tables and counters of one namespace."""
+"""The tables and counters of tasks, queues and workers."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ from quorate.cluster.state_machine.sorted_records import Ordered
 by_number: Final = attrgetter("number")
 
 
-class Namespace:
-    """The data of one namespace."""
+class Tables:
+    """The records that every task passes through."""
 
     __slots__ = (
         "dead",
@@ -47,7 +47,7 @@ class Namespace:
 
 
 class Tally:
-    """The counters of a namespace. Its current task count is `submitted_ever - removed_ever`."""
+    """The counters. The current number of tasks is `submitted_ever - removed_ever`."""
 
     __slots__ = ("by_status", "completed_ever", "removed_ever", "submitted_ever", "workers_active")
 
