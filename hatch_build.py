@@ -49,7 +49,7 @@ STATE_MACHINE = (
     "records.ready.bundles", "records.ready.worker_pools", "records.steps", "records.workflows",
     "scheduling.former_isolation", "scheduling.isolation", "scheduling.paused_queues",
     "scheduling.agenda", "scheduling.scheduler", "scheduling.workers", "scheduling.assignments",
-    "scheduling.former_passes", "scheduling.hidden_lists", "flow_control.savers",
+    "scheduling.former_passes", "scheduling.hidden_lists", "flow_control.saver_search",
     "scheduling.batches", "records.ready.gathering",
     "memory.notification_room", "tasks.origins", "event_dates",
     "tasks.backoff", "tasks.cancellation", "tasks.deadlines", "tasks.dependencies", "tasks.holds",
@@ -64,7 +64,7 @@ STATE_MACHINE = (
 CLUSTER = (
     "codec", "crash_points",
     "raft.log", "raft.progress", "transport.wire",
-    "replication.admission", "replication.leader", "replication.proposals",
+    "replication.admission", "replication.sequencer", "replication.proposals",
 )  # fmt: skip
 # Do not compare plain tuples with `is` in compiled modules: mypyc copies tuples of a fixed length.
 # Do not add `bytes` with `+` there, but use `join`: this mypyc never frees the left operand.

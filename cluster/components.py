@@ -12,7 +12,7 @@ from quorate.cluster.raft import disk_records
 from quorate.cluster.raft.driver import Driver, DriverHooks
 from quorate.cluster.raft.interfaces import Timing
 from quorate.cluster.replication.admission import Backlog
-from quorate.cluster.replication.leader import Sequencer
+from quorate.cluster.replication.sequencer import Sequencer
 from quorate.cluster.replication.upgrade import Upgrade
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.snapshots.recovery import Recovered

@@ -26,7 +26,6 @@ from quorate.cluster.replication.body_reads import BodyReads
 from quorate.cluster.replication.disk_quotas import DiskQuotas
 from quorate.cluster.replication.event_stream import From, Subscriber, Watch, Watches
 from quorate.cluster.replication.idle_heartbeats import IdleHeartbeats
-from quorate.cluster.replication.leader import NOBODY, Planner
 from quorate.cluster.replication.log_reader import ENTRIES_MAX, RawPage, cut_out
 from quorate.cluster.replication.membership_changes import MembershipChanges
 from quorate.cluster.replication.priorities import Priorities
@@ -34,6 +33,7 @@ from quorate.cluster.replication.proposals import Proposal, Proposals
 from quorate.cluster.replication.read_index import AppliedWaiters, ReadIndex
 from quorate.cluster.replication.reading_planner import ReadingPlanner
 from quorate.cluster.replication.schedule_planner import SchedulePlanner
+from quorate.cluster.replication.sequencer import NOBODY, Planner
 from quorate.cluster.replication.status import ClusterStatus, Usage, View, usage
 from quorate.cluster.replication.upkeep import Upkeep
 from quorate.cluster.results import (

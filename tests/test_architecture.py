@@ -54,7 +54,8 @@ UPWARD = {
 WORKER_LAYERS = {
     "what handlers import": (
         "steps.errors", "steps.blocks", "steps.compensation", "steps.step", "resources", "retry",
-        "context", "signatures", "former_names", "kept_values", "handler", "tasks", "schedules",
+        "context", "signatures", "progress", "renames", "kept_values", "handler", "tasks",
+        "schedules",
         "middleware", "webhooks", "builtin_tasks",
     ),
     "finding handlers": ("loading",),

@@ -60,7 +60,7 @@ from quorate.chaos.simulation.plan import Plan
 from quorate.cluster import codec
 from quorate.cluster.bodies import manifests, store
 from quorate.cluster.raft import driver, log_replication
-from quorate.cluster.replication import archive_lookups, leader
+from quorate.cluster.replication import archive_lookups, sequencer
 from quorate.cluster.settings import PACK_BYTES
 from quorate.cluster.state_machine import packing
 from quorate.cluster.state_machine.archiving import removals
@@ -90,8 +90,8 @@ _SHRUNK = (
     (archive_lookups, "ROWS_BYTES_MAX"),
     (archived_tasks, "ROWS_BYTES_MAX"),
     (driver, "WRITE_BUFFER_BYTES_MAX"),
-    (leader, "COMMAND_BYTES_MAX"),
-    (leader, "ENTRY_BYTES"),
+    (sequencer, "COMMAND_BYTES_MAX"),
+    (sequencer, "ENTRY_BYTES"),
     (log_replication, "BATCH_BYTES"),
     (part, "SPECS_BYTES_MAX"),
     (removals, "BYTES_MAX"),

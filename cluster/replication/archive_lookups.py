@@ -13,8 +13,8 @@ from quorate.cluster import codec
 from quorate.cluster.bodies.peers import Run
 from quorate.cluster.errors import NoQuorum, Overloaded, QuorateError
 from quorate.cluster.replication.body_reads import BodyReads
-from quorate.cluster.replication.leader import pack_checked
 from quorate.cluster.replication.proposals import Proposal
+from quorate.cluster.replication.sequencer import pack_checked
 from quorate.cluster.results import Committed
 from quorate.cluster.state_machine.archive.commands import ReadRows, WithRows
 from quorate.cluster.state_machine.commands import NotLookedUp, Refusal, Refused

@@ -1,6 +1,6 @@
 """Sends this node's commands to the leader, and tracks each one until its outcome is known.
 
-The leader may be this node. On the leader, `leader.py` processes the commands.
+The leader may be this node. On the leader, `sequencer.py` processes the commands.
 
 Commands are sent in batches (`SentBatch`). A batch has the commands that a node proposes in one
 iteration of its event loop, and has a number that is unique on that node. The whole batch goes into
@@ -32,7 +32,7 @@ from quorate.cluster.crash_points import reach
 from quorate.cluster.errors import NoQuorum, OutcomeUnknown, Overloaded, WireError
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.replication.admission import Backlog
-from quorate.cluster.replication.leader import ForwardedBatch, Sequencer, pack_checked
+from quorate.cluster.replication.sequencer import ForwardedBatch, Sequencer, pack_checked
 from quorate.cluster.results import OUT_OF_SERVICE, PROPOSE_TIMEOUT_SECONDS, Committed
 from quorate.cluster.state_machine.commands import Command, NotLookedUp
 from quorate.cluster.state_machine.handlers import COMMANDS

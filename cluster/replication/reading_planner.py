@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from quorate.cluster.errors import BodyUnavailable
 from quorate.cluster.replication.body_reads import BodyReads
-from quorate.cluster.replication.leader import Duty, Sequencer
+from quorate.cluster.replication.sequencer import Duty, Sequencer
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS
 from quorate.cluster.state_machine.archiving import lost_blocks, removals, repairs
 from quorate.cluster.state_machine.archiving.awaited import PlanAwaited

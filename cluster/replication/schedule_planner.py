@@ -17,7 +17,7 @@ from collections.abc import Iterator
 from functools import partial
 
 from quorate.cluster.clock import MajorityClock
-from quorate.cluster.replication.leader import Duty, Sequencer
+from quorate.cluster.replication.sequencer import Duty, Sequencer
 from quorate.cluster.schedule_times import moments
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE

@@ -15,8 +15,8 @@ from typing import Any
 from quorate.cluster.clock import FAR_OFF_MS, MajorityClock
 from quorate.cluster.raft.disk_speed import Outpaced
 from quorate.cluster.raft.driver import Driver
-from quorate.cluster.replication.leader import Duty, Sequencer
 from quorate.cluster.replication.membership_changes import MembershipChanges
+from quorate.cluster.replication.sequencer import Duty, Sequencer
 from quorate.cluster.replication.upgrade import Upgrade
 from quorate.cluster.state_machine.archiving.part import SetArchive
 from quorate.cluster.state_machine.commands import Command, Tick

@@ -9,7 +9,7 @@ from __future__ import annotations
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance
-from quorate.cluster.state_machine.records.maintenance import Stop
+from quorate.cluster.state_machine.records.maintenance import Restriction
 from quorate.cluster.state_machine.records.tasks import EntryStamp
 from quorate.cluster.state_machine.rule_versions import MAINTENANCE_FROM
 
@@ -51,4 +51,4 @@ def hold(machine: StateMachine, reason: str, *, date_ms: int) -> None:
         cluster_time_ms=now.cluster_ms,
         wall_time_ms=now.wall_ms,
     )
-    machine.state.maintenance.mode = Stop(date_ms, reason, None)
+    machine.state.maintenance.mode = Restriction(date_ms, reason, None)

@@ -23,7 +23,7 @@ NEWEST_VERSION: Final = 6  # The newest version that this program supports.
 # Short tasks are prefetched for workers that ask for it (`scheduler.lease_ahead`).
 AHEAD_FROM: Final = 3
 # One command accepts many results (`outcomes.complete_batch`).
-BATCHES_FROM: Final = 3
+COMPLETE_BATCH_FROM: Final = 3
 # Heartbeats say how many slots of a worker are blocked. These get no tasks (`workers.heartbeat`).
 BLOCKED_SLOTS_FROM: Final = 3
 # Workers state the version of their code (`workers.register`).

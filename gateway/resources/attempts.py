@@ -14,8 +14,8 @@ from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.state_machine.records.durations import BOUNDS_MS, Plain
 from quorate.cluster.state_machine.rule_versions import (
     BATCH_HANDLERS_FROM,
-    BATCHES_FROM,
     CHOSEN_RETRIES_FROM,
+    COMPLETE_BATCH_FROM,
     EXCEPTIONS_KEPT_FROM,
     LARGE_FROM,
     REPLAY_FROM,
@@ -289,7 +289,7 @@ async def complete(call: Call, task_id: str, given: tuple[_Value, bool]) -> Repl
     retry=RetrySafety.NEVER,
     is_audited=False,
     body=BodyParser(COMPLETIONS, _batch_of),
-    since=Feature("complete_batch", BATCHES_FROM),
+    since=Feature("complete_batch", COMPLETE_BATCH_FROM),
 )
 async def complete_batch(call: Call, command: CompleteBatch) -> Reply[types.Completions]:
     """Store the results of several tasks."""

@@ -11,7 +11,7 @@ from quorate.cluster.state_machine.commands import Command, Noted, Refused
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance, EndMaintenance
 from quorate.cluster.state_machine.maintenance.part import GetMaintenance, MaintenanceView
 from quorate.cluster.state_machine.maintenance.refused_types import AcceptType, RefuseType
-from quorate.cluster.state_machine.records.maintenance import Stop
+from quorate.cluster.state_machine.records.maintenance import Restriction
 from quorate.cluster.state_machine.rule_versions import MAINTENANCE_FROM
 from quorate.gateway import types
 from quorate.gateway.access.roles import ADMIN, MONITOR
@@ -126,5 +126,5 @@ def _shown(view: MaintenanceView) -> types.Maintenance:
     }
 
 
-def _stop(stop: Stop) -> types.Stop:
+def _stop(stop: Restriction) -> types.Stop:
     return {"since": timestamps.written(stop.since_ms), "reason": stop.reason, "by": stop.by}

@@ -10,9 +10,9 @@ from quorate.cluster.constants import DEFAULT_QUEUE, WORKER_QUEUES_MAX
 from quorate.cluster.state_machine.model import AHEAD_TYPES_MAX, SLOTS_MAX
 from quorate.cluster.state_machine.rule_versions import (
     BATCH_HANDLERS_FROM,
-    BATCHES_FROM,
     BLOCKED_SLOTS_FROM,
     CODE_VERSIONS_FROM,
+    COMPLETE_BATCH_FROM,
     HALVING_FROM,
     LARGE_FROM,
     ROUND_ROBIN_FROM,
@@ -433,7 +433,7 @@ async def offer(call: Call, worker_id: str, offering: Offering) -> Reply[types.O
         offering = offering._replace(batching=())
     index = await service.sessions.offer(worker_id, offering, call.buffer, service.timeout_seconds)
     service.registrations.enable(worker_id, offering.abilities)
-    offered: types.Offer = {"success": True, "complete_batch": service.rules >= BATCHES_FROM}
+    offered: types.Offer = {"success": True, "complete_batch": service.rules >= COMPLETE_BATCH_FROM}
     if offering.batching:
         offered["batches"] = True
     return Reply(offered, headers={"Quorate-Applied-Index": str(index)})

@@ -23,8 +23,9 @@ from quorate.node.checking.dropped_fields import dropped_fields
 from quorate.node.checking.findings import Finding
 from quorate.node.checking.local_run import LocalRun, Program, Start
 from quorate.node.checking.saved_tasks import SavedTask
-from quorate.node.worker.context import NotStarted, Progress
+from quorate.node.worker.context import NotStarted
 from quorate.node.worker.outcomes import CANCELLED, Failed, Suspended
+from quorate.node.worker.progress import Progress
 from quorate.node.worker.session.actions import Object
 from quorate.node.worker.steps.errors import INVALID_PREFIX, is_saved
 from quorate.node.worker.steps.journal import is_asked_for

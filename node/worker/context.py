@@ -56,41 +56,6 @@ StopReason = Literal["cancelled", "timeout", "lease lost", "shutdown", "suspende
 SleepTime = float | timedelta | datetime
 
 SECRETS_FIELD = "_quorate_secrets"  # Of a log record. The worker removes it before any handler.
-_MEMBERS = {"progress", "checkpoint"}
-
-
-def _has_checkpoint(value: Any) -> bool:
-    return isinstance(value, dict) and "checkpoint" in value and value.keys() <= _MEMBERS
-
-
-@dataclass(frozen=True, slots=True)
-class Progress:
-    """The progress and the checkpoint of a task, each None if there is none.
-
-    The cluster stores both as one value, which the next attempt gets. Without a checkpoint, this
-    value is the progress itself. With a checkpoint, it is an object with the key `checkpoint` and,
-    if there is progress, the key `progress`.
-    """
-
-    shown: Any = None
-    checkpoint: Any = None
-
-    @classmethod
-    def read(cls, value: Any) -> Progress:
-        """Decode the value left by an earlier attempt. Only its checkpoint is used."""
-        return cls(checkpoint=value["checkpoint"]) if _has_checkpoint(value) else NO_PROGRESS
-
-    def written(self) -> Any:
-        """Return the value that the cluster stores."""
-        # Progress that looks like a checkpoint is wrapped too, so that nobody takes it for one.
-        if self.checkpoint is None and not _has_checkpoint(self.shown):
-            return self.shown
-        if self.shown is None:
-            return {"checkpoint": self.checkpoint}
-        return {"progress": self.shown, "checkpoint": self.checkpoint}
-
-
-NO_PROGRESS = Progress()
 
 log = logging.getLogger("quorate.task")
 

@@ -46,8 +46,8 @@ from quorate.gateway.conversion.results import ResultType, of_function
 from quorate.gateway.conversion.scrubbing import remember
 from quorate.gateway.conversion.sorted_sets import with_sorted_sets
 from quorate.node.worker.context import Context, GiveUp, NotStarted
-from quorate.node.worker.former_names import checked_steps, checked_types
 from quorate.node.worker.kept_values import kept
+from quorate.node.worker.renames import checked_steps, checked_types
 from quorate.node.worker.signatures import (
     data_parameters,
     main_parameter,

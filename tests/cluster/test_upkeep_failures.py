@@ -3,7 +3,7 @@
 import pytest
 
 from quorate.cluster.errors import CommandTooLarge
-from quorate.cluster.replication import leader, schedule_planner, upkeep_failures
+from quorate.cluster.replication import schedule_planner, sequencer, upkeep_failures
 from quorate.cluster.replication.disk_quotas import DiskQuotas
 from quorate.cluster.replication.upgrade import Upgrade
 from quorate.cluster.replication.upkeep import Upkeep
@@ -41,7 +41,7 @@ def every_moment(name):
         (Upkeep, "_suspension"),
         (Upgrade, "look"),
         (DiskQuotas, "look"),
-        (leader.Sequencer, "_plan_tick"),
+        (sequencer.Sequencer, "_plan_tick"),
         (schedule_planner.SchedulePlanner, "_begin_work"),
         (removals, "is_due"),
     ],
@@ -104,7 +104,7 @@ async def test_a_failing_block_leaves_the_others_their_turn_and_is_tried_again(
 async def test_no_command_that_is_too_large_reaches_the_log(cluster, monkeypatch):
     node = (await archived(cluster, 1)).leader()
     await node.propose(DeleteTask("t0"))
-    monkeypatch.setattr(leader, "COMMAND_BYTES_MAX", 100)
+    monkeypatch.setattr(sequencer, "COMMAND_BYTES_MAX", 100)
 
     with pytest.raises(CommandTooLarge, match=r"submit has 1,0\d\d bytes .* limit is 100"):
         await node.propose(Submit((NewTask.of("large", "echo", bytes(1_000), "json"),)))

@@ -14,7 +14,7 @@ from quorate.chaos.simulation.bugs.patching import (
     skip_sections,
 )
 from quorate.cluster.state_machine.commands import Noted
-from quorate.cluster.state_machine.flow_control import savers, usage
+from quorate.cluster.state_machine.flow_control import saver_search, usage
 from quorate.cluster.state_machine.records import keys
 from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.tasks import Task
@@ -46,7 +46,7 @@ def _places_not_given_back(stack: ExitStack) -> None:
 
 @planted("units-not-saved", removes="freed units are saved for the first in line", profile=PROFILE)
 def _units_not_saved(stack: ExitStack) -> None:
-    replace(stack, savers, "saving_against", constant(None))
+    replace(stack, saver_search, "saving_against", constant(None))
 
 
 @planted("keys-shared", removes="tasks with the same key run one at a time", profile=PROFILE)

@@ -14,7 +14,7 @@ from quorate.chaos.simulation.bugs.patching import (
     skip_sections,
 )
 from quorate.chaos.simulation.invariants import maintenance as rules
-from quorate.cluster.replication import leader
+from quorate.cluster.replication import sequencer
 from quorate.cluster.state_machine import timers
 from quorate.cluster.state_machine.commands import Noted
 from quorate.cluster.state_machine.maintenance import mode
@@ -63,7 +63,7 @@ def _ticks_in_maintenance(stack: ExitStack) -> None:
 
 @planted("plans-in-maintenance", removes=rules.NO_PLANS, profile=PROFILE)
 def _plans_in_maintenance(stack: ExitStack) -> None:
-    replace(stack, leader, "_HELD_DUTIES", lambda _duties: frozenset())
+    replace(stack, sequencer, "_HELD_DUTIES", lambda _duties: frozenset())
 
 
 @planted("submissions-in-maintenance", removes=rules.NO_WORK, profile=PROFILE)

@@ -11,9 +11,9 @@ from quorate.chaos.simulation.bugs.patching import constant, planted, replace, r
 from quorate.chaos.simulation.hosts.host import EPOCH_MS
 from quorate.cluster.raft.engine import Engine
 from quorate.cluster.replica import Replica
-from quorate.cluster.replication.leader import ForwardedBatch, Sequencer
 from quorate.cluster.replication.proposals import Proposals
 from quorate.cluster.replication.read_index import AppliedWaiters
+from quorate.cluster.replication.sequencer import ForwardedBatch, Sequencer
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
 from quorate.cluster.state_machine.state import State

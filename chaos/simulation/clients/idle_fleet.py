@@ -16,7 +16,7 @@ from quorate.chaos.simulation.clients.clients import Client
 from quorate.chaos.simulation.hosts.node import SimulatedNode
 from quorate.cluster.errors import QuorateError
 from quorate.cluster.replica import Replica
-from quorate.cluster.replication.leader import HEARTBEATS_PER_LEASE
+from quorate.cluster.replication.sequencer import HEARTBEATS_PER_LEASE
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Register, Renewed
 
 WORKERS = 20

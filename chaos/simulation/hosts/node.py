@@ -21,7 +21,7 @@ from quorate.cluster.host import Host
 from quorate.cluster.raft.engine import Engine
 from quorate.cluster.raft.membership import Configuration, unpack
 from quorate.cluster.replica import Replica
-from quorate.cluster.replication.leader import Duty
+from quorate.cluster.replication.sequencer import Duty
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.snapshots.recovery import Recovered
 from quorate.cluster.state_machine.commands import Command

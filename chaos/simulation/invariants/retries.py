@@ -10,7 +10,7 @@ from typing import Any
 
 from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.events import Event
-from quorate.cluster.state_machine.flow_control import savers, usage
+from quorate.cluster.state_machine.flow_control import saver_search, usage
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, ResumeLimit, SetLimit
 from quorate.cluster.state_machine.flow_control.queries import GetLimit
 from quorate.cluster.state_machine.machine import StateMachine
@@ -148,7 +148,7 @@ class RetryPromises:
             head = task.spec.task_list
             if head is None or head.tasks.first is not task or not usage.is_free(state, task.spec):
                 continue
-            saving = savers.saving_against(state, task)
+            saving = saver_search.saving_against(state, task)
             saver = None if saving is None else saving.saver
             if saver is not None and self.is_paused(saver.spec.plain):
                 yield "a paused limit saves no units", f"{task.id} waits for {saver.id}"

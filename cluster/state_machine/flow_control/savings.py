@@ -1,7 +1,7 @@
 """When the free units of a limit are saved for a task that is ahead in line, the *saver*.
 
 Otherwise, tasks that need little would starve a task that needs several units of a limit, or
-several limits at the same moment. This module compares two tasks; `savers.py` finds the pairs.
+several limits at the same moment. This module compares tasks; `saver_search.py` finds the pairs.
 
 Nothing is allocated: the scheduler asks before each lease. So savers cannot deadlock: when no task
 runs, every limit has room, and one of them starts.

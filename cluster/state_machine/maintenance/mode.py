@@ -1,7 +1,7 @@
 """The maintenance mode, in which the cluster does nothing by itself, and takes no new work.
 
 No timer runs (`timers.py`), no task is leased (`scheduler.py`), and the leader's planners wait
-(`replication/leader.py`). All other commands are applied as ever. So the outcomes and steps of
+(`replication/sequencer.py`). All other commands are applied as ever. So the outcomes and steps of
 running tasks are stored, and an operator can change whatever would become due.
 """
 
@@ -14,7 +14,7 @@ from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.commands import Command, Noted
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.operations.records import Operations
-from quorate.cluster.state_machine.records.maintenance import Stop
+from quorate.cluster.state_machine.records.maintenance import Restriction
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import MAINTENANCE_FROM
 from quorate.cluster.state_machine.scope import all_queues
@@ -76,9 +76,9 @@ def end(state: State, _command: EndMaintenance) -> Noted:
     return Noted(is_news=True)
 
 
-def stop_now(state: State, reason: str | None) -> Stop:
+def stop_now(state: State, reason: str | None) -> Restriction:
     """The record of a stop that the current command makes."""
-    return Stop(calendar.date_ms(state, state.now.wall_ms), reason, state.actor)
+    return Restriction(calendar.date_ms(state, state.now.wall_ms), reason, state.actor)
 
 
 def _extend_sessions(state: State) -> None:

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from quorate.cluster.state_machine.operations.records import Operations
 from quorate.cluster.state_machine.parts import Contents, Loading, Part, Row, Section, batches
 from quorate.cluster.state_machine.queries import Query
-from quorate.cluster.state_machine.records.maintenance import Stop
+from quorate.cluster.state_machine.records.maintenance import Restriction
 from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.scope import Hides, all_queues
 from quorate.cluster.state_machine.state import State
@@ -18,8 +18,8 @@ from quorate.cluster.state_machine.state import State
 class MaintenanceView(NamedTuple):
     """What is stopped. The types are sorted."""
 
-    mode: Stop | None
-    refused_types: tuple[tuple[str, Stop], ...]
+    mode: Restriction | None
+    refused_types: tuple[tuple[str, Restriction], ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,7 +39,7 @@ def _dump_mode(state: State) -> Contents:
 
 
 def _load_mode(loading: Loading, since_ms: int, reason: str | None, by: str | None) -> None:
-    loading.state.maintenance.mode = Stop(since_ms, reason, by)
+    loading.state.maintenance.mode = Restriction(since_ms, reason, by)
 
 
 def _dump_types(state: State) -> Contents:
@@ -48,7 +48,7 @@ def _dump_types(state: State) -> Contents:
 
 def _load_types(loading: Loading, *rows: Row) -> None:
     for type_, *stop in rows:
-        loading.state.maintenance.refused_types[type_] = Stop(*stop)
+        loading.state.maintenance.refused_types[type_] = Restriction(*stop)
 
 
 def _check(state: State) -> Iterator[str]:

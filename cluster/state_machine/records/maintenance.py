@@ -12,7 +12,7 @@ from quorate.cluster.state_machine.commands import Refusal, Refused
 REFUSED_TYPES_MAX: Final = 1_000
 
 
-class Stop(NamedTuple):
+class Restriction(NamedTuple):
     """When, why and by whom something was stopped."""
 
     since_ms: int  # Calendar time.
@@ -26,8 +26,8 @@ class Maintenance:
     __slots__ = ("erasing", "mode", "refused_types")
 
     def __init__(self) -> None:
-        self.mode: Stop | None = None  # None while the mode is off.
-        self.refused_types: dict[str, Stop] = {}
+        self.mode: Restriction | None = None  # None while the mode is off.
+        self.refused_types: dict[str, Restriction] = {}
         self.erasing: dict[str, str] = {}  # The tenant of each unfinished erasure, by its id.
 
     def refuse_work(self) -> Refused | None:
@@ -58,5 +58,5 @@ class Maintenance:
         return self.mode is not None or bool(self.refused_types)
 
 
-def _why(stop: Stop) -> str:
+def _why(stop: Restriction) -> str:
     return "" if stop.reason is None else f" ({stop.reason})"

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from heapq import heappop, heappush
 
-from quorate.cluster.state_machine.flow_control import savers, savings, usage
+from quorate.cluster.state_machine.flow_control import saver_search, savings, usage
 from quorate.cluster.state_machine.flow_control.lines import LimitLine
 from quorate.cluster.state_machine.flow_control.savings import Saving
 from quorate.cluster.state_machine.records.limiters import Waiter
@@ -111,7 +111,7 @@ class Agenda:
             self._hidden.hide_for_notifications(task)
             return True
         if chosen is task and task.spec.has_limiters:
-            saving = savers.saving_against(self._state, task, self._hidden.findings)
+            saving = saver_search.saving_against(self._state, task, self._hidden.findings)
             if saving is not None:
                 self._hidden.hide_for(saving, task, with_bundle=_holds_behind(saving, task))
                 return True

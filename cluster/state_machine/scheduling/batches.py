@@ -14,7 +14,7 @@ from itertools import islice
 from typing import Final
 
 from quorate.cluster.state_machine import payloads
-from quorate.cluster.state_machine.flow_control import savers, savings
+from quorate.cluster.state_machine.flow_control import saver_search, savings
 from quorate.cluster.state_machine.memory import notification_room
 from quorate.cluster.state_machine.model import (
     ARRIVALS_PER_MS,
@@ -226,4 +226,4 @@ def _may_ride(state: State, task: Task, batching: Batching) -> bool:
     for limiter, units in state.flow.limiters_of(task.spec):
         if not limiter.admits_early(units, state.flow.now_ms, batching.wait_ms):
             return False
-    return not savers.holds_back_rider(state, task)
+    return not saver_search.holds_back_rider(state, task)

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from heapq import heappop, heappush
 from typing import Final
 
-from quorate.cluster.state_machine.flow_control import savers, savings, usage
+from quorate.cluster.state_machine.flow_control import saver_search, savings, usage
 from quorate.cluster.state_machine.flow_control.lines import LimitLine, TenantLine
 from quorate.cluster.state_machine.records.limiters import Waiter
 from quorate.cluster.state_machine.records.queues import Queue
@@ -78,7 +78,7 @@ def _serve(state: State, sub_queue: SubQueue, token_max: int, hidden: HiddenList
     task = sub_queue.next_task()
     assert task is not None, "a sub-queue that is ready to be served must have a task"
     if task.spec.has_limiters and not assignments.is_expired(state, task):
-        saving = savers.saving_against(state, task, hidden.findings)
+        saving = saver_search.saving_against(state, task, hidden.findings)
         if saving is not None:
             hidden.hide_for(saving, task, with_bundle=True)
             return True
@@ -154,7 +154,7 @@ class _Agenda:
         task = sub_queue.next_task()
         assert task is not None, "a sub-queue that is ready to be served must have a task"
         return savings.has_worker(sub_queue, with_slot=True) and not (
-            self._has_savings and savers.saving_against(self._state, task)
+            self._has_savings and saver_search.saving_against(self._state, task)
         )
 
     def _visit(self, key: int, at: int) -> SubQueue | None:

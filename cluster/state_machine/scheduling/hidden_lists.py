@@ -7,8 +7,8 @@ scheduler pass.
 
 from __future__ import annotations
 
-from quorate.cluster.state_machine.flow_control import savers, savings
-from quorate.cluster.state_machine.flow_control.savers import Findings
+from quorate.cluster.state_machine.flow_control import saver_search, savings
+from quorate.cluster.state_machine.flow_control.saver_search import Findings
 from quorate.cluster.state_machine.flow_control.savings import Claim, Saving, list_of
 from quorate.cluster.state_machine.memory import notification_room
 from quorate.cluster.state_machine.model import PENDING
@@ -36,7 +36,7 @@ class _Yielding:
         """Whether all must still wait. A lease never moves them forward, but may move the saver."""
         saver = self.saver
         is_there = saver.status is PENDING and _place_of(saver) == self.place
-        return is_there and savers.still_saves(state, saver, self.claim)
+        return is_there and saver_search.still_saves(state, saver, self.claim)
 
 
 class HiddenLists:

@@ -6,7 +6,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from quorate.cluster.state_machine import event_history
-from quorate.cluster.state_machine.flow_control import savers
+from quorate.cluster.state_machine.flow_control import saver_search
 from quorate.cluster.state_machine.flow_control.savings import is_suspect
 from quorate.cluster.state_machine.memory import notification_room
 from quorate.cluster.state_machine.model import BLOCKED, PENDING, RETRYING, TaskStatus, due_ms
@@ -246,7 +246,7 @@ def _for_reports(state: State, task: Task) -> Waiting | None:
 
 def _for_saving(state: State, task: Task) -> Waiting | None:
     """Return the limit whose free units are saved. Name no task: the reader may not see it."""
-    saving = None if is_suspect(task) else savers.saving_against(state, task)
+    saving = None if is_suspect(task) else saver_search.saving_against(state, task)
     if saving is None:
         return None
     what, name, tenant = saving.limiter.key

@@ -22,8 +22,8 @@ from quorate.cluster.state_machine.records.steps import Step
 from quorate.cluster.state_machine.records.tasks import Run, Task, batch_of, ends_cancelled
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import (
-    BATCHES_FROM,
     CHOSEN_RETRIES_FROM,
+    COMPLETE_BATCH_FROM,
     EXCEPTIONS_KEPT_FROM,
     FAILURES_COUNTED_FROM,
     UNSTARTED_RETRIED_FROM,
@@ -263,7 +263,7 @@ def _of_results(command: CompleteBatch) -> Scope:
 @handles(
     CompleteBatch,
     code=37,
-    since=BATCHES_FROM,
+    since=COMPLETE_BATCH_FROM,
     traffic=UPKEEP,
     scope=_of_results,
     describe=all_fields,

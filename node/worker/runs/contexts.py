@@ -13,9 +13,10 @@ from typing import Any, Protocol
 
 from quorate.gateway.conversion.reports import UNDECLARED
 from quorate.gateway.wire import timestamps
-from quorate.node.worker.context import NO_PROGRESS, Cancellation, Context, Progress, ignore
+from quorate.node.worker.context import Cancellation, Context, ignore
 from quorate.node.worker.kept_values import kept
 from quorate.node.worker.outcomes import Outcome
+from quorate.node.worker.progress import NO_PROGRESS, Progress
 from quorate.node.worker.resources import Resource
 from quorate.node.worker.session.output import RunOutput
 

@@ -12,7 +12,7 @@ from typing import Any
 
 from quorate.gateway.conversion.annotations import shown
 from quorate.node.worker.context import GiveUp
-from quorate.node.worker.former_names import check_step_name
+from quorate.node.worker.renames import check_step_name
 
 _DEPTH_MAX = 32  # The thread of a pool is a new branch in each run that it serves.
 

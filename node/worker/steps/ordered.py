@@ -1,7 +1,7 @@
 """The steps of an async handler, whose branches must see the same order of events in each run.
 
 Whenever the handler's code is at rest, one thing happens: waits are cancelled, or the next wait
-ends (`order.py`). New steps start only if neither is possible. A lone branch needs none of this.
+ends (`wait_order.py`). New steps start only if neither is possible. One branch needs none of this.
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ from quorate.node.worker.steps.generators import Generators
 from quorate.node.worker.steps.kinds import Part, Patch, Single, Until, Wait
 from quorate.node.worker.steps.leased import LeasedWorkflow
 from quorate.node.worker.steps.matching import base_of
-from quorate.node.worker.steps.order import Order
 from quorate.node.worker.steps.saving import Link, Shared
 from quorate.node.worker.steps.timeouts import Timeout, Timeouts
+from quorate.node.worker.steps.wait_order import Order
 from quorate.node.worker.steps.waiters import Asking, OrderedWaiter, Waiter
 
 MISSING_SECONDS = 2.0  # How long a branch that waits for I/O gets to come to a saved step.

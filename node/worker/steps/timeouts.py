@@ -13,7 +13,7 @@ from quorate.cluster.state_machine.step_values import STEPS_MAX, TIMER_PREFIX
 from quorate.node.worker.retry import SECONDS_MAX
 from quorate.node.worker.steps.activity import Activity, Task, Timer
 from quorate.node.worker.steps.kinds import Single, Until, Wait
-from quorate.node.worker.steps.order import Order
+from quorate.node.worker.steps.wait_order import Order
 from quorate.node.worker.steps.waiters import Waiter
 from quorate.node.worker.steps.workflow import Workflow
 

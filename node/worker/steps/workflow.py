@@ -40,9 +40,9 @@ from quorate.gateway.validation.field_types import Invalid
 from quorate.gateway.validation.task_options import OPTIONS
 from quorate.gateway.wire import timestamps
 from quorate.node.worker.context import Context, GiveUp, NotStarted
-from quorate.node.worker.former_names import check_step_name
 from quorate.node.worker.handler import Handler
 from quorate.node.worker.kept_values import kept_with_size
+from quorate.node.worker.renames import check_step_name
 from quorate.node.worker.retry import SECONDS_MAX
 from quorate.node.worker.session.actions import Object
 from quorate.node.worker.steps import compensation, keyed_digests

@@ -15,8 +15,8 @@ from quorate.cluster.settings import ReplicaSettings
 from quorate.gateway.validation import task_options
 from quorate.node.local.cluster import wait_until
 from quorate.node.worker import retry
-from quorate.node.worker.context import Progress
 from quorate.node.worker.outcomes import failure
+from quorate.node.worker.progress import Progress
 from tests.gateway.conftest import serve_replica
 from tests.node.worker.retrying_handlers import crm, in_process, on_loop, on_thread
 from tests.node.working import working

@@ -1,7 +1,7 @@
 """A driver with a tiny archive, which does what nodes and leaders do for it."""
 
 from quorate.cluster import codec
-from quorate.cluster.replication import leader
+from quorate.cluster.replication import sequencer
 from quorate.cluster.replication.reading_planner import all_work
 from quorate.cluster.state_machine.archive.commands import ReadRows, WithRows
 from quorate.cluster.state_machine.archiving.part import SetArchive
@@ -24,7 +24,7 @@ def planned(machine, lost=()):
     due = [
         work for work in all_work(lambda: lost, lambda _block: False) if work.is_due(machine.state)
     ]
-    held = () if machine.state.maintenance.mode is None else leader._HELD_DUTIES
+    held = () if machine.state.maintenance.mode is None else sequencer._HELD_DUTIES
     answers = [machine.answer(work.query()) for work in due if work.duty not in held]
     return [command for command in answers if command is not None]
 

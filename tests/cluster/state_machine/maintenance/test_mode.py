@@ -15,7 +15,7 @@ from quorate.cluster.state_machine.new_task import Notify
 from quorate.cluster.state_machine.operations.commands import CancelOperation, PurgeQueue
 from quorate.cluster.state_machine.operations.queries import GetOperation, ListOperations
 from quorate.cluster.state_machine.operations.records import Operations
-from quorate.cluster.state_machine.records.maintenance import Stop
+from quorate.cluster.state_machine.records.maintenance import Restriction
 from quorate.cluster.state_machine.schedules.commands import RunSchedule
 from quorate.cluster.state_machine.scheduling.commands import Offer
 from quorate.cluster.state_machine.tasks.commands import Cancel, SubmitEach
@@ -50,7 +50,7 @@ def test_the_mode_keeps_its_first_reason_and_operator_also_in_a_snapshot(driver)
     assert driver.do(BeginMaintenance("other")) == Noted(is_news=False)
     driver.reload()
 
-    assert driver.machine.answer(GetMaintenance()).mode == Stop(driver.wall_ms, "why", "ops")
+    assert driver.machine.answer(GetMaintenance()).mode == Restriction(driver.wall_ms, "why", "ops")
     assert [driver.do(END), driver.do(END)] == [Noted(is_news=True), Noted(is_news=False)]
 
 
@@ -231,7 +231,7 @@ def test_the_state_of_a_backup_is_held_whatever_its_version(version):
     driver.machine, driver.index = copy_of(driver.machine), driver.index + 1
 
     assert driver.machine.version == 5
-    assert driver.machine.answer(GetMaintenance()).mode == Stop(7, "restored", None)
+    assert driver.machine.answer(GetMaintenance()).mode == Restriction(7, "restored", None)
     assert driver.after(60_000).events == ()
 
 

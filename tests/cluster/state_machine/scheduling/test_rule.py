@@ -11,7 +11,7 @@ from itertools import islice
 import pytest
 
 from quorate.cluster.state_machine.commands import RaiseVersion
-from quorate.cluster.state_machine.flow_control import lines, savers
+from quorate.cluster.state_machine.flow_control import lines, saver_search
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.records.ready import bundles
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
@@ -80,7 +80,7 @@ def compare(seed, seen, kind=None):
         for threshold in (1, 1_000):
             patch.setattr(lines, "LINE_MIN", threshold)
             patch.setattr(bundles, "BUNDLED_MIN", threshold)
-            patch.setattr(savers, "SEARCHES_MAX", threshold - 1)
+            patch.setattr(saver_search, "SEARCHES_MAX", threshold - 1)
             machine = load(start)
             for index, commands, times, applied in log:
                 assert apply(machine, index, commands, times) == applied, (threshold, index)

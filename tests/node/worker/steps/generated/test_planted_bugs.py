@@ -12,10 +12,10 @@ from quorate.node.worker.steps.attempts import Attempts
 from quorate.node.worker.steps.cancels import Cancels
 from quorate.node.worker.steps.generators import Generators
 from quorate.node.worker.steps.matching import Matching
-from quorate.node.worker.steps.order import Order
 from quorate.node.worker.steps.ordered import OrderedWorkflow
 from quorate.node.worker.steps.patches import Guesses, Patches
 from quorate.node.worker.steps.replay import Replay
+from quorate.node.worker.steps.wait_order import Order
 from tests.node.worker.steps.generated.trials import Settings, run_trials
 from tests.seeds import SEED
 
