@@ -92,7 +92,7 @@ FAULTS = {
     "in use, which is wrong": change(limiter, "used", 7),
     "is stored although no task or timer needs it": keep_a_limiter,
     "running tasks use unknown limiters": forget_the_limiters_of_a_limit,
-    "the timers of limiters do not match": change(limiter, "timer", (1, ("x", "", "", ""))),
+    "the timers of limiters do not match": change(limiter, "timer", (1, ("x", "", ""))),
     "a waiter counts 7 closed limiters": change(limited, "closed_limiters", 7),
     "counts 7 blocked waiters": change(limiter, "blocked_waiters", 7),
     "has the wrong open/closed state": change(limiter, "concurrency", 9),
