@@ -73,6 +73,8 @@ async def test_a_preferred_node_is_shown_and_takes_the_leadership_back(
         await nodes.start("node3", leader_priority=7)
         await nodes.start_all()
         await until(lambda: nodes.replicas["node1"].status().leader == "node3")
+        # If node3 has won the first election, it may not have told its priority yet.
+        await until(lambda: any(each.priority for each in nodes.replicas["node1"].status().members))
 
         assert "node3 has a higher priority" in (await run("lead", "node1")).stderr
 
