@@ -36,6 +36,11 @@ class Shape:
         """The shapes directly inside this one."""
         return ()
 
+    @property
+    def choices(self) -> list[Any]:
+        """The plain forms of its values, if the type lists them."""
+        return []
+
     def walk(self) -> list[Shape]:
         """This shape and all shapes inside it, each once. A type may contain itself."""
         found: list[Shape] = [self]
@@ -95,6 +100,10 @@ class Shape:
 class Simple(Shape):
     """A class whose instances have no parts, such as `int`, `date` or an enumeration."""
 
+    @property
+    def choices(self) -> list[Any]:
+        return [each.value for each in self.hint] if issubclass(self.hint, Enum) else []
+
     def holds(self, value: Any) -> bool:
         return isinstance(value, self.hint)
 
@@ -116,6 +125,10 @@ class Constants(Shape):
     def is_single(self) -> bool:
         """Whether it has only one value."""
         return len(self._by_data) == 1
+
+    @property
+    def choices(self) -> list[Any]:
+        return [written for written, _ in self._by_data]
 
     @cached_property
     def _by_data(self) -> list[tuple[Any, Any]]:

@@ -100,6 +100,16 @@ class Entries(Composite):
     def parts(self) -> Sequence[Shape]:
         return [self._shape_of(each) for each in (*get_args(self.hint), Any, Any)[:2]]
 
+    @cached_property
+    def _numbers(self) -> dict[str, int]:
+        """Keys travel as text, but pydantic looks for the number of a `Literal` or an `Enum`."""
+        choices = self.parts[0].choices
+        return {str(n): n for n in choices if type(n) is int and str(n) not in choices}
+
+    @property
+    def is_irregular(self) -> bool:
+        return bool(self._numbers)
+
     def holds(self, value: Any) -> bool:
         keys, values = self.parts
         if not isinstance(value, self.kind):
@@ -113,7 +123,10 @@ class Entries(Composite):
         if not (self.needs_preparing and self.may_be(data)):
             return data
         keys, values = self.parts
-        return {keys.prepared(key): values.prepared(item) for key, item in data.items()}
+        return {
+            keys.prepared(self._numbers.get(key, key)): values.prepared(item)
+            for key, item in data.items()
+        }
 
     def trimmed(self, value: Any, data: Any, *, keeps_unset: bool) -> Any:
         if not (self.has_models and isinstance(value, Mapping) and self.may_be(data)):

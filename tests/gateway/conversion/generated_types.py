@@ -22,6 +22,7 @@ Light = Enum("Light", {"RED": "red", "GREEN": "green"})
 Size = StrEnum("Size", {"SMALL": "small", "LARGE": "large"})
 Level = IntEnum("Level", {"LOW": 1, "HIGH": 2})
 Rank = IntEnum("Rank", {"FIRST": 1, "THIRD": 3})
+Stage = Enum("Stage", {"DRAFT": 1, "DONE": -2})
 
 KEYS = {
     int: [0, 1, -7],
@@ -30,6 +31,9 @@ KEYS = {
     UUID: [UUID(int=1), UUID(int=2**100)],
     Colour: list(Colour),
     Size: list(Size),
+    Stage: list(Stage),
+    Level: list(Level),
+    Literal["red", 3]: ["red", 3],
 }
 SIMPLE = KEYS | {
     bool: [True, False],
@@ -41,9 +45,7 @@ SIMPLE = KEYS | {
     timedelta: [timedelta(0), timedelta(days=-1, microseconds=3)],
     Path: [Path("red"), Path("5")],
     Light: list(Light),
-    Level: list(Level),
     Rank: list(Rank),
-    Literal["red", 3]: ["red", 3],
     Literal[Colour.RED]: [Colour.RED],
     Literal[Colour.BLUE, Level.LOW]: [Colour.BLUE, Level.LOW],
 }

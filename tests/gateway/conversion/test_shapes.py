@@ -24,7 +24,7 @@ from quorate.gateway.conversion.annotations import Misfit
 from quorate.gateway.conversion.values import plain
 from quorate.node.worker.context import NotStarted
 from quorate.node.worker.tasks import kept
-from tests.gateway.conversion.generated_types import Colour, Level, Rank, Types
+from tests.gateway.conversion.generated_types import Colour, Level, Rank, Stage, Types
 
 T = TypeVar("T")
 
@@ -162,6 +162,7 @@ ARRIVING = {
     "strict": (Strict, Strict(day=date(2030, 1, 31), pair=(1, Colour.RED))),
     "strict with bytes": (Strict, Strict(day=date(2030, 1, 31), pair=(1, Colour.RED), raw=b"\xff")),
     "literal": (Literal[Colour.RED], Colour.RED),
+    "numbered keys": (dict[Stage, dict[Literal[1, "2"], int]], {Stage.DONE: {1: 0, "2": 0}}),
     "tagged union": (Red | Blue, Blue()),
     "discriminator": (Annotated[Red | Blue, Field(discriminator="kind")], Blue()),
     "nested TypedDicts": (
