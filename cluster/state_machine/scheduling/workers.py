@@ -85,7 +85,7 @@ LOST_REMEMBERED_MAX: Final = 1_000
 
 
 def _of_new_worker(command: Register) -> Scope:
-    advice = ". Choose the worker's queues with --queues"
+    advice = ". Choose the worker's queues with --queues, or with its setting `queues`"
     name = ChoosesName(GetWorker(command.worker_id), command.worker_id, Refusal.ID_CONFLICT)
     return (*[UsesQueue(queue, advice) for queue in command.queues], name)
 
