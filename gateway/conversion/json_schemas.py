@@ -5,7 +5,9 @@ Import this module only when it is needed, because it imports pydantic.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Sequence
+from enum import Flag
 from math import isfinite
 from typing import Any, NoReturn
 
@@ -57,6 +59,27 @@ class _PlainForms(GenerateJsonSchema):
         bounds = (schema.get(name) or 0 for name in ("lt", "le", "gt", "ge"))
         is_wide = any(abs(bound) > _EXACT_MAX for bound in bounds)
         return super().int_schema(schema) | ({"format": "int64"} if is_wide else {})
+
+    def enum_schema(self, schema: Any) -> Schema:
+        described = super().enum_schema(schema)
+        if issubclass(schema["cls"], Flag):  # It lists the members, but not their combinations.
+            del described["enum"]
+        return described
+
+    def dict_schema(self, schema: Any) -> Schema:
+        """A key travels as text, also if it is a number."""
+        described = super().dict_schema(schema)
+        if "keys_schema" not in schema:
+            return described
+        key = self.generate_inner(schema["keys_schema"])
+        if "$ref" in key:
+            key = self.get_schema_from_definitions(key["$ref"]) or {}
+        if choices := [key["const"]] if "const" in key else key.get("enum"):
+            texts = [each if isinstance(each, str) else json.dumps(each) for each in choices]
+            described["propertyNames"] = {"enum": texts}
+        elif key.get("type") == "integer":
+            described["propertyNames"] = {"format": "integer", "pattern": "^-?[0-9]+$"}
+        return described
 
     def default_schema(self, schema: Any) -> Schema:
         described = super().default_schema(schema)

@@ -22,7 +22,7 @@ import type * as quorate from "quorate";
 _IDENTIFIER = re.compile(r"[A-Za-z_$][A-Za-z0-9_$]*")
 _SCALARS = {"integer": "number", "number": "number", "string": "string", "boolean": "boolean"}
 _FORMATS = {"bytes": "Uint8Array", "int64": "bigint", "date-time": "quorate.DateTime"}
-_CHECKED = (*_FORMATS, "date", "decimal", "uuid")
+_CHECKED = (*_FORMATS, "date", "time", "duration", "decimal", "uuid", "integer")
 _EXACT_MAX = 2**53
 
 
@@ -93,7 +93,7 @@ class _Writer:
             own["$ref"] = self.names[own["$ref"]]
         for keyword in own.keys() & {"anyOf", "prefixItems"}:
             own[keyword] = list(map(self.reduced, own[keyword]))
-        for keyword in own.keys() & {"items", "additionalProperties"}:
+        for keyword in own.keys() & {"items", "additionalProperties", "propertyNames"}:
             own[keyword] = own[keyword] and self.reduced(own[keyword])
         if "properties" in own:
             own["properties"] = {k: self.reduced(v) for k, v in own["properties"].items()}
@@ -133,9 +133,10 @@ class _Writer:
     def _object(self, schema: Schema, indent: str) -> str:
         properties, other = schema.get("properties"), schema.get("additionalProperties", {})
         if not properties:
-            return (
-                f"{{ [key: string]: {'never' if other is False else self.type_of(other, indent)} }}"
-            )
+            item = "never" if other is False else self.type_of(other, indent)
+            names = schema.get("propertyNames", {})
+            key = f"[key in {self.type_of(names, indent)}]?" if "enum" in names else "[key: string]"
+            return f"{{ {key}: {item} }}"
         inner = f"{indent}  "
         lines = [
             f"{_comment(each, inner)}{inner}{_key(name)}{mark}: {self.type_of(each, inner)};\n"
@@ -173,6 +174,8 @@ def _structure(schema: Schema) -> Schema:
     own = {key: schema[key] for key in keywords if schema.get(key, True) is not True}
     for each in schema.get("patternProperties", {}).values():  # A dict whose keys have a pattern.
         own["additionalProperties"] = each
+    if "propertyNames" in schema:
+        own["propertyNames"] = {"type": "string", **schema["propertyNames"]}
     return own
 
 

@@ -7,7 +7,7 @@ from typing import Any
 
 from quorate import Context, Encrypted, GiveUp, Signal, task
 from tests.typescript import node_handlers
-from tests.typescript.models import Customer, Everything, Labels, Line
+from tests.typescript.models import Customer, Everything, Labels, Line, Plan
 
 answer = Signal[int]("answer")
 code = Signal[Encrypted[str]]("code")
@@ -41,6 +41,11 @@ def anything(value: Any) -> Any:
 @task("total")
 def total(line: Line) -> Decimal:
     return line.price * line.quantity
+
+
+@task("plan")
+def plan(plan: Plan) -> Plan:
+    return plan
 
 
 @task("label")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
-from enum import Enum
+from enum import Enum, Flag
 from pathlib import Path
 from typing import Annotated, Literal, NamedTuple, NotRequired, TypedDict
 from uuid import UUID
@@ -20,6 +20,11 @@ Wide = Annotated[int, Field(ge=-(2**63), lt=2**64)]
 class Colour(Enum):
     RED = "red"
     GREEN = 2
+
+
+class Rights(Flag):
+    READ = 1
+    WRITE = 2
 
 
 class Point(NamedTuple):
@@ -75,6 +80,8 @@ class Everything:
     tags: frozenset[str]
     by_name: dict[str, bytes | None]
     by_number: dict[int, Decimal]
+    by_colour: dict[Colour, bool]
+    rights: Rights
     options: Options
     pets: list[Annotated[Cat | Dog, Field(discriminator="kind")]]
     tree: Tree
@@ -85,6 +92,16 @@ class Line:
     price: Decimal
     quantity: int = 1
     due: date | None = None
+
+
+@dataclass
+class Plan:
+    start: time | None = None
+    length: timedelta | None = None
+    by_colour: dict[Colour, int] | None = None
+    by_number: dict[int, int] | None = None
+    by_day: dict[date, int] | None = None
+    rights: Rights | None = None
 
 
 class Labels(BaseModel, extra="allow"):

@@ -54,6 +54,8 @@ await client.submit("same", { value: { ...value, moment: new Date() } });
 await client.submit("same", { value: { ...value, day: new Date() } });
 // @ts-expect-error: A number is no decimal.
 await client.submit("same", { value: { ...value, price: 9.9 } });
+// @ts-expect-error: A key that the enumeration lacks.
+await client.submit("plan", { plan: { by_colour: { blue: 1 } } });
 
 // @ts-expect-error: A handler with a wrong result.
 new Worker({ tasks, handlers: { add: ({ a }) => String(a) } });

@@ -200,6 +200,29 @@ def test_a_value_arrives_exactly_or_fails_with_a_message(runtime):
         assert wanted in outcome if isinstance(wanted, str) else wanted == outcome, outcome
 
 
+def test_times_keys_and_flags_are_checked_as_python_reads_them(runtime):
+    good = {"start": "12:30:00", "length": "-P1DT0.5S", "by_colour": {"red": 1, "2": 2}}
+    good |= {"by_number": {"-7": 1}, "by_day": {"2030-01-31": 1}, "rights": 3}
+    bad = {
+        "start: '24:00'": 'start must be a string such as "12:30:00", not "24:00"',
+        "length: '90 min'": 'length must be a duration such as "PT1H30M", not "90 min"',
+        "length: 'PT0.0000001S'": 'not "PT0.0000001S"',
+        "by_colour: { blue: 1 }": 'by_colour: a key must be "red" or "2", not "blue"',
+        "by_number: { 1.5: 1 }": 'by_number: a key must be an integer, not "1.5"',
+        "by_day: { '2030-02-29': 1 }": 'a key must be a day that exists, not "2030-02-29"',
+    }
+
+    result, *errors = runtime.evaluate(
+        f"(await client.submit('plan', {{ plan: {json.dumps(good)} }})).result()",
+        *(f"client.submit('plan', {{ plan: {{ {field} }} }})" for field in bad),
+    )
+
+    assert result == good
+    for wanted, error in zip(bad.values(), errors, strict=True):
+        assert error.startswith("InvalidValue: plan: arguments.plan.")
+        assert error.endswith(wanted)
+
+
 def test_a_field_does_not_get_its_default_by_mistake(runtime):
     def total(line):
         return f"(await client.submit('total', {{ line: {line} }})).result()"

@@ -19,6 +19,7 @@ export interface Schema {
 	properties?: Record<string, Schema>;
 	required?: string[];
 	additionalProperties?: Schema | boolean;
+	propertyNames?: Schema;
 }
 
 export interface Setting {
@@ -49,6 +50,15 @@ const FORMATS: Record<string, [RegExp, string]> = {
 		'a Date, or a string such as "2030-01-31T12:00:00.000001Z"',
 	],
 	date: [/^\d{4}-\d\d-\d\d$/, 'a string such as "2030-01-31"'],
+	time: [
+		/^([01]\d|2[0-3]):[0-5]\d(:[0-5]\d(\.\d{1,6}0*)?)?(Z|[+-]\d\d:?\d\d)?$/,
+		'a string such as "12:30:00"',
+	],
+	duration: [
+		/^-?P(?!$)(\d+Y)?(\d+M)?(\d+W)?(\d+D)?(T(?!$)(\d+H)?(\d+M)?(\d+(\.\d{1,6}0*)?S)?)?$/,
+		'a duration such as "PT1H30M"',
+	],
+	integer: [/^-?\d+$/, "an integer"],
 	decimal: [/^[+-]?(\d+\.?\d*|\.\d+)(e[+-]?\d+)?$/i, 'a string such as "9.90"'],
 	uuid: [/^[0-9a-f]{8}(-?[0-9a-f]{4}){4}[0-9a-f]{8}$/i, "a UUID"],
 };
@@ -191,7 +201,8 @@ class Part {
 			if (own === true && omitted !== undefined) {
 				throw part.#invalid(`is unknown, and may be a misspelling of the omitted '${omitted}'`);
 			}
-			return [part.#asString(key, {}), part.as(own === true ? {} : (own ?? {}))];
+			const name = new Part(key, `${this.place}: a key`, this.depth, this.setting);
+			return [name.as(schema.propertyNames ?? {}), part.as(own === true ? {} : (own ?? {}))];
 		});
 		return Object.fromEntries(entries);
 	}
