@@ -71,6 +71,11 @@ class Task:
         )
 
     @property
+    def is_bare(self):
+        """Such tasks neither wait for a tenant that awaits reports, nor does a tenant for them."""
+        return self.tenant is None and not self.named
+
+    @property
     def units(self):
         return sum(units for _, units in self.named)
 
@@ -118,7 +123,7 @@ def candidates(cluster):
         for task in fronts
         if not task.lacks_room and passes(cluster, task, fronts, per_tenant=True)
     ]
-    return fronts, firsts(cluster, passed, lambda task: task.kind)
+    return fronts, firsts(cluster, passed, lambda task: (task.kind, task.is_bare))
 
 
 def next_lease(cluster):

@@ -27,6 +27,7 @@ SEED = int(os.environ.get("QUORATE_TEST_SEED", "0"))
 WORKLOADS = int(os.environ.get("QUORATE_TEST_WORKLOADS", "200"))
 PARTS = {"lease", "prefetch", "key", "rate", "turn", "weight", "started work", "saved units"}
 PARTS |= {"round robin"}
+TENANT_AWAITS_REPORTS = 542128371  # With this seed, a task without a tenant starts meanwhile.
 
 pytestmark = pytest.mark.skipif(
     bool(os.environ.get("QUORATE_TEST_COMPILED")), reason="the judge cannot watch compiled calls"
@@ -117,7 +118,7 @@ def test_the_indexes_agree_with_the_rule(seeds):
 @pytest.mark.parametrize(
     "seeds",
     [
-        pytest.param(range(12), id="some", marks=pytest.mark.slow),
+        pytest.param([*range(12), TENANT_AWAITS_REPORTS], id="some", marks=pytest.mark.slow),
         pytest.param(range(SEED, SEED + WORKLOADS), id="new", marks=pytest.mark.search),
     ],
 )
