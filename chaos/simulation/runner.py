@@ -360,7 +360,7 @@ class Simulation:
             self.world.run(min(moment, look_at))
             if self.world.now >= look_at:
                 self.judge.look()
-                self.cluster.sizes.look()
+                self.cluster.sizes.look(self.cluster.nodes)
                 for node in self.cluster.nodes if self.plan.body_bytes else ():
                     self.cluster.bodies.look(node, self.world.now)
 

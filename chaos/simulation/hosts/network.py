@@ -69,7 +69,7 @@ class Network:
         self.silent: set[str] = set()  # Hosts without power.
         self.holding: dict[Stream, None] = {}
         self.observe: Observer | None = None
-        self.largest_write = 0  # In bytes. Nodes write one frame at a time.
+        self.largest_frame = 0  # In bytes.
         self._connections: list[Connection] = []
         self._listeners: dict[tuple[str, int], ListeningPort] = {}
 

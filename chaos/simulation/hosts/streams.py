@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from quorate.chaos.simulation.hosts.clock import Event
 from quorate.chaos.simulation.hosts.event_loop import SimulatedLoop
+from quorate.chaos.simulation.hosts.frames import FrameSizes
 
 if TYPE_CHECKING:
     from quorate.chaos.simulation.hosts.network import ListeningPort, Network
@@ -41,6 +42,7 @@ class Stream:
     __slots__ = (
         "_arrived",
         "_bytes",
+        "_frame_sizes",
         "_held",
         "_label",
         "_last_at",
@@ -65,6 +67,7 @@ class Stream:
         # Set when the connection breaks: items with a higher sequence number are lost.
         self._limit: int | None = None
         self._bytes = 0  # The number of bytes in flight.
+        self._frame_sizes = FrameSizes()
 
     @property
     def waiting_bytes(self) -> int:
@@ -81,7 +84,7 @@ class Stream:
         network = self._network
         link = network.link(self.source, self.target)
         if type(item) is bytes:
-            network.largest_write = max(network.largest_write, len(item))
+            network.largest_frame = max(network.largest_frame, self._frame_sizes.of(item))
             if link.split and len(item) > 1 and network.dice.random() < link.split:
                 cut = network.dice.randrange(1, len(item))
                 self._put(item[:cut], cut, link.bytes_per_second)

@@ -7,9 +7,11 @@ from __future__ import annotations
 
 import struct
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import TYPE_CHECKING
+
+from quorate.cluster.state_machine.archive.records import Archive
 
 if TYPE_CHECKING:
     from quorate.chaos.simulation.hosts.network import Network
@@ -40,10 +42,15 @@ class SizePromises:
         if plan.shrinks > 1 and plan.is_upgraded and plan.former_version < _BOUNDED_FROM:
             self._frame_bytes_max = FRAME_BYTES_MAX
 
-    def look(self) -> None:
+    def look(self, nodes: Iterable[SimulatedNode]) -> None:
         """Check all that was sent or committed since the last look."""
-        if self._network.largest_write > self._frame_bytes_max:
-            self._judge.broken(FRAME, f"a node has sent {self._network.largest_write:,} bytes")
+        if self._network.largest_frame > self._frame_bytes_max:
+            self._judge.broken(FRAME, f"a node has sent {self._network.largest_frame:,} bytes")
+        # A block travels in one frame, but only in the rare case that a node lacks it.
+        for replica in (node.replica for node in nodes if node.replica is not None):
+            for block in replica.machine.state.of(Archive).blocks.values():
+                if block.body.size > self._frame_bytes_max:
+                    self._judge.broken(FRAME, f"a block has {block.body.size:,} bytes")
         for index, applied in islice(self._judge.ledger.items(), self._entries, None):
             self._entries += 1
             if (size := len(applied.command or b"")) > ENTRY_BYTES_MAX // self._plan.shrinks:
