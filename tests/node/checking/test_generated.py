@@ -43,7 +43,9 @@ class WatchedTrials(Trials):
                 saved = await read_task(self._client, task_id)
             except TaskUnknown:
                 continue
-            if saved.is_workflow:
+            # Code from before a patch may have ended it. A check reads no completed workflow.
+            is_past = saved.task["status"] == "completed" and len(plan[0].versions) > 1
+            if saved.is_workflow and not is_past:
                 key = task_id, saved.task["status"], saved.page["next"], saved.page.get("seen")
                 self.states[key] = program.seed, saved
         return await trying
