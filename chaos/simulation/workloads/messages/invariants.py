@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
+from math import inf
 
 from quorate.chaos.simulation.invariants.entries import Answered, Finding
 from quorate.cluster.state_machine.events import Event
@@ -13,7 +14,14 @@ from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.scheduling.commands import Register
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.step_values import THIRD_REPLAY
-from quorate.cluster.state_machine.tasks.commands import Accepted, Cancel, Complete, Fail, Retry
+from quorate.cluster.state_machine.tasks.commands import (
+    Accepted,
+    Cancel,
+    Complete,
+    Fail,
+    Retry,
+    SetKeyRetention,
+)
 from quorate.cluster.state_machine.workflows.queries import GetSteps
 
 QUEUE = "chats"
@@ -44,7 +52,8 @@ class MessagePromises:
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine
         self._tasks: dict[str, _Task] = {}  # The oldest first.
-        self._sent: set[bytes] = set()
+        self._sent: dict[bytes, int] = {}  # When each message was stored.
+        self._remembered_ms = inf  # The shortest time for which keys have been kept.
         self._replays: dict[str | None, int] = {}  # The newest version that each worker has stated.
 
     def after(self, answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
@@ -52,6 +61,8 @@ class MessagePromises:
         for command, reply in answered:
             if isinstance(command, Send) and isinstance(reply, Sent):
                 yield from self._send(command, reply)
+            elif isinstance(command, SetKeyRetention):
+                self._remembered_ms = min(self._remembered_ms, command.retention_ms)
             elif isinstance(command, Register):
                 before = self._replays.get(command.worker_id, 0)
                 self._replays[command.worker_id] = max(before, command.replay)
@@ -67,11 +78,13 @@ class MessagePromises:
 
     def _send(self, command: Send, sent: Sent) -> Iterator[Finding]:
         (new,), text = command.tasks, command.payload
-        if sent.is_duplicate != (text in self._sent):
+        now_ms = self._machine.state.now.wall_ms
+        may_be_forgotten = now_ms - self._sent.get(text, now_ms) >= self._remembered_ms
+        if sent.is_duplicate != (text in self._sent) and not may_be_forgotten:
             yield ONCE, f"{text!r} got {sent}"
         if sent.is_duplicate:
             return
-        self._sent.add(text)
+        self._sent[text] = now_ms
         chat = (new.extras or NO_EXTRAS).unique
         if sent.task_id != (expected := self._newest_open(chat) or new.id):
             yield ONE_TASK, f"{text!r} went to {sent.task_id}, not to {expected}"

@@ -63,7 +63,8 @@ class ReplayPromises:
             old, new = change.before[command.task_id].spec, change.after[command.task_id].spec
             if isinstance(command, Restart):
                 ended = (each for each in change.events if each.lease_token == command.lease_token)
-                expected = self._versions[next(ended).worker_id]
+                # After an upgrade, a worker may use a version before it has registered with it.
+                expected = max(old.replay, self._versions[next(ended).worker_id])
             else:
                 expected = old.replay if old.has_steps else command.replay
             if new.replay != expected:
