@@ -19,14 +19,14 @@ BACKUP_SECONDS = 0.7  # Each backup makes the leader take a snapshot and shorten
 # Connecting, finding the end of the follower's log, and sending a snapshot and then the log after
 # it take about seven round trips.
 ROUND_TRIPS_MAX = 10
-WORK_SECONDS = 0.4  # For all that does not shrink with the distance.
+GROWING_SECONDS = 0.4  # The window of a new connection begins small (`transport/pacing.py`).
 BEHIND_ROUND_TRIPS = 2  # How far behind the leader a follower that has caught up may be.
 
 
 def return_from_afar(cluster: Cluster, delay_seconds: Argument) -> None:
     """Stop a follower for a while, and start it with this delay on its links. It must catch up."""
     round_trip = 2 * float(delay_seconds)
-    seconds = AWAY_SECONDS + WORK_SECONDS + ROUND_TRIPS_MAX * round_trip
+    seconds = AWAY_SECONDS + GROWING_SECONDS + ROUND_TRIPS_MAX * round_trip
     if cluster.world.now + seconds >= cluster.plan.seconds or not reserve(cluster, seconds=seconds):
         return
     leader, after = cluster.leader, cluster.world.after
