@@ -10,19 +10,10 @@ from quorate.node.local.child_process import QUORATE
 from tests.upgrade import workflow_trees
 from tests.upgrade import workflows_of_0_3_0 as workflows
 from tests.upgrade.pauses import ENDS, LOOPS, advance, advance_tree, end_of, finish, reach, submit
-from tests.upgrade.released import program, since
+from tests.upgrade.released import RELEASES, program, since
+from tests.upgrade.workflow_trees import TREES
 from tests.upgrade.workflows_of_0_3_0 import LETTERS, NUMBERS, effects_of
 
-# The status and the effects of each tree that begins on the current code, under the new rules.
-TREES = {
-    "family": ("completed", "open-0 open-1 open-2 close-2 close-1 close-0"),
-    "retried_parent": ("completed", "reserve decline charge"),
-    "trip": ("failed", "reserve refuse release"),
-    "cleaning_up": ("completed", "refuse destroy report"),
-    "locking": ("completed", "lock unlock"),
-    "new_path": ("completed", "new-bank receipt"),
-    "old_path": ("completed", "old-bank receipt"),
-}
 WITH_PATCHES = ("new_path", "old_path")  # 0.3.0 has none.
 
 
@@ -114,7 +105,8 @@ class Upgrade:
 
 def cases():
     """Each release, with the trees that it can run. The gate has one case, without trees."""
-    yield pytest.param("0.3.0", {}, id="0.3.0")
+    newest = [*RELEASES][-1]
+    yield pytest.param(newest, {}, id=newest)
     for each in since("0.3.0"):
         lacking = WITH_PATCHES if each == "0.3.0" else ()
         trees = {name: outcome for name, outcome in TREES.items() if name not in lacking}

@@ -1,6 +1,7 @@
 """Workflows with children, branches, cleanup and patches, for released and current workers.
 
 They cause effects like `workflows_of_0_3_0.py`, and pause in the middle of their structure.
+Do not change their steps: `tests/fixtures` has instances that a release began.
 """
 
 import asyncio
@@ -9,6 +10,16 @@ from quorate import Context, GiveUp, StepFailed, task
 from tests.upgrade.workflows_of_0_3_0 import cause, charge_at_second_try
 
 PAUSES = 7  # In a rolling upgrade, the last of them ends on a current worker, under the new rules.
+# The status and the effects of each tree since version 3 of the replay.
+TREES = {
+    "family": ("completed", "open-0 open-1 open-2 close-2 close-1 close-0"),
+    "retried_parent": ("completed", "reserve decline charge"),
+    "trip": ("failed", "reserve refuse release"),
+    "cleaning_up": ("completed", "refuse destroy report"),
+    "locking": ("completed", "lock unlock"),
+    "new_path": ("completed", "new-bank receipt"),
+    "old_path": ("completed", "old-bank receipt"),
+}
 
 
 async def pause(context):
