@@ -21,7 +21,7 @@ from quorate.gateway import types
 from quorate.gateway.client.blocking_methods import blocking, iterating
 from quorate.gateway.client.client import Client, many_tasks, one_message, one_task
 from quorate.gateway.client.following import OnGap, OnRestart, OnRewind
-from quorate.gateway.client.handles import Handle
+from quorate.gateway.client.handles import Handle, refuse_attribute
 from quorate.gateway.client.middleware import entered
 from quorate.gateway.client.mistakes import warn
 from quorate.gateway.client.portal import Portal
@@ -57,6 +57,9 @@ class BlockingHandle(Generic[R]):
     def __repr__(self) -> str:
         return repr(self._original)
 
+    if not TYPE_CHECKING:  # A type checker would accept every name.
+        __getattr__ = refuse_attribute
+
     @property
     def _portal(self) -> Portal:
         return self._client._portal
@@ -71,7 +74,7 @@ class BlockingHandle(Generic[R]):
         """Whether the id or idempotency key was already known, so that no new task was created."""
         return self._original.is_duplicate
 
-    def result(self, *, timeout: Duration | None = None) -> R:
+    def result(self, timeout: Duration | None = None) -> R:
         """Wait until the task has ended and return its result, as `Handle.result` does."""
         return self._portal.run(self._original.result(timeout=timeout))
 

@@ -8,7 +8,7 @@ import logging
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Generator, Sequence
 from contextlib import AbstractContextManager, aclosing, nullcontext
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, Generic, NoReturn, TypeVar, cast, overload
 
 from quorate.cluster.errors import NotCommitted, OutcomeUnknown
 from quorate.gateway import types
@@ -51,6 +51,27 @@ LATE_SECONDS = 1.0  # Extra time for a response to arrive after the server's wai
 Waits = Callable[[str], AbstractContextManager[None]]
 waits: ContextVar[Waits] = ContextVar("waits", default=lambda _task_id: nullcontext())
 
+# What Celery, Dramatiq, Taskiq, arq, RQ and futures call the members of a handle.
+_NAMES_ELSEWHERE = {
+    "result()": (
+        "get", "get_result", "join", "latest_result", "return_value", "wait", "wait_result",
+    ),
+    "status()": (
+        "done", "failed", "get_status", "is_failed", "is_finished", "is_ready", "ready", "state",
+        "successful",
+    ),
+    "task()": ("exception", "get_progress", "info", "refresh", "result_info", "traceback"),
+    "cancel()": ("abort", "revoke"),
+    "retry()": ("requeue",),
+    "id": ("job_id", "message_id", "task_id"),
+}  # fmt: skip
+
+
+def refuse_attribute(handle: object, name: str) -> NoReturn:
+    """Raise the `AttributeError` of a handle, with our name for what other task queues have."""
+    advice = "".join(f": use `{ours}`" for ours, names in _NAMES_ELSEWHERE.items() if name in names)
+    raise AttributeError(f"{type(handle).__name__!r} object has no attribute {name!r}{advice}")
+
 
 class Handle(Generic[R]):
     """A submitted task. `await handle` waits for its result, as `result` does.
@@ -85,6 +106,9 @@ class Handle(Generic[R]):
     def __repr__(self) -> str:
         return f"<handle of task {self.id}>"
 
+    if not TYPE_CHECKING:  # A type checker would accept every name.
+        __getattr__ = refuse_attribute
+
     def __await__(self) -> Generator[Any, None, R]:
         return self.result().__await__()
 
@@ -96,7 +120,7 @@ class Handle(Generic[R]):
         """Return the task's current status."""
         return (await self._client.task(self.id))["status"]
 
-    async def result(self, *, timeout: Duration | None = None) -> R:  # noqa: ASYNC109 - Part of the API.
+    async def result(self, timeout: Duration | None = None) -> R:  # noqa: ASYNC109 - Part of the API.
         """Wait until the task has ended and return its result.
 
         If no node can be reached, the client keeps retrying until the timeout.
@@ -151,7 +175,7 @@ class Handle(Generic[R]):
             log.warning("the %s of task %s was not converted: it %s", kind, self.id, error)
             return decrypt(value)
 
-    async def ended(self, *, timeout: Duration | None = None) -> types.Task:  # noqa: ASYNC109 - As in `result`.
+    async def ended(self, timeout: Duration | None = None) -> types.Task:  # noqa: ASYNC109 - As in `result`.
         """Wait until the task has ended, successfully or not, and return it.
 
         Args:

@@ -140,7 +140,7 @@ class Outbox:
         self._store(self._engine).connections.note_loop()
         await asyncio.to_thread(self.deliver, task_id)
 
-    def flush(self, *, timeout: Duration = FLUSH_SECONDS) -> bool:
+    def flush(self, timeout: Duration = FLUSH_SECONDS) -> bool:
         """Wait until the tasks that this process has committed are submitted or refused.
 
         Returns False if some still wait after *timeout* seconds.

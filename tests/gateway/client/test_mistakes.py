@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from quorate import Context, Queue, Submission, configure, schedule, task
+from quorate import BlockingClient, Client, Context, Queue, Submission, configure, schedule, task
 
 
 @task("resize")
@@ -56,3 +56,23 @@ def test_data_by_keyword_are_no_mistake():
 def test_an_error_says_what_was_meant(mistake, advice):
     with pytest.raises(TypeError, match=re.escape(advice)):
         mistake()
+
+
+@pytest.mark.parametrize(
+    ("verb", "ours"),
+    [("get", "result"), ("wait_result", "result"), ("ready", "status"), ("revoke", "cancel")],
+)
+def test_a_handle_names_its_method_for_that_of_another_queue(verb, ours):
+    with BlockingClient() as client:
+        for handle in (client.handle("a"), Client().handle("a")):
+            with pytest.raises(AttributeError, match=rf"no attribute '{verb}': use `{ours}\("):
+                getattr(handle, verb)
+
+
+@pytest.mark.usefixtures("quorate_cluster")
+def test_a_handle_takes_its_timeout_by_position():
+    handle = resize.submit(1)
+
+    for wait in (handle.result, handle.ended):
+        with pytest.raises(TimeoutError, match="after 0 seconds"):
+            wait(0)
