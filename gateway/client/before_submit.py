@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from copy import copy
-from typing import TypeVar, cast
+from typing import TypeVar
 
 from quorate.gateway.client.current_run import origin_fields
 from quorate.gateway.client.defaults import sources
 from quorate.gateway.client.middleware import Outgoing
-from quorate.gateway.client.submissions import Submission, SubmitOptions
+from quorate.gateway.client.submissions import Submission, without_none
 
 R = TypeVar("R")
 
@@ -44,9 +44,10 @@ def prepared(submission: Submission[R]) -> Submission[R]:
             raise TypeError(
                 f"{function!r} in before_submit returned {result!r}, expected a Submission or None"
             )
+        submission.options = without_none(submission.options)
     if "origin_tenant" in origin and submission.options.get("origin") == origin["origin"]:
         submission = _copied(submission)
-        submission.options.update(cast("SubmitOptions", origin))
+        submission.options.update(origin)
     return submission
 
 
@@ -56,5 +57,5 @@ def _copied(submission: Submission[R]) -> Submission[R]:
     other.options = copy(submission.options)
     for name, value in submission.options.items():
         if isinstance(value, dict | list):
-            other.options[name] = copy(value)  # type: ignore[literal-required]
+            other.options[name] = copy(value)
     return other

@@ -31,11 +31,11 @@ class QueueSettings(TypedDict, total=False):
     rate: Rate | str | None
     max_length: int | None  # How many of its tasks may wait.
     # This queue's relative share of the task starts on workers that serve several queues.
-    weight: int
+    weight: int | None
     tenant_concurrency: int | None  # How many tasks of each tenant may run at the same time.
     tenant_rate: Rate | str | None
     # Each tenant's relative share of task starts. The default is 1.
-    tenant_weights: Mapping[str, int]
+    tenant_weights: Mapping[str, int] | None
 
 
 class Declaration:

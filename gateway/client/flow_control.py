@@ -10,7 +10,7 @@ from quorate.gateway.client.calls import Calls
 from quorate.gateway.client.declarations import QueueSettings as QueueSettings  # noqa: PLC0414 - Released here.
 from quorate.gateway.client.declarations import Rate as Rate  # noqa: PLC0414 - Released here.
 from quorate.gateway.client.declarations import parse_rate
-from quorate.gateway.client.submissions import requested
+from quorate.gateway.client.submissions import requested, without_none
 
 
 class FlowControl(Calls):
@@ -106,7 +106,7 @@ class FlowControl(Calls):
 
 def _requested(settings: Mapping[str, Any]) -> dict[str, Any]:
     """Return *settings* as fields of a request, with durations in seconds."""
-    plain = dict(settings)
+    plain = without_none(dict(settings))
     for name in plain.keys() & {"rate", "tenant_rate"}:
         if isinstance(plain[name], str):
             try:

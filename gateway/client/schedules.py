@@ -19,12 +19,12 @@ from quorate.gateway.wire.timestamps import Duration, PointInTime, of_caller
 class ScheduleOptions(TypedDict, total=False):
     """When and how a schedule submits its task. Either `cron` or `every` is required."""
 
-    cron: str | Sequence[str]
-    every: Duration  # The time from one task to the next.
-    timezone: str  # The time zone of `cron`; UTC if omitted.
-    overlap: types.Overlap
-    catch_up: types.CatchUp
-    jitter: Duration
+    cron: str | Sequence[str] | None
+    every: Duration | None  # The time from one task to the next.
+    timezone: str | None  # The time zone of `cron`; UTC if omitted.
+    overlap: types.Overlap | None
+    catch_up: types.CatchUp | None
+    jitter: Duration | None
     starts_at: PointInTime | None
     ends_at: PointInTime | None
 
@@ -202,5 +202,5 @@ def _task(submission: Submission[Any]) -> dict[str, Any]:
 
 def _requested(options: Mapping[str, Any]) -> dict[str, Any]:
     plain = requested(options)
-    dates = {name: of_caller(plain[name]) for name in _DATES if plain.get(name) is not None}
+    dates = {name: of_caller(plain[name]) for name in _DATES if name in plain}
     return plain | dates

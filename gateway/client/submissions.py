@@ -38,16 +38,17 @@ if TYPE_CHECKING:
     from quorate.gateway.client.sendable import Sendable
 
 P = ParamSpec("P")
+Options = TypeVar("Options", bound=Mapping[str, Any])
 R_co = TypeVar("R_co", covariant=True)
 
 
 class Backoff(TypedDict, total=False):
     """The delay before a failed task is tried again."""
 
-    initial: Duration
-    multiplier: float
-    max: Duration
-    jitter: float  # The fraction by which a delay may randomly vary, up or down.
+    initial: Duration | None
+    multiplier: float | None
+    max: Duration | None
+    jitter: float | None  # The fraction by which a delay may randomly vary, up or down.
 
 
 class HasId(Protocol):
@@ -68,49 +69,54 @@ class Notify(TypedDict):
     """The type of the task that the cluster submits when a task ends in one of the ways `on`."""
 
     type: str | HasType
-    queue: NotRequired[str]  # Instead of the queue of that type.
-    on: NotRequired[Sequence[Literal["completed", "failed", "cancelled", "expired"]]]
+    queue: NotRequired[str | None]  # Instead of the queue of that type.
+    on: NotRequired[Sequence[Literal["completed", "failed", "cancelled", "expired"]] | None]
 
 
 class TaskOptions(TypedDict, total=False):
-    """Options that a task type can set for all its tasks."""
+    """Options that a task type can set for all its tasks. One that is None has its default."""
 
-    queue: str | Queue
-    priority: int | Literal["low", "normal", "high", "critical"]
-    max_attempts: int
-    backoff: Backoff
-    timeout: Duration  # How long an attempt may run.
-    ttl: Duration  # How long the task may wait before it expires.
-    retention: Duration  # How long the task is kept after it has ended.
-    requires: Sequence[str]  # Tags that a worker must have.
-    meta: Mapping[str, str]
-    limits: LimitUnits  # The limits that a running task uses: `[crm]`, or with units, `{crm: 3}`.
-    notify: Notify | HasType | str  # A task of this type is submitted when the task ends.
+    queue: str | Queue | None
+    priority: int | Literal["low", "normal", "high", "critical"] | None
+    max_attempts: int | None
+    backoff: Backoff | None
+    timeout: Duration | None  # How long an attempt may run.
+    ttl: Duration | None  # How long the task may wait before it expires.
+    retention: Duration | None  # How long the task is kept after it has ended.
+    requires: Sequence[str] | None  # Tags that a worker must have.
+    meta: Mapping[str, str] | None
+    # The limits that a running task uses: `[crm]`, or with units, `{crm: 3}`.
+    limits: LimitUnits | None
+    notify: Notify | HasType | str | None  # A task of this type is submitted when the task ends.
 
 
 class SubmitOptions(TaskOptions, total=False):
     """All options of a submission: those of its type, and those for a single task."""
 
-    id: str  # Submitting the same id again does not create a second task.
-    idempotency_key: str
-    delay: Duration
-    run_at: PointInTime
-    key: str  # Tasks with the same key in one queue run one at a time, in order.
+    id: str | None  # Submitting the same id again does not create a second task.
+    idempotency_key: str | None
+    delay: Duration | None
+    run_at: PointInTime | None
+    key: str | None  # Tasks with the same key in one queue run one at a time, in order.
     # Whether later tasks with this key may run after this task has failed.
-    key_on_failure: Literal["continue", "hold"]
-    tenant: str  # Who the task belongs to. A queue starts its tenants' tasks in rotation.
+    key_on_failure: Literal["continue", "hold"] | None
+    tenant: str | None  # Who the task belongs to. A queue starts its tenants' tasks in rotation.
     # Skip the submission if an equal task exists. The value says which tasks count: waiting ones,
     # unfinished ones, or those submitted within the given duration.
-    unique: Literal["waiting", "unfinished"] | Duration
-    unique_key: str  # For `unique` and `debounce`, tasks with the same `unique_key` are equal.
-    debounce: Duration  # Run once, this long after the last equal submission, with the last data.
-    debounce_max: Duration  # The longest wait after the first submission.
-    debounce_version: int  # Decides which submission is the last, in place of the clocks.
-    debounce_at: PointInTime  # When the change was made; by default, now.
-    origin: str  # The id of the task whose handler submits this task.
-    depends_on: Sequence[str | HasId]  # The task is blocked until these tasks have completed.
-    on_dependency: Literal["cancel", "run"]  # What happens if one of them does not complete.
-    forward_output: bool  # Only for a child: what it emits is also added to its parent's output.
+    unique: Literal["waiting", "unfinished"] | Duration | None
+    # For `unique` and `debounce`, tasks with the same `unique_key` are equal.
+    unique_key: str | None
+    # Run once, this long after the last equal submission, with the last data.
+    debounce: Duration | None
+    debounce_max: Duration | None  # The longest wait after the first submission.
+    debounce_version: int | None  # Decides which submission is the last, in place of the clocks.
+    debounce_at: PointInTime | None  # When the change was made; by default, now.
+    origin: str | None  # The id of the task whose handler submits this task.
+    # The task is blocked until these tasks have completed.
+    depends_on: Sequence[str | HasId] | None
+    on_dependency: Literal["cancel", "run"] | None  # What happens if one of them does not complete.
+    # Only for a child: what it emits is also added to its parent's output.
+    forward_output: bool | None
 
 
 # A node also accepts the request's other fields, as in `client.submit("add", data=[1, 2])`.
@@ -125,11 +131,18 @@ def warn_of_unknown(type_: str, options: Mapping[str, object]) -> None:
         warn(f"unknown options for task type {type_!r}: {', '.join(unknown)}{meant}")
 
 
+def without_none(options: Options) -> Options:
+    """Return a copy of *options* without those that are None, and so have their defaults."""
+    return cast("Options", {name: value for name, value in options.items() if value is not None})
+
+
 _SENT_AS_GIVEN = frozenset({"id", "idempotency_key", "key", "meta", "priority", "queue", "tenant"})
 
 
 def requested(options: Mapping[str, Any]) -> dict[str, Any]:
     """Return *options* as fields of a request, with seconds and with names of declarations."""
+    if None in options.values():
+        options = without_none(options)
     if _SENT_AS_GIVEN.issuperset(options) and type(options.get("queue")) is not Queue:
         return {**options}
     plain = {name: in_seconds(value) for name, value in options.items()}
@@ -137,13 +150,13 @@ def requested(options: Mapping[str, Any]) -> dict[str, Any]:
         plain["backoff"] = requested(plain["backoff"])
     if "queue" in plain and type(plain["queue"]) is Queue:
         plain["queue"] = name_of(plain["queue"])
-    if plain.get("limits") is not None:
+    if "limits" in plain:
         plain["limits"] = units_by_name(plain["limits"])
     if isinstance(plain.get("debounce_at"), PointInTime):
         plain["debounce_at"] = of_caller(plain["debounce_at"])
     if "depends_on" in plain:
         plain["depends_on"] = _ids_of(plain["depends_on"])
-    if plain.get("notify") is not None:
+    if "notify" in plain:
         plain["notify"] = _notification_of(plain["notify"])
     return plain
 
@@ -163,7 +176,7 @@ def _notification_of(notify: object) -> dict[str, object]:
         members["type"] = members["type"].name
     if isinstance(members.get("on"), tuple):
         members["on"] = list(members["on"])
-    return members
+    return without_none(members)
 
 
 # This value of a submission's `argument` field means that the data maps the handler's parameter
@@ -196,9 +209,11 @@ class Submission(Generic[R_co]):
     ) -> None:
         if options:
             warn_of_unknown(type_, options)
+            if None in options.values():
+                options = without_none(options)
         self.type = type_
         self.data = data
-        self.options = options
+        self.options: Any = options  # As `SubmitOptions`, readers would have to expect None.
         self.argument: str | None = None  # The handler's parameter that gets the data.
         self.returns: Annotation | None = None  # The annotated type of the handler's result.
         self.reports = UNDECLARED  # The types of its output, progress and checkpoint.
@@ -240,7 +255,7 @@ class Submission(Generic[R_co]):
             raise ValueError(f"a submission must be an object with a `type`, not {shown(body)}")
         argument = body.pop("argument", None)
         submission: Submission[Any] = Submission(body.pop("type"), body.pop("data", None))
-        submission.options = cast("SubmitOptions", body)  # Its writer was warned of unknown ones.
+        submission.options = body  # Its writer was warned of unknown ones.
         submission.argument = argument
         return submission
 

@@ -31,6 +31,7 @@ from quorate.gateway.client.submissions import (
     Submission,
     SubmitOptions,
     warn_of_unknown,
+    without_none,
 )
 from quorate.gateway.conversion.annotations import Annotation, Misfit, annotations_of, signature_of
 from quorate.gateway.conversion.encryption.envelopes import (
@@ -104,7 +105,8 @@ class Handler(Generic[P, R]):
         self.require_encryption = require_encryption
         self.name = name
         self.function = function
-        self.options = options  # Defaults for submissions of this type.
+        self.options: Any = without_none(options)  # Defaults for submissions of this type.
+        self._declared_options = self.options
         self.is_async = inspect.iscoroutinefunction(function)
         self.in_process = in_process
         self.new_thread = new_thread
@@ -156,7 +158,7 @@ class Handler(Generic[P, R]):
         An unknown option causes a warning here, and `InvalidRequest` when a task is submitted.
 
         Args:
-            **options: the `SubmitOptions` that replace those of `@task`.
+            **options: the `SubmitOptions` that replace those of `@task`. None replaces nothing.
 
         Examples:
             ```python
@@ -168,7 +170,7 @@ class Handler(Generic[P, R]):
         """
         warn_of_unknown(self.name, options)
         other = copy(self)
-        other.options = {**self.options, **options}
+        other.options = self._declared_options | without_none({**self.options, **options})
         other.schedules = ()
         return other
 

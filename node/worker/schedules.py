@@ -12,7 +12,7 @@ from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.schedule_times import check_cron, zone_of
 from quorate.gateway.client.mistakes import suggestion
 from quorate.gateway.client.schedules import ScheduleOptions
-from quorate.gateway.client.submissions import Submission
+from quorate.gateway.client.submissions import Submission, without_none
 from quorate.node.worker.context import NotStarted
 from quorate.node.worker.handler import Handler
 
@@ -62,15 +62,17 @@ def schedule(
     if unknown:
         meant = suggestion(unknown, [*ScheduleOptions.__annotations__, "name", "arguments"])
         raise TypeError(f"unknown options of a schedule: {', '.join(sorted(unknown))}{meant}")
+    options = without_none(options)
     if ("cron" in options) == ("every" in options):
         raise TypeError("a schedule needs either a cron expression or `every`")
-    expressions = options.get("cron", ())
+    expressions: Any = options.get("cron", ())
     for each in (expressions,) if isinstance(expressions, str) else expressions:
         try:
             check_cron(each)
         except ValueError as error:
             raise ValueError(f"invalid cron expression {each!r}: {error}") from None
-    zone_of(options.get("timezone", "UTC"))
+    if (timezone := options.get("timezone")) is not None:
+        zone_of(timezone)
 
     def decorate(handler: H) -> H:
         if not isinstance(handler, Handler):

@@ -22,7 +22,7 @@ import aiohttp
 from aiohttp.helpers import netrc_from_env
 
 from quorate.gateway.client.send_once import SentOnce
-from quorate.gateway.client.submissions import TaskOptions
+from quorate.gateway.client.submissions import TaskOptions, without_none
 from quorate.gateway.wire import timestamps
 from quorate.gateway.wire.encoding import Format, encode
 from quorate.gateway.wire.ids import new_id, normalized, unix_ms_of, wall_ms
@@ -40,7 +40,7 @@ HEADERS_MAX = 512
 SECRET_BYTES_MIN = 24
 SECRET_BYTES_MAX = 64
 # The eleven delays add up to 50 to 61 hours.
-_DEFAULTS: TaskOptions = {
+_DEFAULTS: dict[str, Any] = {
     "max_attempts": 12,
     "backoff": {"initial": 5, "multiplier": 4, "max": 43_200, "jitter": 0.1},
 }
@@ -66,8 +66,8 @@ def webhook(
     """
     if not _is_address(url):
         raise ValueError(f"url of the webhook {name!r} must be an http:// or https:// address")
-    chosen: TaskOptions = {**_DEFAULTS, **options}
-    chosen["backoff"] = {**_DEFAULTS["backoff"], **chosen["backoff"]}
+    chosen: dict[str, Any] = {**_DEFAULTS, **without_none(options)}
+    chosen["backoff"] = {**_DEFAULTS["backoff"], **without_none(chosen["backoff"])}
     receiver = _Receiver(name, url, _keys_of(name, secrets), chosen["backoff"])
     return task(name, **chosen)(receiver.deliver)
 

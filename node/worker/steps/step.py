@@ -20,10 +20,10 @@ R_co = TypeVar("R_co", covariant=True)
 class StepOptions(TypedDict, total=False):
     """What a function may have of its own. By default, it has the task's, but no limits."""
 
-    max_attempts: int
-    backoff: Backoff
-    timeout: Duration
-    limits: LimitUnits  # Each attempt takes their units. For a function, they must be rates.
+    max_attempts: int | None
+    backoff: Backoff | None
+    timeout: Duration | None
+    limits: LimitUnits | None  # Each attempt takes their units. For a function, they must be rates.
 
 
 class Step(Coroutine[Any, Any, R_co]):

@@ -13,7 +13,7 @@ from copy import copy
 from datetime import datetime
 from functools import cached_property
 from types import FunctionType
-from typing import Any, NoReturn, TypeVar, cast
+from typing import Any, NoReturn, TypeVar
 
 from quorate.cluster.constants import LARGE_BYTES_MAX
 from quorate.cluster.errors import EncryptionError
@@ -29,7 +29,6 @@ from quorate.gateway.client.before_submit import prepared
 from quorate.gateway.client.mistakes import suggestion
 from quorate.gateway.client.submissions import (
     Submission,
-    SubmitOptions,
     Submittable,
     check_data,
     requested,
@@ -378,7 +377,7 @@ class Workflow(ABC):
 
 def checked_options(what: str, options: Object) -> Object:
     """The options of `Step.using` as they are sent. Errors name *what* has them."""
-    plain = requested({name: each for name, each in options.items() if each is not None})
+    plain = requested(options)
     for name, value in plain.items():
         _check_option(what, name, value)
     return plain
@@ -416,7 +415,7 @@ def _child_fields(name: str, submission: Submission[Any]) -> tuple[Object, int]:
     # `before_submit` may add these. With some of them, `body` would encrypt equal values alike.
     options = {key: each for key, each in child.options.items() if key not in _NOT_FOR_CHILDREN}
     options.pop("origin_tenant", None)  # The cluster takes it from the parent.
-    child.options = cast("SubmitOptions", options)
+    child.options = options
     body = child.body()
     del body["id"]
     try:
