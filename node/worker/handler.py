@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Coroutine, Mapping, Sequence
+from contextvars import ContextVar
 from copy import copy
 from functools import cached_property, partial, update_wrapper
 from types import CoroutineType, NoneType, UnionType
@@ -68,6 +69,9 @@ MatchSteps = Literal["inputs", "number"]
 _NO_OBJECTS = (NoneType, str, bytes, int, float, list, tuple, set, frozenset)
 _OPEN = (Any, object, inspect.Parameter.empty)
 
+# While a command imports a program, this list gets each new handler, wherever the program keeps it.
+new_handlers: ContextVar[list[Handler[..., Any]]] = ContextVar("new_handlers")
+
 
 class Handler(Generic[P, R]):
     """A function that runs tasks of one type. Calling the handler only calls the function.
@@ -127,6 +131,7 @@ class Handler(Generic[P, R]):
         self._required = {each.name for each in self.parameters if each.default is each.empty}
         self._main = main_parameter(self.parameters)
         update_wrapper(self, function)
+        new_handlers.get([]).append(self)
         self._evaluated: dict[str, Annotation] = {}  # The copies that `using` makes share it.
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
