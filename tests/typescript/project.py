@@ -10,8 +10,7 @@ from pathlib import Path
 
 import pytest
 
-HERE = Path(__file__).parent
-ROOT = HERE.parents[1]
+ROOT = Path(__file__).parents[2]
 EXAMPLE = ROOT / "examples/typescript"
 MODULES = ("tests.typescript.handlers", "tests.typescript.node_handlers")
 KEY = f"one:{bytes(range(32)).hex()}"
@@ -42,18 +41,17 @@ class Project:
         own = {k: v for k, v in os.environ.items() if not k.startswith("QUORATE_")}
         self.environment = own | OFFLINE | {"PATH": PATH, "QUORATE_ENCRYPTION_KEYS": KEY}
 
-    def build(self):
-        """`make release` names its archive in QUORATE_TEST_ARCHIVE."""
+    def build(self, root=ROOT, *, archive=None):
+        """Use the programs and the generator of the sources at *root*, and their package."""
         require("node", "npm", "tsc")
-        archive = os.environ.get("QUORATE_TEST_ARCHIVE")
-        archive = archive or self.call(ROOT / "scripts/pack-typescript", self.directory).strip()
+        archive = archive or self.call(root / "scripts/pack-typescript", self.directory).strip()
         (self.directory / "package.json").write_text('{"type": "module"}')
         self.call("npm", "install", "--offline", "--no-audit", "--no-fund", "--cache=npm", archive)
-        for each in HERE.glob("*.ts"):
+        for each in root.glob("tests/typescript/*.ts"):
             shutil.copy(each, self.directory)
-        shutil.copytree(EXAMPLE, self.directory / "example")
-        quorate = Path(sys.executable).with_name("quorate")
-        self.call(quorate, "codegen", *MODULES, "--output=tasks.ts", PYTHONPATH=str(ROOT))
+        shutil.copytree(root / EXAMPLE.relative_to(ROOT), self.directory / "example")
+        codegen = (sys.executable, "-m", "quorate", "codegen", *MODULES, "--output=tasks.ts")
+        self.call(*codegen, PYTHONPATH=str(root))
         options = {"strict": True, "target": "es2022", "module": "nodenext", "types": []}
         options |= {"outDir": "out", "skipDefaultLibCheck": True}
         (self.directory / "tsconfig.json").write_text(json.dumps({"compilerOptions": options}))

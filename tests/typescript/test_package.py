@@ -10,6 +10,7 @@ import os
 import signal
 from datetime import UTC, datetime
 from decimal import Decimal
+from itertools import permutations
 from uuid import uuid4
 
 import httpx
@@ -23,10 +24,12 @@ from tests.conftest import CommandLine
 from tests.ports import next_base
 from tests.tokens import write_tokens
 from tests.typescript import handlers, node_handlers
-from tests.typescript.project import KEY, ROOT, RUNTIMES, Runtime
+from tests.typescript.project import KEY, ROOT, RUNTIMES, Project, Runtime
 from tests.typescript.scenarios import InPython, scenarios
 from tests.typescript.silent_node import silent_node
 from tests.typescript.values import EVERYTHING, drawn
+from tests.upgrade.conftest import releases
+from tests.upgrade.released import NotInHistory, since, unpack
 
 pytestmark = pytest.mark.slow
 
@@ -56,6 +59,18 @@ def client(urls):
 @pytest.fixture(scope="module", params=RUNTIMES)
 def runtime(request, project, urls):
     return Runtime(project, request.param, urls)
+
+
+@pytest.fixture(scope="module", params=releases(since("0.5.0"), in_gate=1))
+def released(request, urls, tmp_path_factory):
+    """Like `runtime`, with the package, the generated file and the programs of a release."""
+    try:
+        root = unpack(request.param, tmp_path_factory.mktemp("released"), (".",))
+    except NotInHistory as error:
+        pytest.skip(str(error))
+    project = Project(tmp_path_factory.mktemp("typescript"))
+    project.build(root)
+    return Runtime(project, "node", urls)
 
 
 @pytest.fixture(scope="module")
@@ -129,6 +144,26 @@ def test_both_clients_give_what_the_scenarios_expect(runtime, client, tmp_path):
 
     assert in_python == {name: [outcome for _, outcome in steps] for name, steps in ours.items()}
     assert in_typescript == in_python
+
+
+def test_a_released_client_gives_what_the_scenarios_expect(released, client, tmp_path):
+    test_both_clients_give_what_the_scenarios_expect(released, client, tmp_path)
+
+
+def test_a_released_worker_passes_generated_values_on(released, client, values):
+    queue = str(uuid4())
+    with released.running("node_worker", queues=[queue], slots=16):
+        handles = client.submit_many(map(node_handlers.relay.using(queue=queue).submission, values))
+
+        assert [each.result(timeout=60) for each in handles] == values
+
+
+def test_a_released_package_and_this_one_run_the_tasks_of_each_other(released, project, urls):
+    for submitting, working in permutations([released, Runtime(project, "node", urls)]):
+        queue = str(uuid4())
+        submit = f"client.submit('node.shout', {{ word: 'hush' }}, {{ queue: '{queue}' }})"
+        with working.running("node_worker", queues=[queue]):
+            assert submitting.evaluate(f"(await {submit}).result()") == ["HUSH"]
 
 
 @with_worker

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from pathlib import Path
 
 import pytest
@@ -13,9 +14,9 @@ from tests.upgrade.released import RELEASES, NotInHistory, unpack
 __all__ = ["cluster", "make_nodes", "release", "released_root", "report", "seed"]
 
 
-def releases(*, in_gate: int) -> list[object]:
+def releases(versions: Collection[str] = RELEASES, *, in_gate: int) -> list[object]:
     """A case for each release. All but the newest *in_gate* belong to the suite `integration`."""
-    older, newer = [*RELEASES][:-in_gate], [*RELEASES][-in_gate:]
+    older, newer = [*versions][:-in_gate], [*versions][-in_gate:]
     return [*(pytest.param(each, marks=pytest.mark.integration) for each in older), *newer]
 
 

@@ -28,6 +28,7 @@ from quorate.node.worker.tasks import task
 from tests.conftest import StartCluster
 from tests.node.worker.emitting_handlers import tell_async
 from tests.node.working import working
+from tests.upgrade.conftest import releases
 from tests.upgrade.released import REPOSITORY, program
 
 
@@ -230,10 +231,16 @@ SEEN_BY_PROGRAMS = {
         "not erased": [],
         "audit": ["acme"],
     },
+    "0.5.0": {
+        "messages": ["hello", "bye"],
+        "output": ["bye, ada"],
+        "large": 1_100_000,
+        "steps": ["cover/draw#1"],
+    },
 }
 
 
-@pytest.mark.parametrize("release", SEEN_BY_PROGRAMS, indirect=True)
+@pytest.mark.parametrize("release", releases(SEEN_BY_PROGRAMS, in_gate=2), indirect=True)
 @pytest.mark.parametrize("released_part", ["program", "node", "none"])
 async def test_a_program_of_a_release_uses_its_features_whatever_is_upgraded(
     start_cluster: StartCluster, release: str, released_root: Path, released_part: str

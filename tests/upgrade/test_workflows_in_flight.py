@@ -105,8 +105,8 @@ class Upgrade:
 
 def cases():
     """Each release, with the trees that it can run. The gate has one case, without trees."""
-    newest = [*RELEASES][-1]
-    yield pytest.param(newest, {}, id=newest)
+    *_, with_older_rules = (name for name, each in RELEASES.items() if each.rules < NEWEST_VERSION)
+    yield pytest.param(with_older_rules, {}, id=with_older_rules)
     for each in since("0.3.0"):
         lacking = WITH_PATCHES if each == "0.3.0" else ()
         trees = {name: outcome for name, outcome in TREES.items() if name not in lacking}
