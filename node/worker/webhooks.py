@@ -15,7 +15,7 @@ import ssl
 from collections.abc import Mapping, Sequence
 from email.utils import mktime_tz, parsedate_tz
 from http import HTTPStatus
-from typing import Any, NamedTuple, Unpack
+from typing import Any, NamedTuple, Unpack, cast
 from urllib.parse import urlsplit
 
 import aiohttp
@@ -69,7 +69,7 @@ def webhook(
     chosen: dict[str, Any] = {**_DEFAULTS, **without_none(options)}
     chosen["backoff"] = {**_DEFAULTS["backoff"], **without_none(chosen["backoff"])}
     receiver = _Receiver(name, url, _keys_of(name, secrets), chosen["backoff"])
-    return task(name, **chosen)(receiver.deliver)
+    return task(name, **cast("TaskOptions", chosen))(receiver.deliver)
 
 
 def is_webhook(handler: Handler[..., Any]) -> bool:

@@ -143,7 +143,7 @@ def submission_of(
     """Return the submission of *task* with the arguments in *data*."""
     options = options_of(task, defaults)
     if task.priority:
-        options["meta"] = {**options.get("meta", {}), PRIORITY_ENTRY: str(int(task.priority))}
+        options["meta"] = {**(options.get("meta") or {}), PRIORITY_ENTRY: str(int(task.priority))}
     if task.run_after is not None:
         is_aware = timezone.is_aware(task.run_after)
         options["run_at"] = task.run_after if is_aware else timezone.make_aware(task.run_after)
