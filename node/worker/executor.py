@@ -64,6 +64,11 @@ KILL_SECONDS = 3.0  # How long a cancelled workflow in a process may take to rea
 UNCHECKED_STARTS_MAX = 5
 _LINK_LOCK = threading.Lock()  # One is enough for all runs, because each holds it only briefly.
 
+_THREAD_GOES_ON = (
+    "a thread cannot be stopped, so a retry may run beside it. Call context.raise_if_cancelled() in"
+    " the handler, or use process=True"
+)
+
 log = logging.getLogger(__name__)
 
 
@@ -441,7 +446,9 @@ class HandlerRun:
     def _log_stop(self, reason: StopReason) -> None:
         task = f"task {self.context.task_id} of type {self.context.type}"
         if reason == "timeout":
-            log.warning("%s timed out after %g s: stopping it", task, self._lease.get("timeout"))
+            can_stop = self._handler.is_async or self._handler.in_process
+            effect = "stopping it" if can_stop else _THREAD_GOES_ON
+            log.warning("%s timed out after %g s: %s", task, self._lease.get("timeout"), effect)
         elif reason == "lease lost":
             log.warning("%s lost its lease %d: stopping it", task, self.context.lease_token)
 
