@@ -7,6 +7,7 @@ request can be repeated: a run that was interrupted is completed by the next one
 from __future__ import annotations
 
 import logging
+import shlex
 from collections.abc import AsyncIterator, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
@@ -26,6 +27,7 @@ from quorate.node.worker.loading.declared import (
     type_options_in,
 )
 from quorate.node.worker.loading.encryption_rules import apply_encryption_rules
+from quorate.node.worker.loading.modules import covers
 from quorate.node.worker.schedules import Stated
 
 log = logging.getLogger(__name__)
@@ -78,7 +80,7 @@ async def applied(client: Client, modules: Modules, options: ApplyOptions) -> As
         QuorateError: a request has failed.
     """
     declared = declared_in(modules)
-    plan = _Plan(await _existing(client), options, options.owners(modules) | {*options.taken_over})
+    plan = _Plan(await _existing(client), options, modules)
     for key, each in declared.items():
         plan.declare(key, each, is_change=await _is_change(client, key, each, plan.existing))
     steps = plan.finish()
@@ -115,7 +117,7 @@ def renamed_schedules(
 ) -> set[str]:
     """The names of those *schedules* that `applied` would replace by one with another name."""
     existing = {Key("schedule", each["name"]): {**each} for each in schedules}
-    plan = _Plan(existing, options, options.owners(modules) | {*options.taken_over})
+    plan = _Plan(existing, options, modules)
     for key, each in declared_in(modules).items():
         plan.declare(key, each, is_change=key not in existing)
     return {step.key.name for step in plan.finish() if step.change == "renamed"}
@@ -129,10 +131,12 @@ def is_too_new(error: RequestRefused, name: str) -> bool:
 class _Plan:
     """Decides on the steps. It sends no request."""
 
-    def __init__(self, existing: Mapping[Key, Object], options: ApplyOptions, ours: set[str]):
+    def __init__(self, existing: Mapping[Key, Object], options: ApplyOptions, modules: Modules):
         self.existing = existing
         self._options = options
-        self._ours = ours
+        named = options.owners(modules) | {*options.taken_over}
+        owners = {owner for key in existing for owner in self._owners(key)}
+        self._ours = {owner for owner in owners if any(covers(name, owner) for name in named)}
         self._steps: dict[Key, _Step] = {}
 
     def declare(self, key: Key, declared: Declared, *, is_change: bool) -> None:
@@ -143,7 +147,7 @@ class _Plan:
             raise ConfigurationError(
                 f"the {key.kind} {key.name} belongs to {others}, and has other settings there:"
                 " choose another name or, if you have renamed the module, use"
-                f" --take-over {min(owners)}"
+                f" --take-over {shlex.quote(min(owners))}"
             )
         if key not in self.existing:
             change = "created" if is_change else "unchanged"
@@ -302,13 +306,14 @@ def _likeness(old: Object, new: Object) -> int:
     """
     has_type = old["task"]["type"] == new["task"]["type"]
     has_data = old["task"]["data"] == new["task"]["data"]
-    has_times = _times(old) == _times(new)
+    has_times = times_of(old) == times_of(new)
     if not has_type and not (has_times and has_data):
         return 0
     return int(3 * has_type + has_times + has_data)
 
 
-def _times(schedule: Object) -> tuple[object, ...]:
+def times_of(schedule: Object) -> tuple[object, ...]:
+    """When a schedule runs, in the same form for a request and for a stored schedule."""
     cron = schedule.get("cron") or ()
     expressions = [cron] if isinstance(cron, str) else list(cron)
     return expressions, schedule.get("every"), schedule.get("timezone", "UTC")

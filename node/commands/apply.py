@@ -12,7 +12,8 @@ from quorate.node.commands.calls import with_client
 from quorate.node.commands.options import client_options, option
 from quorate.node.commands.output import print_table
 from quorate.node.terminal import echo
-from quorate.node.worker.loading.declared import Modules, load_objects
+from quorate.node.worker.loading.declared import Modules, declarations_in, load_objects
+from quorate.node.worker.loading.unserved import load_overlooked, warn_of_overlooked
 
 application_option = option(
     "--application",
@@ -42,9 +43,9 @@ def apply(
 
     The module declares them with Limit, Queue and @schedule, and becomes their owner. A renamed
     schedule replaces the old one. Nothing else is deleted without --prune. The options of @task
-    become the defaults of their task types.
+    become the defaults of their task types. 'shop.*' names all modules of the package shop.
     """
-    objects = load_objects(modules)
+    objects = _load(modules)
     return with_client(
         url,
         patience,
@@ -73,3 +74,16 @@ async def apply_and_print(
     elif options.dry_run:
         echo("This was a dry run: nothing has changed.", err=True)
     return 0
+
+
+def _load(names: tuple[str, ...]) -> Modules:
+    """Import the modules, and warn of the declarations that only modules beside them have."""
+    overlooked, modules = load_overlooked(names), load_objects(names)
+    known = set(declarations_in([each for objects in modules.values() for each in objects]))
+    declaring = [
+        each
+        for each in overlooked
+        if each.schedules or each.require_encryption or set(declarations_in([each])) - known
+    ]
+    warn_of_overlooked("not applying the declarations of", declaring, names)
+    return modules

@@ -136,4 +136,5 @@ def _check(modules: tuple[str, ...]) -> int:
 
     The import runs in a subprocess, because a module may start threads and open connections.
     """
-    return subprocess.run((*PROGRAM, "worker", *modules, "--check"), check=False).returncode  # noqa: S603 - Runs Quorate itself.
+    command = (*PROGRAM, "worker", *modules, "--check", "--log-level", "warning")
+    return subprocess.run(command, check=False).returncode  # noqa: S603 - Runs Quorate itself.

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
+import shlex
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import Any
 
 import click
 
 from quorate.cluster.state_machine.model import SLOTS_MAX
+from quorate.gateway.client.client import Client
 from quorate.gateway.client.defaults import adopt_cluster
 from quorate.gateway.client.urls import parse_urls
 from quorate.gateway.tracing.active import WORKER, finish
@@ -28,7 +31,18 @@ from quorate.node.logs import configure_logging
 from quorate.node.runtime import collect_less_often, run
 from quorate.node.worker.handler import Handler
 from quorate.node.worker.loading.declared import limits_in
-from quorate.node.worker.loading.handlers import Surroundings, load_handlers, surroundings_in
+from quorate.node.worker.loading.handlers import (
+    Surroundings,
+    load_handlers,
+    queue_of,
+    surroundings_in,
+)
+from quorate.node.worker.loading.unapplied import Declarations
+from quorate.node.worker.loading.unserved import (
+    load_overlooked,
+    log_other_queues,
+    warn_of_overlooked,
+)
 from quorate.node.worker.processes.process_exit import (
     ProcessExit,
     cancel_limit,
@@ -142,6 +156,8 @@ def worker(
     """Run a worker, which executes tasks, until SIGTERM or Ctrl-C.
 
     MODULE contains @task handlers and is imported from Python's path or the working directory.
+    'shop.*', with the quotes, names the package shop and all its modules.
+
     Without a MODULE the worker serves the built-in types process, calculate, echo, sleep, fail and
     noop. QUORATE_MODULES can name modules too, separated by spaces.
     """
@@ -153,13 +169,24 @@ def worker(
     if not wants_check:
         adopt_cluster(parse_urls(settings.urls), {})  # The credentials are in the environment.
     process_exit = ProcessExit()
-    handlers = load_handlers(modules or (BUILT_IN,))
+    handlers = _load(modules, settings.queues)
     surroundings = surroundings_in(modules, handlers.values(), queues=settings.queues)
+    apply_command = shlex.join(("quorate", "apply", *modules))
     if wants_check:
+        Declarations(handlers.values(), surroundings.declarations, apply_command).log_unchecked()
         limit_wait_for_threads(partial(exit_now, 0))
         return 0
-    process_exit.status = serve(handlers.values(), settings, surroundings)
+    process_exit.status = serve(handlers.values(), settings, surroundings, apply_command)
     return process_exit.status
+
+
+def _load(modules: Sequence[str], queues: Sequence[str] | None) -> dict[str, Handler[..., Any]]:
+    """Import the handlers to serve, and name those that the program has besides."""
+    overlooked = [e for e in load_overlooked(modules) if queues is None or queue_of(e) in queues]
+    warn_of_overlooked("this worker does not serve", overlooked, modules)
+    handlers = load_handlers(modules or (BUILT_IN,))
+    log_other_queues(handlers, modules, queues)
+    return handlers
 
 
 def reloading_status(modules: Iterable[str] = ()) -> int | None:
@@ -195,6 +222,7 @@ def serve(
     handlers: Iterable[Handler[..., Any]],
     settings: WorkerSettings,
     surroundings: Surroundings | None = None,
+    apply_command: str = "quorate apply",
 ) -> int:
     """Run a worker until a signal, and return the exit status."""
     start_tracing(WORKER, settings.name)
@@ -206,20 +234,32 @@ def serve(
         handlers, settings, resources=resources, middleware=middleware, limits=limits
     )
     mark_records(also_outside_runs=True)
-    status = run(_work(task_worker))
+    status = run(_work(task_worker, settings, Declarations(handlers, declared, apply_command)))
     if task_worker.wants_restart:
         _restart()
     return status
 
 
-async def _work(task_worker: Worker) -> int:
+async def _work(task_worker: Worker, settings: WorkerSettings, declarations: Declarations) -> int:
     status = 1
+    checking = asyncio.create_task(_check_applied(task_worker, settings, declarations))
     try:
         with log_thread():
             status = await task_worker.run_until_signal()
         return status
     finally:
         limit_wait_for_threads(_restart if task_worker.wants_restart else partial(exit_now, status))
+        checking.cancel()
+        await asyncio.wait([checking])
+
+
+async def _check_applied(
+    task_worker: Worker, settings: WorkerSettings, declarations: Declarations
+) -> None:
+    if declarations:
+        await task_worker.joined()  # The cluster answers, and missing limits have been created.
+        async with Client(settings.urls, token=settings.token) as client:
+            await declarations.log_unapplied(client)
 
 
 def _restart() -> None:

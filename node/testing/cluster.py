@@ -39,7 +39,13 @@ from quorate.node.testing.memory_host import MemoryHost
 from quorate.node.testing.raised import keep_exception, raised
 from quorate.node.worker.handler import Handler
 from quorate.node.worker.loading.declared import declarations_in, limits_in
-from quorate.node.worker.loading.handlers import by_type, handlers_in, on_thread, surroundings_in
+from quorate.node.worker.loading.handlers import (
+    by_type,
+    handlers_in,
+    objects_of,
+    on_thread,
+    surroundings_in,
+)
 from quorate.node.worker.middleware import RunMiddleware
 from quorate.node.worker.runs.open_resources import Resources
 from quorate.node.worker.worker import Worker, WorkerSettings
@@ -91,7 +97,7 @@ class MemoryCluster:
 
     def serve(
         self,
-        *served: Handler[..., Any] | ModuleType,
+        *served: Handler[..., Any] | ModuleType | str,
         slots: int = 4,
         tags: Sequence[str] = (),
         name: str | None = None,
@@ -101,6 +107,8 @@ class MemoryCluster:
         replay: bool = False,
     ) -> None:
         """Start a worker for these handlers, and for those of these modules.
+
+        A module may be given by its name, and "shop.*" names all modules of a package.
 
         It serves the default queue and the handlers' queues. Without a *name*, workers are called
         `worker1`, `worker2` and so on. Without *processes*, and on Windows, all plain handlers run
@@ -122,17 +130,18 @@ class MemoryCluster:
             drain_seconds=DRAIN_SECONDS,
             replay=replay,
         )
-        modules = [each for each in served if isinstance(each, ModuleType)]
-        named = [each for each in served if not isinstance(each, ModuleType)]
+        modules = [each for each in served if isinstance(each, ModuleType | str)]
+        named = [each for each in served if not isinstance(each, ModuleType | str)]
         handlers = list(dict.fromkeys(by_type([*named, *handlers_in(modules).values()]).values()))
         if not (processes and IS_POSIX):
             handlers = [on_thread(each) for each in handlers]
-        found = surroundings_in([each.__name__ for each in modules], handlers)
+        names = [each if isinstance(each, str) else each.__name__ for each in modules]
+        found = surroundings_in(names, handlers)
         chosen: Iterable[Any] = [*found.resources, *resources]
         if isinstance(resources, Mapping):
             chosen = {each.__quorate_resource__(): each for each in chosen} | dict(resources)
         around = [keep_exception, *(found.middleware if middleware is None else middleware)]
-        objects = [value for module in modules for value in vars(module).values()]
+        objects = [value for module in modules for value in objects_of(module)]
         declared = list(declarations_in([*objects, *handlers]))
         work = self._work(handlers, settings, declared, resources=chosen, middleware=around)
         self._workers.append(self._workers_portal.run(work))

@@ -31,7 +31,7 @@ _FAILING = [kind for kind, level in LEVELS.items() if level != "note" or kind ==
 
 def assert_replays(
     file: str | os.PathLike[str],
-    *served: Handler[..., Any] | ModuleType,
+    *served: Handler[..., Any] | ModuleType | str,
     resources: Mapping[Resource[Any], Any] | None = None,
     accept: Collection[str] = (),
     run_from: str | None = None,
@@ -54,8 +54,8 @@ def assert_replays(
     __tracebackhide__ = True
     accepted = _checked([accept] if isinstance(accept, str) else accept)
     saved = read_export(file) if run_from is None else read_export(file).before(run_from)
-    modules = [each for each in served if isinstance(each, ModuleType)]
-    named = [each for each in served if not isinstance(each, ModuleType)]
+    modules = [each for each in served if isinstance(each, ModuleType | str)]
+    named = [each for each in served if not isinstance(each, ModuleType | str)]
     program = Program(by_type([*named, *handlers_in(modules).values()]), resources or {})
     findings, run = judge_data(program, saved.task), None
     if saved.is_workflow and can_start(findings):

@@ -68,7 +68,7 @@ def project_tasks() -> list[Task[..., Any]]:
 
 def project_handlers(backend: QuorateBackend) -> list[Handler[..., Any]]:
     """Return a handler for each Django task, for use with *backend*, and the project's webhooks."""
-    others = handlers_in(sys.modules[name] for name in project_modules()).values()
+    others = handlers_in(project_modules()).values()
     return [*(handler_of(task, backend) for task in project_tasks()), *filter(is_webhook, others)]
 
 

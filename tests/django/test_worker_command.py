@@ -130,6 +130,21 @@ def test_it_submits_what_a_crash_left_in_the_outbox(shop, environment, finish):
             assert finish(result).status == "SUCCESSFUL"
 
 
+def test_it_names_a_handler_that_is_no_task_of_django(environment, tmp_path):
+    project = shutil.copytree(Path(__file__).parent, tmp_path / "project")
+    with (project / "shop" / "tasks.py").open("a") as source:
+        source.write("import quorate\n@quorate.task\ndef stray(): ...\n")
+    command = (sys.executable, "manage.py", "quorate_worker")
+
+    with subprocess.Popen(
+        command, cwd=project, env=environment, stderr=subprocess.PIPE, text=True
+    ) as worker:
+        first = next(line for line in worker.stderr if "stray" in line or "task types" in line)
+        worker.kill()
+
+    assert "does not serve shop.tasks.stray: import `task` from django.tasks" in first
+
+
 def test_it_reloads_changed_code(environment, finish, tmp_path):
     project = shutil.copytree(Path(__file__).parent, tmp_path / "project")
     source = project / "shop" / "tasks.py"

@@ -174,3 +174,18 @@ def test_the_command_prints_each_change(command_line, quorate_cluster, tmp_path)
         "note": None,
     }
     assert (missing.returncode, "there is no module 'limit'" in missing.stderr) == (2, True)
+
+
+async def test_a_pattern_takes_over_from_the_modules_of_its_package_only(client):
+    await apply(client, {"shop.main": [crm()], "shop.gone": [scheduled()]})
+    await apply(client, {"shopping": [Limit("other", concurrency=1)]})
+    await apply(client, {"shop.main": [Limit("theirs", concurrency=1)]}, application="b")
+
+    changes = await apply(client, {"shop.*": [crm(20)]}, prune=True)
+
+    assert changes == ["limit crm updated", "schedule report deleted"]
+    assert await owners(client) == {
+        "crm": ["shop.*"],
+        "other": ["shopping"],
+        "theirs": ["b:shop.main"],
+    }

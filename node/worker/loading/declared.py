@@ -10,7 +10,7 @@ from typing import Any, Literal, NamedTuple
 from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.client.declarations import Declaration, Limit
 from quorate.node.worker.handler import Handler
-from quorate.node.worker.loading.handlers import by_type, load_handlers, load_modules
+from quorate.node.worker.loading.handlers import by_type, handlers_among, load_handlers, objects_of
 from quorate.node.worker.schedules import Stated, schedules_of
 from quorate.node.worker.tasks import options_of
 
@@ -31,7 +31,7 @@ class Declared(NamedTuple):
     modules: tuple[str, ...]
 
 
-Modules = Mapping[str, Iterable[object]]  # The objects in each module, by the module's name.
+Modules = Mapping[str, Iterable[object]]  # The objects in each module, by its name or pattern.
 
 
 def load_schedules(module_names: Iterable[str]) -> dict[str, Stated]:
@@ -43,8 +43,7 @@ def load_schedules(module_names: Iterable[str]) -> dict[str, Stated]:
     """
     names = tuple(module_names)
     load_handlers(names)
-    values = (value for name in names for value in list(vars(sys.modules[name]).values()))
-    return schedules_of(value for value in values if issubclass(type(value), Handler))
+    return schedules_of(each for name in names for each in handlers_among(objects_of(name)))
 
 
 def load_objects(module_names: Iterable[str]) -> Modules:
@@ -53,7 +52,7 @@ def load_objects(module_names: Iterable[str]) -> Modules:
     Raises:
         ConfigurationError: a module was not found.
     """
-    return {name: list(vars(each).values()) for name, each in load_modules(module_names).items()}
+    return {name: objects_of(name) for name in module_names}
 
 
 def declared_in(modules: Modules) -> dict[Key, Declared]:
@@ -63,7 +62,7 @@ def declared_in(modules: Modules) -> dict[Key, Declared]:
         ConfigurationError: there are two different declarations of one name.
     """
     objects = {module: list(each) for module, each in modules.items()}
-    handlers = {module: _handlers(each) for module, each in objects.items()}
+    handlers = {module: handlers_among(each) for module, each in objects.items()}
     every = [handler for each in handlers.values() for handler in each]
     by_type(every)
     schedules = schedules_of(every)
@@ -85,7 +84,7 @@ def declared_in(modules: Modules) -> dict[Key, Declared]:
 
 def handlers_of(modules: Modules) -> dict[str, Handler[..., Any]]:
     """The handlers in the modules, by task type."""
-    return by_type([handler for each in modules.values() for handler in _handlers(list(each))])
+    return by_type([handler for each in modules.values() for handler in handlers_among(each)])
 
 
 def type_options_in(modules: Modules) -> dict[str, dict[str, Any]]:
@@ -111,7 +110,7 @@ def limits_in(objects: Iterable[object]) -> list[Limit]:
 
 def declarations_in(objects: list[object]) -> Iterator[Declaration]:
     """The declarations among *objects*, and in the options and the modules of their handlers."""
-    handlers = _handlers(objects)
+    handlers = handlers_among(objects)
     homes = dict.fromkeys(handler.function.__module__ for handler in handlers)
     candidates = list(objects)
     for home in homes:
@@ -133,7 +132,3 @@ def _contents(value: Any) -> list[object]:
     if type(value) is dict:
         return list(value.values())
     return list(value) if type(value) in (list, tuple, set, frozenset) else [value]
-
-
-def _handlers(objects: list[Any]) -> list[Handler[..., Any]]:
-    return [each for each in objects if issubclass(type(each), Handler)]

@@ -2,31 +2,30 @@
 
 from __future__ import annotations
 
-import importlib
 import inspect
-import sys
 from collections.abc import Callable, Collection, Iterable, Sequence
 from copy import copy
 from operator import attrgetter
 from types import ModuleType
 from typing import Any, NamedTuple
 
+from quorate.cluster.constants import DEFAULT_QUEUE
 from quorate.cluster.errors import ConfigurationError
-from quorate.gateway.client.declarations import Declaration, Limit
-from quorate.node.logs import enable_loggers
+from quorate.gateway.client.declarations import Declaration, Limit, Queue, name_of
 from quorate.node.worker.handler import Handler
 from quorate.node.worker.loading.deferred import Home, deferred_resources
 from quorate.node.worker.loading.imports import values_in, with_imported
+from quorate.node.worker.loading.modules import expanded, is_pattern, load_modules
 from quorate.node.worker.middleware import RunMiddleware
 from quorate.node.worker.resources import Deferred, Resource, offers_resource
 
 
 class Surroundings(NamedTuple):
-    """The resources and middleware of some modules, in the order of definition; their limits."""
+    """The resources and middleware of some modules, in the order of definition; their settings."""
 
     resources: list[Resource[Any] | Deferred]
     middleware: list[RunMiddleware]
-    limits: Sequence[Limit] = ()
+    declarations: Sequence[Declaration] = ()
 
 
 def by_type(handlers: Iterable[Handler[..., Any]]) -> dict[str, Handler[..., Any]]:
@@ -59,14 +58,13 @@ def on_thread(handler: Handler[..., Any]) -> Handler[..., Any]:
     return other
 
 
-def handlers_in(modules: Iterable[ModuleType]) -> dict[str, Handler[..., Any]]:
+def handlers_in(modules: Iterable[ModuleType | str]) -> dict[str, Handler[..., Any]]:
     """Collect the handlers in the modules' namespaces, by task type.
 
     Raises:
         ConfigurationError: two functions handle the same type.
     """
-    values = (value for module in modules for value in vars(module).values())
-    return by_type(value for value in values if issubclass(type(value), Handler))
+    return by_type(each for module in modules for each in handlers_among(objects_of(module)))
 
 
 def surroundings_in(
@@ -82,7 +80,9 @@ def surroundings_in(
     A resource is deferred if only modules of unserved handlers have it. The worker serves those of
     *handlers* that belong to its *queues*. *homes* stands for handlers that wrap other functions.
     """
-    names = dict.fromkeys((*module_names, *(each.function.__module__ for each in handlers)))
+    names = dict.fromkeys(
+        (*expanded(module_names), *(each.function.__module__ for each in handlers))
+    )
     values = values_in(with_imported(names))
     resources = dict.fromkeys(
         value.__quorate_resource__() for value in values if offers_resource(value)
@@ -94,10 +94,10 @@ def surroundings_in(
         if is_middleware and not any(_is_same(value.function, o.function) for o in middleware):
             middleware.append(value)
     in_order = attrgetter("number")
-    limits = [value for value in values_in(names) if type(value) is Limit]
+    declared = [value for value in values_in(names) if type(value) in (Limit, Queue)]
     deferred = deferred_resources(names, [*map(Home.of, handlers), *homes], queues)
     marked = [Deferred(e) if e in deferred else e for e in sorted(resources, key=in_order)]
-    return Surroundings(marked, sorted(middleware, key=in_order), limits)
+    return Surroundings(marked, sorted(middleware, key=in_order), declared)
 
 
 def load_handlers(module_names: Iterable[str]) -> dict[str, Handler[..., Any]]:
@@ -107,49 +107,48 @@ def load_handlers(module_names: Iterable[str]) -> dict[str, Handler[..., Any]]:
         ConfigurationError: a module was not found, or has nothing for a worker, or no module has
             a handler.
     """
-    modules = load_modules(module_names)
-    handlers = handlers_in(modules.values())
-    for name, module in modules.items():
-        if not handlers or not any(map(_is_for_worker, vars(module).values())):
-            where = getattr(module, "__file__", None) or "no file"
-            raise ConfigurationError(f"module {name!r}, found in {where}, has no @task handler")
+    objects = {name: objects_of(name) for name in module_names}
+    handlers = by_type(each for values in objects.values() for each in handlers_among(values))
+    for name, values in objects.items():
+        if not handlers or not any(map(_is_for_worker, values)):
+            raise ConfigurationError(_without_handlers(name))
     return handlers
 
 
-def load_modules(module_names: Iterable[str]) -> dict[str, ModuleType]:
-    """Import the modules that a user has named.
+def objects_of(module: str | ModuleType) -> list[Any]:
+    """The values at the top level of a module, or of a pattern's modules. A name is imported.
 
     Raises:
         ConfigurationError: a module was not found.
     """
-    modules = {}
-    for name in module_names:
-        missing = (
-            f"there is no module {name!r} in the working directory or on the Python path:"
-            " write its name as in an import statement"
-        )
-        if not all(name.split(".")):
-            raise ConfigurationError(missing)
-        try:
-            modules[name] = import_module(name)
-        except ModuleNotFoundError as error:
-            if error.name is None or not f"{name}.".startswith(f"{error.name}."):
-                raise  # The module exists, but imports a missing module, which the traceback names.
-            raise ConfigurationError(missing) from None
-    return modules
+    if not isinstance(module, str):
+        return list(vars(module).values())
+    values = values_in(load_modules(module))
+    # The first handler of a type decides its options, which must not depend on the files' names.
+    return sorted(values, key=_is_from_using) if is_pattern(module) else values
 
 
-def import_module(name: str) -> ModuleType:
-    """Import a module of the user's program.
+def handlers_among(values: Iterable[Any]) -> list[Handler[..., Any]]:
+    """Those of *values* that are handlers. Lazy objects are not evaluated."""
+    return [each for each in values if issubclass(type(each), Handler)]
 
-    Many programs configure logging when they are imported. By default, that disables all existing
-    loggers. This function enables Quorate's loggers again, because they report why tasks fail.
-    """
-    is_new = name not in sys.modules
-    module = importlib.import_module(name)
-    if is_new:
-        enable_loggers()
-    return module
+
+def queue_of(handler: Handler[..., Any]) -> str:
+    """The queue of the handler's tasks, unless their submitter chooses another."""
+    return name_of(handler.options.get("queue", DEFAULT_QUEUE))
+
+
+def _is_from_using(value: Any) -> bool:
+    return issubclass(type(value), Handler) and value.options is not value._declared_options
+
+
+def _without_handlers(name: str) -> str:
+    module = next(iter(load_modules(name).values()))
+    where = getattr(module, "__file__", None) or "no file"
+    message = f"module {name!r}, found in {where}, has no @task handler"
+    if hasattr(module, "__path__") and not is_pattern(name):
+        return f"{message}: for all modules of the package, write '{name}.*'"
+    return message
 
 
 def _is_for_worker(value: object) -> bool:

@@ -48,6 +48,12 @@ def with_imported(names: Iterable[str], *, without: Collection[str] = ()) -> lis
     return found
 
 
+def of_application(names: Iterable[str]) -> list[str]:
+    """All loaded modules of the application of *names*, however they were imported."""
+    packages = {name.partition(".")[0] for name in names}
+    return [name for name in list(sys.modules) if _is_of_application(name, packages)]
+
+
 def values_in(module_names: Iterable[str]) -> list[Any]:
     """The values at the top level of these loaded modules, each once."""
     namespaces = (getattr(sys.modules.get(name), "__dict__", {}) for name in module_names)

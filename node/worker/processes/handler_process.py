@@ -34,7 +34,7 @@ from quorate.node.signals import ignore_sigterm
 from quorate.node.worker.context import Context, NotStarted
 from quorate.node.worker.exceptions import message_of
 from quorate.node.worker.handler import Handler
-from quorate.node.worker.loading.handlers import import_module
+from quorate.node.worker.loading.modules import import_module
 from quorate.node.worker.outcomes import (
     CANCELLED,
     Completed,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from argparse import ArgumentParser
+from collections.abc import Collection
 from dataclasses import replace
 from typing import Any
 
@@ -24,7 +25,8 @@ from quorate.django.management.backends import add_backend_option, backend_of
 from quorate.node.commands.worker import reloading_status, serve, settings_of, worker
 from quorate.node.logs import configure_logging
 from quorate.node.worker.loading.deferred import Home
-from quorate.node.worker.loading.handlers import by_type, surroundings_in
+from quorate.node.worker.loading.handlers import by_type, handlers_in, queue_of, surroundings_in
+from quorate.node.worker.loading.unserved import listed, log
 from quorate.node.worker.processes.process_exit import end_process
 from quorate.node.worker.tasks import queues_of
 from quorate.node.worker.worker import WorkerSettings
@@ -75,6 +77,7 @@ class Command(BaseCommand):
 
 def _serve(backend: QuorateBackend, settings: WorkerSettings) -> int:
     handlers = project_handlers(backend)
+    _warn_of_unserved(by_type(handlers), settings.queues)
     homes = [
         Home(task.func.__module__, None if task.queue_name == DEFAULT_QUEUE else task.queue_name)
         for task in project_tasks()
@@ -86,7 +89,18 @@ def _serve(backend: QuorateBackend, settings: WorkerSettings) -> int:
     if settings.queues is None:  # Django then allows any queue.
         settings = replace(settings, queues=queues_of(by_type(handlers)))
         own.append(FurtherQueues(handlers, settings, found))
-    return serve(handlers, settings, found._replace(resources=[*found.resources, *own]))
+    found = found._replace(resources=[*found.resources, *own])
+    return serve(handlers, settings, found, "manage.py quorate_apply")
+
+
+def _warn_of_unserved(types: Collection[str], queues: Collection[str] | None) -> None:
+    others = handlers_in(project_modules()).values()
+    expected = {each.name for each in others if queues is None or queue_of(each) in queues}
+    if unserved := expected.difference(types):
+        log.warning(
+            "this worker does not serve %s: import `task` from django.tasks, not from quorate",
+            listed(unserved),
+        )
 
 
 def _read(given: dict[str, Any]) -> dict[str, Any]:

@@ -1,0 +1,117 @@
+"""Names the declarations of a worker's code that nobody has applied.
+
+It changes nothing, because the worker may run older code than was last applied.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Collection, Iterable
+from enum import Enum, auto
+from functools import partial
+from typing import Any
+
+from quorate.cluster.errors import QuorateError
+from quorate.gateway.client.client import Client
+from quorate.gateway.client.declarations import Declaration, Limit, Queue
+from quorate.gateway.client.errors import LimitUnknown, RequestRefused
+from quorate.gateway.client.submissions import requested
+from quorate.node.applying import times_of
+from quorate.node.worker.handler import Handler
+from quorate.node.worker.loading.declared import declarations_in
+from quorate.node.worker.loading.handlers import queue_of
+from quorate.node.worker.loading.unserved import listed
+from quorate.node.worker.schedules import HandlerSchedule
+
+log = logging.getLogger(__name__)
+
+
+class _State(Enum):
+    APPLIED = auto()
+    MISSING = auto()
+    DIFFERENT = auto()
+    UNKNOWN = auto()
+
+
+_MESSAGES = {
+    _State.MISSING: (logging.WARNING, "declared, but not applied: %s. Run `%s`"),
+    _State.DIFFERENT: (logging.INFO, "the cluster differs from the code in %s; `%s` updates it"),
+    _State.UNKNOWN: (logging.INFO, "not checked whether the cluster has %s; `%s` sets them"),
+}
+
+
+class Declarations:
+    """What *handlers* and their modules declare, and the *command* that applies it."""
+
+    def __init__(
+        self, handlers: Collection[Handler[..., Any]], others: Iterable[Declaration], command: str
+    ) -> None:
+        self._command = command
+        self._lookups = {}
+        for each in declarations_in([*others, *handlers]):
+            if isinstance(each, Limit):
+                self._lookups[f"the limit {each.name}"] = partial(_of_limit, each)
+            elif each.settings:
+                self._lookups[f"the settings of the queue {each.name}"] = partial(_of_queue, each)
+        for handler in handlers:
+            for one in handler.schedules:
+                self._lookups[f"the schedule {one.name}"] = partial(_of_schedule, handler, one)
+            if handler.require_encryption:
+                self._lookups[f"require_encryption of {handler.name}"] = partial(_of_rule, handler)
+
+    def __bool__(self) -> bool:
+        return bool(self._lookups)
+
+    def log_unchecked(self) -> None:
+        """Name all that needs the command, without asking a cluster."""
+        self._log(dict.fromkeys(self._lookups, _State.UNKNOWN))
+
+    async def log_unapplied(self, client: Client) -> None:
+        """Name what the cluster lacks, and what the token may not look up."""
+        states = {}
+        for name, look_up in self._lookups.items():
+            try:
+                states[name] = await look_up(client)
+            except QuorateError:
+                states[name] = _State.UNKNOWN
+        self._log(states)
+
+    def _log(self, states: dict[str, _State]) -> None:
+        for state, (level, message) in _MESSAGES.items():
+            if names := [name for name in states if states[name] is state]:
+                log.log(level, message, listed(names), self._command)
+
+
+async def _of_limit(limit: Limit, client: Client) -> _State:
+    try:
+        await client.limit(limit.name)
+    except LimitUnknown:
+        return _State.MISSING
+    return _State.APPLIED  # `create_missing` has compared its settings.
+
+
+async def _of_queue(queue: Declaration, client: Client) -> _State:
+    settings = (await client.queue(queue.name))["settings"]
+    if queue.matches(settings):
+        return _State.APPLIED
+    return _State.MISSING if Queue(queue.name).matches(settings) else _State.DIFFERENT
+
+
+async def _of_schedule(
+    handler: Handler[..., Any], schedule: HandlerSchedule, client: Client
+) -> _State:
+    try:
+        found = await client.schedule(schedule.name)
+    except RequestRefused as error:
+        if error.code != "schedule_unknown":
+            raise
+        # A token for other queues gets that answer for every schedule, but is refused here.
+        await client.queue(queue_of(handler))
+        return _State.MISSING
+    is_same = times_of({**found}) == times_of(requested(schedule.options))
+    return _State.APPLIED if is_same else _State.DIFFERENT
+
+
+async def _of_rule(handler: Handler[..., Any], client: Client) -> _State:
+    types = [each["type"] for each in (await client.call("encryption_rules"))["rules"]]
+    return _State.APPLIED if handler.name in types else _State.MISSING

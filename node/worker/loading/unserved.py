@@ -1,0 +1,114 @@
+"""Names the handlers that a program defines, but that a worker does not serve, each with its fix.
+
+It only logs: a worker that began to serve them could take the tasks of other workers.
+"""
+
+from __future__ import annotations
+
+import inspect
+import logging
+import sys
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import Any
+
+from quorate.node.worker.handler import Handler, new_handlers
+from quorate.node.worker.loading.handlers import handlers_among, objects_of, queue_of
+from quorate.node.worker.loading.imports import of_application, values_in
+from quorate.node.worker.loading.modules import covers
+from quorate.node.worker.tasks import queues_of
+
+NAMED_MAX = 10
+
+log = logging.getLogger(__name__)
+
+
+def load_overlooked(names: Sequence[str]) -> list[Handler[..., Any]]:
+    """Import the modules, and return the handlers that this defines, but that they do not have.
+
+    Raises:
+        ConfigurationError: a module was not found.
+    """
+    defined: list[Handler[..., Any]] = []
+    token = new_handlers.set(defined)
+    try:
+        found = [each for name in names for each in handlers_among(objects_of(name))]
+    finally:
+        new_handlers.reset(token)
+    types = {type_ for each in found for type_ in (each.name, *each.former_names)}
+    return [each for each in defined if each.name not in types]
+
+
+def warn_of_overlooked(
+    what: str, handlers: Collection[Handler[..., Any]], names: Sequence[str]
+) -> None:
+    """Log *what* holds for *handlers*, and how the modules *names* can get them.
+
+    There is one warning for each fix. The handlers of installed libraries are left out.
+    """
+    modules = of_application(names) if handlers else []
+    holders: dict[int, list[str]] = {}
+    for module in modules:
+        for handler in handlers_among(values_in([module])):
+            holders.setdefault(id(handler), []).append(module)
+    elsewhere: dict[str, str] = {}  # The module of each type.
+    hidden: dict[str, list[str]] = {}  # The types for each fix.
+    for handler in handlers:
+        home, holding = handler.function.__module__, holders.get(id(handler))
+        if holding:
+            elsewhere[handler.name] = home if home in holding else holding[0]
+        elif home in modules:
+            hidden.setdefault(_fix_in_module(handler), []).append(handler.name)
+    if elsewhere:
+        log.warning("%s %s: %s", what, listed(elsewhere), _fix_in_command({*elsewhere.values()}))
+    for fix, types in hidden.items():
+        log.warning("%s %s: %s", what, listed(types), fix)
+
+
+def log_other_queues(
+    served: Mapping[str, Handler[..., Any]], names: Sequence[str], queues: Sequence[str] | None
+) -> None:
+    """Say which queues of the modules' handlers the worker leaves out. That is often intended."""
+    own = queues_of(served) if queues is None else queues
+    handlers = (each for name in names for each in handlers_among(objects_of(name)))
+    if others := [each for each in handlers if queue_of(each) not in own]:
+        log.info(
+            "other workers must serve %s; this one would need --queues %s",
+            listed(f"{each.name} in the queue {queue_of(each)}" for each in others),
+            ",".join(sorted({*own, *map(queue_of, others)})),
+        )
+
+
+def listed(names: Iterable[str]) -> str:
+    """The first of *names* in alphabetical order, and how many more there are."""
+    every = sorted(set(names))
+    more = f" and {len(every) - NAMED_MAX} more" if len(every) > NAMED_MAX else ""
+    return ", ".join(every[:NAMED_MAX]) + more
+
+
+def _fix_in_command(modules: Collection[str]) -> str:
+    fix = f"add {' '.join(sorted(modules))} to the command's modules"
+    pattern = f"{min(modules).partition('.')[0]}.*"
+    if "." in max(modules) and all(covers(pattern, each) for each in modules):
+        return f"{fix}, or name the whole package as '{pattern}'"
+    return fix
+
+
+def _fix_in_module(handler: Handler[..., Any]) -> str:
+    function = handler.function
+    home, path = function.__module__, getattr(function, "__qualname__", "<unnamed>")
+    found: Any = sys.modules[home]
+    for part in path.split("."):
+        found = inspect.getattr_static(found, part, None)
+    if found is None or found is getattr(function, "__func__", function):
+        return f"assign the handler to a variable at the top level of {home}"
+    if "." not in path:
+        if issubclass(type(found), Handler):
+            return (
+                f"another handler has replaced it as {home}.{path}, so give each its own variable"
+            )
+        return f"{home}.{path} is not the handler, so write @task above its other decorators"
+    if type(function) is staticmethod or (
+        type(found) is staticmethod and found.__func__ is handler
+    ):
+        return f"it is in a class, so add `{function.__name__} = {path}` at the top level of {home}"
+    return f"it is in a class, so make it a function at the top level of {home}"

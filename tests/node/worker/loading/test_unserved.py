@@ -1,0 +1,73 @@
+"""A worker names the handlers that it does not serve, and says how to serve them."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.node.worker.loading.programs import write_program
+
+pytestmark = pytest.mark.slow
+
+EMAILS = "@schedule('@yearly')\n@task(queue='mail')\ndef send(): ..."
+STATIC = "class Jobs:\n @staticmethod\n @task\n def run(): ..."
+
+
+@pytest.fixture
+def run(command_line, tmp_path):
+    """Run a command on `shop.main` with this source, and return its log."""
+
+    def run(source, command="worker --check", **variables):
+        main = f"@task\ndef order(): ...\n{source}"
+        write_program(
+            tmp_path,
+            {"shop/main.py": main, "shop/emails.py": EMAILS, "site-packages/library.py": EMAILS},
+        )
+        done = command_line.run(*command.split(), "shop.main", **variables)
+        assert done.returncode == 0, done.stderr
+        return done.stderr
+
+    return run
+
+
+@pytest.mark.parametrize(
+    ("source", "said"),
+    [
+        ("from . import emails", "serve shop.emails.send: add shop.emails to the command's"),
+        ("__import__('shop.emails')", "or name the whole package as 'shop.*'"),
+        (STATIC, "add `run = Jobs.run` at the top level of shop.main"),
+        ("class Jobs:\n @task\n @staticmethod\n def run(): ...", "add `run = Jobs.run`"),
+        ("class Jobs:\n @classmethod\n @task\n def run(cls): ...", "make it a function"),
+        ("@(lambda f: lambda: f())\n@task\ndef run(): ...", "write @task above"),
+        ("def create():\n @task('run')\n def run(): ...\ncreate()", "serve run: assign"),
+        ("def run(): ...\nevery = [task(run)]", "serve shop.main.run: assign"),
+        ("@task('other')\ndef order(): ...", "another handler has replaced it"),
+        ("urgent = order.using(queue='urgent')", "--queues default,urgent"),
+        ("from .emails import send", "the schedule shop.emails.send; `quorate apply shop.main`"),
+    ],
+)
+def test_a_declaration_without_an_effect_is_named_with_its_fix(run, source, said):
+    (line,) = run(source).splitlines()
+
+    assert said in line
+
+
+@pytest.mark.parametrize(
+    ("source", "options"),
+    [
+        ("from . import emails", "shop.emails"),
+        ("from . import emails", "shop.*"),
+        ("from . import emails", "--queues default"),
+        ("from .emails import send", "--queues default"),
+        (f"{STATIC}\nrun = Jobs.run", ""),
+        ("import sys\nsys.path.append('site-packages')\nimport library", ""),
+    ],
+)
+def test_a_fixed_or_deliberate_setup_gets_no_warning(run, source, options):
+    assert run(source, f"worker --check --log-level warning {options}") == ""
+
+
+def test_apply_names_the_schedules_that_it_leaves_out(run, quorate_cluster):
+    said = run(f"from . import emails\n{STATIC}", "apply", QUORATE_URL=quorate_cluster.url)
+
+    assert "not applying the declarations of shop.emails.send: add shop.emails" in said
+    assert "Jobs" not in said
