@@ -14,6 +14,7 @@ _CHECKS = (
     ("hashes", cluster_checks.hashes, "no node has halted or diverged"),
     ("clocks", cluster_checks.clocks, "the clocks agree"),
     ("maintenance", cluster_checks.maintenance, "nothing is held or refused"),
+    ("workers", cluster_checks.workers, "no task has waited 5 minutes without a worker"),
     ("space", host_checks.space, "the disks and the quotas have room"),
     ("disks", host_checks.disks, "syncs are quick, and no file is damaged"),
     ("backups", host_checks.backups, "no regular backup is overdue"),

@@ -1,4 +1,4 @@
-"""The checks of how the nodes work together: quorum, versions, states and an operator's stops.
+"""The checks of the whole cluster: quorum, versions, states, an operator's stops and workers.
 
 They do no I/O. A field that older releases lack is read with `get`.
 """
@@ -11,7 +11,7 @@ from quorate.cluster.raft.membership import LOST_MAJORITY, majority_is_lost
 from quorate.cluster.state_machine.rule_versions import FIRST_VERSION
 from quorate.gateway.access.shared_settings import SharedSettings
 from quorate.node.doctor.findings import Finding, Level, duration, origin
-from quorate.node.doctor.survey import Node, Survey
+from quorate.node.doctor.survey import LONG_WAIT_SECONDS, Node, Survey
 
 BEHIND_ENTRIES = 10_000
 CLOCK_SECONDS = 1.0  # How far a node's clock may be from the majority's.
@@ -217,3 +217,26 @@ def maintenance(survey: Survey) -> Iterator[Finding]:
             message = f"errors in its upkeep since it started: {count:.0f}"
             advice = f"Its log has the traceback. Report the bug: see {_BUGS}."
             yield Finding(Level.WARNING, message, advice, (node.id,))
+
+
+def workers(survey: Survey) -> Iterator[Finding]:
+    """The tasks that have waited long have a worker that could run them."""
+    if survey.waiting is None:
+        advice = "This check needs a leader, and nodes that answer within --timeout."
+        yield Finding(Level.UNKNOWN, "the waiting tasks could not be read", advice)
+        return
+    waited = f"tasks have waited for over {duration(LONG_WAIT_SECONDS)}"
+    unserved = {
+        task.get("waiting_detail") or f"no worker serves {task['type']} in {task['queue']}"
+        for task in survey.waiting
+        if task.get("waiting_for") == "worker"
+    }
+    if unserved:
+        advice = (
+            "Start a worker with the handler's module, queue and tags. `quorate worker MODULE"
+            " --check` names the handlers that it would not serve."
+        )
+        yield Finding(Level.WARNING, waited, advice, detail="; ".join(sorted(unserved)))
+    if survey.has_more_waiting:
+        advice = "`quorate queues` shows the backlogs, and `quorate task ID` says why a task waits."
+        yield Finding(Level.UNKNOWN, "only a sample of the waiting tasks was checked", advice)

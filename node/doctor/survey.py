@@ -13,19 +13,24 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from email.utils import parsedate_to_datetime
 from typing import Any, NamedTuple
-from urllib.parse import urlsplit
+from urllib.parse import urlencode, urlsplit
 
 import aiohttp
 from prometheus_client.parser import text_string_to_metric_families
 from prometheus_client.samples import Sample
 
+from quorate.gateway.client.calls import PAGE_LIMIT
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.failover import Object
 from quorate.gateway.client.send_once import SentOnce, why_not
+from quorate.gateway.wire import timestamps
 from quorate.gateway.wire.ids import wall_ms
 
 HASH_ROUNDS = 5  # How often the nodes are asked in order to find them at the same index.
 LOG_ENTRIES = 200
+LONG_WAIT_SECONDS = 300  # Longer than an autoscaler needs to start a first worker.
+QUEUES_MAX = 20  # In how many queues with long waits tasks are read.
+SAMPLE_TASKS = 200
 _FAILURES = (aiohttp.ClientError, OSError, ValueError)
 
 
@@ -56,6 +61,9 @@ class Survey:
     hashes: dict[int, dict[str, str]] = field(default_factory=dict)  # By log index and node.
     # When the certificate behind an HTTPS URL expires. It may be that of a gateway or a proxy.
     served_expiries_ms: dict[str, int] = field(default_factory=dict)
+    # A sample of the pending tasks that have waited long; None if it could not be read.
+    waiting: list[Object] | None = None
+    has_more_waiting: bool = False
     now_ms: int = field(default_factory=wall_ms)
 
     @property
@@ -118,7 +126,38 @@ class _Surveyor:
                 await asyncio.gather(*map(self._ask_members, self._routes.values()))
         served = dict.fromkeys(url for url in self._routes.values() if url.startswith("https:"))
         await asyncio.gather(*map(self._read_certificate, served))
+        led = (url for id_, url in self._routes.items() if self._nodes[id_].view["quorum"])
+        if url := next(led, None):
+            with contextlib.suppress(*_FAILURES):
+                found.waiting = await self._read_waiting(url)
         return found
+
+    async def _read_waiting(self, url: str) -> list[Object]:
+        page = await self._page(url, "/queues", limit=PAGE_LIMIT)
+        slow = [
+            each
+            for each in page["queues"]
+            if (each["oldest_seconds"] or 0) > LONG_WAIT_SECONDS and not each["paused"]
+        ]
+        slow.sort(key=lambda each: (bool(each.get("workers")), -each["oldest_seconds"]))
+        self._found.has_more_waiting = bool(page.get("next") or slow[QUEUES_MAX:])
+        tasks = [task for queue in slow[:QUEUES_MAX] for task in await self._sample(url, queue)]
+        due_before = _ago(LONG_WAIT_SECONDS)
+        return [task for task in tasks if (task["run_at"] or "") < due_before]
+
+    async def _sample(self, url: str, queue: Object) -> list[Object]:
+        """A list begins with the newest task, so a backlog's oldest need a second request."""
+        query = {"status": "pending", "queue": queue["name"], "limit": SAMPLE_TASKS}
+        page = await self._page(url, "/tasks", **query, created_before=_ago(LONG_WAIT_SECONDS))
+        if not page["next"]:
+            return list(page["tasks"])
+        self._found.has_more_waiting = True
+        before = _ago(max(LONG_WAIT_SECONDS, queue["oldest_seconds"] - 1))
+        oldest = await self._page(url, "/tasks", **query, created_before=before)
+        return [*page["tasks"], *oldest["tasks"]]
+
+    async def _page(self, url: str, path: str, **query: object) -> Any:
+        return json.loads((await self._get(url, f"{path}?{urlencode(query)}")).text)
 
     async def _enter(self, url: str) -> None:
         try:
@@ -214,6 +253,10 @@ class _Surveyor:
         ) as response:
             ahead = _clock_ahead_seconds(response.headers.get("Date", ""), sent_ms)
             return _Answer(await response.text(), ahead)
+
+
+def _ago(seconds: float) -> str:
+    return timestamps.written(wall_ms() - round(seconds * 1000))
 
 
 def _clock_ahead_seconds(date: str, sent_ms: int) -> float:

@@ -31,7 +31,7 @@ async def test_released_nodes_are_checked_as_far_as_they_tell(
     await cluster.wait_ready()
     mixed = await levels()
 
-    expected = {("hashes", "ok"), ("backups", "warning")}
+    expected = {("hashes", "ok"), ("workers", "ok"), ("backups", "warning")}
     if RELEASES[release].rules < 5:
         expected.add(("space", "unknown"))
     assert released >= {("versions", "ok"), *expected}

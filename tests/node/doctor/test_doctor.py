@@ -82,7 +82,7 @@ async def test_a_protected_cluster_with_backups_has_no_findings(doctor, tmp_path
         status, found = await doctor(first, QUORATE_TOKEN=token, QUORATE_CA_FILE=https.authority)
         refused, why = await doctor(first, QUORATE_CA_FILE=https.authority)
 
-    assert (status, len(found)) == (0, 12)
+    assert (status, len(found)) == (0, 13)
     assert [each for findings in found.values() for each in findings if each["level"] != "ok"] == []
     assert (refused, list(why)) == (1, ["nodes"])
     assert "QUORATE_TOKEN" in why["nodes"][0]["detail"]
