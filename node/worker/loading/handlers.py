@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import sys
 from collections.abc import Callable, Collection, Iterable, Sequence
 from copy import copy
 from operator import attrgetter
@@ -146,7 +147,7 @@ def _without_handlers(name: str) -> str:
     module = next(iter(load_modules(name).values()))
     where = getattr(module, "__file__", None) or "no file"
     message = f"module {name!r}, found in {where}, has no @task handler"
-    if hasattr(module, "__path__") and not is_pattern(name):
+    if hasattr(module, "__path__") and not is_pattern(name) and name not in sys.stdlib_module_names:
         return f"{message}: for all modules of the package, write '{name}.*'"
     return message
 
