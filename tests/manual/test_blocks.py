@@ -179,7 +179,7 @@ def test_the_blocks_commands_and_requests_of_a_page_fit_the_api(page):
         ("sh", "kubectl delete pvc data-quorate-0 disk-quorate-1", AssertionError),
         ("sh", "helm upgrade quorate deploy/helm/quorate --set nodes.count=5", KeyError),
         ("python", "from quorate import job", AttributeError),
-        ("python", "handle.result(60)", TypeError),
+        ("python", "handle.result(seconds=60)", TypeError),
         ("python", "greet.using(countdown=5)", AssertionError),
         ("python", "# examples/images.py\nimport missing", AssertionError),
         ("mermaid", "flowchart TB\nlog[Log] -->|is applied| stat", AssertionError),

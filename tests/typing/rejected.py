@@ -46,7 +46,7 @@ async def results(client: Client) -> None:
     handle = await client.submit(resize, "http://a")
     text: str = await handle.result()  # E: assignment
     text = handle.result()  # E: assignment
-    await handle.result(60)  # E: call-arg
+    await handle.result(seconds=60)  # E: call-arg
     many = await client.submit_many([add.submission([1])])
     text = await many[0].result()  # E: assignment
     client.tasks(state="failed")  # E: call-arg
