@@ -57,7 +57,8 @@ WORKER_LAYERS = {
     "what handlers import": (
         "steps.errors", "steps.blocks", "steps.compensation", "steps.step", "resources", "retry",
         "batch_item", "context", "signatures", "progress", "renames", "kept_values", "inbox",
-        "handler", "tasks", "schedules", "middleware", "webhooks", "builtin_tasks",
+        "readings", "other_verbs", "handler", "tasks", "schedules", "middleware",
+        "webhooks", "builtin_tasks",
     ),
     "finding handlers": ("loading",),
     "outcomes": ("exceptions", "outcomes", "batches"),

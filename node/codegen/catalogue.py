@@ -26,6 +26,8 @@ OPTIONS = "x-options"
 def catalogue_of(handlers: Mapping[str, Handler[..., Any]]) -> Schema:
     """Describe the handlers. Former names of task types are included, for the tasks that exist."""
     handlers = dict(sorted(handlers.items()))
+    for handler in dict.fromkeys(handlers.values()):
+        handler.warn_if_open()
     annotations = {
         (name, kind, part): annotation
         for name, handler in handlers.items()

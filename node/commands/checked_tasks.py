@@ -52,7 +52,7 @@ class Application:
         try:
             arguments = handler.read(handler.bind(task.get("data"), task.get("argument")))
             if handler.takes_encrypted:
-                submission = handler.submission(**arguments)
+                submission = handler.submission_by_name(arguments)
                 task.update(data=comparable(submission.data, options), argument=submission.argument)
         except (NotStarted, EncryptionError, TypeError) as error:
             raise Unreadable(str(error)) from None

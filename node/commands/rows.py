@@ -21,7 +21,8 @@ from quorate.gateway.conversion.values import Ambiguous, plain
 from quorate.gateway.wire.encoding import INTEGER_MAX, INTEGER_MIN, Format, decode
 from quorate.node.commands import cells
 from quorate.node.commands.cells import Notation
-from quorate.node.worker.handler import Handler, may_be_object
+from quorate.node.worker.handler import Handler
+from quorate.node.worker.readings import Reading, may_be_object
 
 _NOT_IN_NAMES = re.compile(r"[\s_-]+")
 
@@ -39,17 +40,10 @@ class Rows:
     """Reads rows for one handler."""
 
     def __init__(self, handler: Handler[..., Any], notation: Notation) -> None:
-        self._name = handler.name
-        self._notation = notation
-        shapes = {p.name: shape_of(handler.annotations[p.name].hint) for p in handler.parameters}
-        self._parameters = [
-            _column(p.name, (), shapes[p.name], is_required=p.default is p.empty)
-            for p in handler.parameters
-        ]
-        self._fields: list[Column] | None = None  # The columns, if one parameter gets the row.
-        self._takes_any = False  # Whether that parameter also takes other columns.
-        if handler.object_parameter is not None:
-            self._take_whole(shapes[handler.object_parameter])
+        self._usual = _Columns(handler.name, handler.reading, notation)
+        self._widest = _Columns(handler.name, handler.widest, notation)
+        self._open = self._widest.parameters[:1] if handler.open_parameter else []
+        self._has_others = bool(handler.parameters)
 
     def data_of(self, row: Mapping[str, str]) -> dict[str, Any]:
         """Return the task's data.
@@ -57,7 +51,29 @@ class Rows:
         Raises:
             ValueError: a column is unknown, or a cell is not clear. The message names the column.
         """
-        columns, takes_any = self._parameters, False
+        names_open = self._open and any(_found(header, self._open) for header in row)
+        return (self._usual if self._has_others and not names_open else self._widest).data_of(row)
+
+
+class _Columns:
+    """Reads rows for one reading of a handler's signature."""
+
+    def __init__(self, name: str, reading: Reading, notation: Notation) -> None:
+        self._name = name
+        self._notation = notation
+        shapes = {each: shape_of(reading.annotation_of(each).hint) for each in reading.names}
+        self.parameters = [
+            _column(p.name, (), shapes[p.name], is_required=p.default is p.empty)
+            for p in reading.parameters
+        ]
+        self._has_var_keyword = reading.var_keyword is not None
+        self._fields: list[Column] | None = None  # The columns, if one parameter gets the row.
+        self._takes_any = False  # Whether that parameter also takes other columns.
+        if reading.object_parameter is not None:
+            self._take_whole(shapes[reading.object_parameter])
+
+    def data_of(self, row: Mapping[str, str]) -> dict[str, Any]:
+        columns, takes_any = self.parameters, self._has_var_keyword
         # As in a worker, one parameter gets the whole row, unless a column names a parameter.
         if self._fields is not None and not self._names_parameter(row):
             columns, takes_any = self._fields, self._takes_any
@@ -78,9 +94,9 @@ class Rows:
         return dict.fromkeys(each.key for each in columns if each.needs_none) | data
 
     def _names_parameter(self, row: Mapping[str, str]) -> bool:
-        if len(self._parameters) == 1:
-            return self._parameters[0].key in row
-        return any(_found(header, self._parameters) for header in row)
+        if len(self.parameters) == 1:
+            return self.parameters[0].key in row
+        return any(_found(header, self.parameters) for header in row)
 
     def _take_whole(self, shape: Shape) -> None:
         options = _options(shape)

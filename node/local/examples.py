@@ -68,7 +68,7 @@ def _data_for(handler: Handler[..., Any]) -> Iterator[object]:
     is_single = len(handler.parameters) == 1
     needed = [each.name for each in handler.parameters if is_single or each.default is each.empty]
     try:
-        if handler.takes_encrypted:
+        if handler.takes_encrypted or handler.open_parameter:
             return
         hints = handler.annotations
         members = {name: _sample(hints[name].hint, _DEPTH_MAX) for name in needed}

@@ -35,4 +35,6 @@ async def create_schedules(url: str, handlers: Iterable[Handler[..., Any]]) -> N
         for handler in handlers:
             for name, arguments, options in handler.schedules:
                 if all(each["name"] != name for each in await client.schedules()):
-                    await client.put_schedule(name, handler.submission(**arguments), **options)
+                    await client.put_schedule(
+                        name, handler.submission_by_name(arguments), **options
+                    )

@@ -37,7 +37,7 @@ from quorate.node.worker.context import Context, GiveUp
 from quorate.node.worker.handler import Handler
 from quorate.node.worker.kept_values import kept_with_size
 from quorate.node.worker.outcomes import UnreportableError, failure
-from quorate.node.worker.signatures import default_name, takes_context
+from quorate.node.worker.signatures import default_name, role_of_first
 from quorate.node.worker.tasks import check_options
 
 T = TypeVar("T")
@@ -143,7 +143,8 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
         if self.returns.is_encrypted:
             self._prepare_encryption()
         count, given = len(values), (context,) if self.has_context else ()
-        returned: Any = self.function(*given, **{self.parameters[0].name: values}) if count else []
+        args, kwargs = self.reading.as_call({self.parameters[0].name: values})
+        returned: Any = self.function(*given, *args, **kwargs) if count else []
 
         async def later() -> Any:
             return finish(self._results(await returned if count else returned, count))
@@ -316,12 +317,13 @@ def batch_task(
     def decorate(function: Callable[..., Any]) -> Any:
         type_ = default_name(function) if name is None else name
         signature = signature_of(function)
+        has_context = len(signature.parameters) > 1 and role_of_first(signature) != "data"
         handler: BatchHandler[Any, Any, Any] = BatchHandler(
             type_,
             function,
             cast("SubmitOptions", options),
             in_process=process,
-            has_context=len(signature.parameters) > 1 and takes_context(signature),
+            first="context" if has_context else "data",
             former_names=former_names,
             require_encryption=require_encryption,
         )

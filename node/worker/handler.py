@@ -1,4 +1,4 @@
-"""`Handler`: converts between the arguments of a function and the data of its tasks.
+"""`Handler`: a function with the name and options of its task type.
 
 A handler is a function, and calling it only runs that function. Only `submit` and `asubmit` do I/O.
 """
@@ -10,7 +10,7 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextvars import ContextVar
 from copy import copy
 from functools import cached_property, partial, update_wrapper
-from types import CoroutineType, NoneType, UnionType
+from types import CoroutineType
 from typing import (
     TYPE_CHECKING,
     Any,
@@ -19,14 +19,13 @@ from typing import (
     ParamSpec,
     Self,
     TypeVar,
-    Union,
     Unpack,
     get_args,
-    get_origin,
+    overload,
 )
 
 from quorate.cluster.errors import EncryptionError
-from quorate.gateway.client.mistakes import suggestion
+from quorate.gateway.client.mistakes import suggestion, warn
 from quorate.gateway.client.submissions import (
     ALL_ARGUMENTS,
     Submission,
@@ -34,11 +33,10 @@ from quorate.gateway.client.submissions import (
     warn_of_unknown,
     without_none,
 )
-from quorate.gateway.conversion.annotations import Annotation, Misfit, annotations_of, signature_of
+from quorate.gateway.conversion.annotations import Annotation, Misfit, signature_of
 from quorate.gateway.conversion.encryption.envelopes import (
     ARGUMENT,
     has_envelope,
-    is_envelope,
     is_marked,
     unmarked,
 )
@@ -49,12 +47,10 @@ from quorate.gateway.conversion.scrubbing import remember
 from quorate.gateway.conversion.sorted_sets import with_sorted_sets
 from quorate.node.worker.context import Context, GiveUp, NotStarted, as_current
 from quorate.node.worker.inbox import Inbox
-from quorate.node.worker.kept_values import kept
+from quorate.node.worker.other_verbs import OtherVerbs
+from quorate.node.worker.readings import Mismatch, Reading, TwoReadings, doubt
 from quorate.node.worker.renames import checked_steps, checked_types
-from quorate.node.worker.signatures import (
-    data_parameters,
-    main_parameter,
-)
+from quorate.node.worker.signatures import First, annotations_for
 
 if TYPE_CHECKING:
     from quorate.gateway.client.blocking import BlockingHandle
@@ -63,23 +59,17 @@ if TYPE_CHECKING:
 
 
 P = ParamSpec("P")
+All = ParamSpec("All")
 R = TypeVar("R")
+Called = TypeVar("Called")
 MatchSteps = Literal["inputs", "number"]
-
-_NO_OBJECTS = (NoneType, str, bytes, int, float, list, tuple, set, frozenset)
-_OPEN = (Any, object, inspect.Parameter.empty)
 
 # While a command imports a program, this list gets each new handler, wherever the program keeps it.
 new_handlers: ContextVar[list[Handler[..., Any]]] = ContextVar("new_handlers")
 
 
-class Handler(Generic[P, R]):
-    """A function that runs tasks of one type. Calling the handler only calls the function.
-
-    If the function has one parameter besides the context, that parameter gets the task's data
-    unchanged. If it has several, the members of an object are passed by name. Other data goes to
-    the *main* parameter, so that a new parameter with a default does not change its meaning.
-    """
+class Handler(OtherVerbs, Generic[P, R]):
+    """A function that runs tasks of one type. Calling the handler only calls the function."""
 
     batching: dict[str, Any] | None = None  # For a batch handler: `size`, `wait` and `per_tenant`.
 
@@ -91,7 +81,7 @@ class Handler(Generic[P, R]):
         *,
         in_process: bool = False,
         new_thread: bool = False,
-        has_context: bool = True,
+        first: First = "context",
         match_steps: MatchSteps | None = None,
         former_names: Sequence[str] = (),
         renamed_steps: Mapping[str, str] | None = None,
@@ -114,7 +104,6 @@ class Handler(Generic[P, R]):
         self.is_async = inspect.iscoroutinefunction(function)
         self.in_process = in_process
         self.new_thread = new_thread
-        self.has_context = has_context  # Whether the first parameter gets the context.
         self.schedules: tuple[HandlerSchedule, ...] = ()
         if in_process:
             _check_for_process(self)
@@ -123,20 +112,34 @@ class Handler(Generic[P, R]):
                 f"the handler of {name!r} does not run on a thread: new_thread=True needs a plain"
                 " function without process=True"
             )
-        self.parameters = data_parameters(name, signature_of(function), has_context=has_context)
-        self._signature = inspect.Signature(self.parameters)
-        self._named = inspect.Signature(self._by_name())
-        self._names = {each.name for each in self.parameters}
-        self._positional = [each.name for each in self.parameters if each.kind != each.KEYWORD_ONLY]
-        self._required = {each.name for each in self.parameters if each.default is each.empty}
-        self._main = main_parameter(self.parameters)
+        self._read_signature(first)
         update_wrapper(self, function)
         new_handlers.get([]).append(self)
         self._evaluated: dict[str, Annotation] = {}  # The copies that `using` makes share it.
 
+    def _read_signature(self, first: First) -> None:
+        signature = signature_of(self.function)
+        self.has_context = first in ("context", "open")  # Unless `open_parameter` gets data.
+        if self.has_context and all(p.kind is p.VAR_KEYWORD for p in signature.parameters.values()):
+            raise TypeError(
+                f"the handler of {self.name!r} has no parameters: the first one must be the context"
+            )
+        read = partial(Reading, signature, annotation_of=self._annotation_of, write=self._written)
+        self.reading = read(has_context=self.has_context)  # It holds where no call decides.
+        self.parameters = self.reading.parameters
+        # The parameter that gets the context or data, and the reading in which it gets data.
+        self.open_parameter = next(iter(signature.parameters)) if first == "open" else None
+        self.widest = read(has_context=False) if first == "open" else self.reading
+        self._binding: Reading | TwoReadings = self.reading
+        if first in ("open", "data now"):
+            released = read(has_context=True)
+            self._binding = TwoReadings(
+                self.name, released=released, whole=self.widest, is_open=first == "open"
+            )
+
     def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
         # The context may be passed as `context=`, whatever the function calls it.
-        if self.has_context and not args and "context" in kwargs.keys() - self._names:
+        if self.has_context and not args and "context" in kwargs.keys() - self.widest.names:
             args = (kwargs.pop("context"),)
         if not (args and isinstance(args[0], Context)):
             return self.function(*args, **kwargs)
@@ -233,18 +236,32 @@ class Handler(Generic[P, R]):
         Raises:
             TypeError: the arguments do not match the parameters or their annotations.
         """
-        submission: Submission[R] = Submission(self.name, self.encode(*args, **kwargs))
+        try:
+            return self._submission(*self._binding.encode(args, kwargs))
+        except Mismatch as error:
+            raise TypeError(f"{self.name}{error}{self._hint_at_mistake(args, kwargs)}") from None
+
+    def submission_by_name(self, arguments: Mapping[str, Any]) -> Submission[R]:
+        """Like `submission`, for arguments that `check` accepts."""
+        bound = self._binding.bind_members(dict(arguments))
+        return self._submission(*self._binding.encode_arguments(bound))
+
+    def _submission(self, data: Any, argument: str) -> Submission[R]:
+        submission: Submission[R] = Submission(self.name, data)
         submission.options = self.options.copy()  # `using` has warned of unknown ones.
-        is_single = len(self.parameters) == 1 and (args or kwargs or self._sends_default)
-        submission.argument = self.parameters[0].name if is_single else ALL_ARGUMENTS
-        if self.takes_encrypted and has_envelope(submission.data):
-            members: Any = {submission.argument: submission.data} if is_single else submission.data
-            submission.data = {**members, ARGUMENT: submission.argument}
-            submission.argument = ALL_ARGUMENTS
+        submission.argument = argument
+        if self.takes_encrypted and has_envelope(data):
+            members = data if argument == ALL_ARGUMENTS else {argument: data}
+            submission.data, submission.argument = {**members, ARGUMENT: argument}, ALL_ARGUMENTS
         submission.returns, submission.reports = self.returns, self.reports
         return submission
 
-    @property
+    def warn_if_open(self) -> None:
+        """Warn if `parameters` may lack the first one. It is for uses that have no call."""
+        if self.open_parameter is not None:
+            warn(doubt(self.name, self.open_parameter))
+
+    @cached_property
     def returns(self) -> Annotation:
         """The annotated type of the result."""
         return self.annotations["return"]
@@ -256,13 +273,13 @@ class Handler(Generic[P, R]):
 
     @cached_property
     def annotations(self) -> dict[str, Annotation]:
-        """The annotated type of each parameter that gets data, and of the result as `return`.
+        """The annotated type of each parameter that can get data, and of the result as `return`.
 
         The annotations are evaluated on first use, because the handler's module is still being
         imported when `@task` runs.
         """
         if not self._evaluated:
-            self._evaluated.update(annotations_of(self.name, self.function, self.parameters))
+            self._evaluated.update(annotations_for(self.name, self.function, self.widest.declared))
         return self._evaluated
 
     @cached_property
@@ -274,7 +291,7 @@ class Handler(Generic[P, R]):
     @cached_property
     def takes_encrypted(self) -> bool:
         """Whether a parameter, or a part of one, is `Encrypted`."""
-        return any(self.annotations[name].is_encrypted for name in self._names)
+        return any(self.annotations[name].is_encrypted for name in self.widest.names)
 
     def encode(self, /, *args: P.args, **kwargs: P.kwargs) -> Any:
         """Convert a call's arguments to the task's data. `bind` and `read` convert it back.
@@ -282,22 +299,10 @@ class Handler(Generic[P, R]):
         Raises:
             TypeError: the arguments do not match the parameters or their annotations.
         """
-        is_single = len(self.parameters) == 1
-        if is_single and len(args) == 1 and not kwargs:
-            return self._written(self.parameters[0].name, args[0])
-        if args and not kwargs and len(args) == len(self._positional) == len(self.parameters):
-            # This case and the one above are the most common. They avoid `Signature.bind`, which
-            # takes five times as long.
-            names = self._positional
-            return {name: self._written(name, args[at]) for at, name in enumerate(names)}
         try:
-            bound = self._signature.bind(*args, **kwargs)
-        except TypeError as error:
-            raise TypeError(f"{self.name}: {error}{self._hint_at_mistake(args, kwargs)}") from None
-        if is_single and not bound.arguments and self._sends_default:
-            bound.apply_defaults()
-        data = {name: self._written(name, value) for name, value in bound.arguments.items()}
-        return data[self.parameters[0].name] if is_single and data else data or None
+            return self._binding.encode(args, kwargs)[0]
+        except Mismatch as error:
+            raise TypeError(f"{self.name}{error}{self._hint_at_mistake(args, kwargs)}") from None
 
     def bind(self, payload: Any, argument: str | None = None) -> dict[str, Any]:
         """Convert a task's data to the handler's arguments, by name.
@@ -308,34 +313,16 @@ class Handler(Generic[P, R]):
         Raises:
             NotStarted: the data does not match the parameters of this version.
         """
-        if argument not in (ALL_ARGUMENTS, None) or not is_marked(payload):
-            return self._bind(payload, argument)
-        arguments = self._bind(*unmarked(payload))
+        try:
+            if argument not in (ALL_ARGUMENTS, None) or not is_marked(payload):
+                return self._binding.bind(payload, argument)
+            arguments = self._binding.bind(*unmarked(payload))
+        except Mismatch as error:
+            raise NotStarted(f"{self.name}{error}") from None
         for name, value in arguments.items():
             if not self.annotations[name].is_encrypted and has_envelope(value):
                 raise NotStarted(f"{self.name}: {name} is encrypted, but not annotated Encrypted")
         return arguments
-
-    def _bind(self, payload: Any, argument: str | None) -> dict[str, Any]:
-        if len(self.parameters) == 1:
-            if argument == ALL_ARGUMENTS and not self._takes_whole(payload):
-                return self._bind_members(payload)
-            if payload is None and argument is None and not self._required:
-                return {}  # The task has no data, so the parameter keeps its default.
-            return {self.parameters[0].name: payload}
-        if argument in self._names:
-            return self._bind_members({argument: payload})
-        if self._main is not None and self._is_for_main(self._main, payload, argument):
-            return {self._main: payload}
-        return self._bind_members(payload)
-
-    @cached_property
-    def object_parameter(self) -> str | None:
-        """The parameter that may get a whole object whose members name no parameter."""
-        if self._main is None or len(self.parameters) == 1:
-            return self._main
-        hint = self.annotations[self._main].hint
-        return self._main if self._required and hint not in _OPEN and may_be_object(hint) else None
 
     def read(self, arguments: dict[str, Any]) -> dict[str, Any]:
         """Convert the arguments that `bind` returned to their annotated types.
@@ -378,11 +365,16 @@ class Handler(Generic[P, R]):
         function = self._encrypting if self.annotations["return"].is_encrypted else self.function
         if self._report_hints or context.last_checkpoint is not None:
             self._prepare_reports(context)
-        if not self.has_context:
-            return function(**converted)
-        if self._has_sets and (context._source is None or context._source.sorts_sets):
-            with_sorted_sets(converted)
-        return function(context, **converted)
+        reading = self.widest if self.open_parameter in arguments else self.reading
+        given: tuple[Context, ...] = ()
+        if reading.has_context:
+            given = (context,)
+            if self._has_sets and (context._source is None or context._source.sorts_sets):
+                with_sorted_sets(converted)
+        if reading.is_called_by_name:
+            return function(*given, **converted)
+        args, kwargs = reading.as_call(converted)
+        return function(*given, *args, **kwargs)
 
     def _prepare_reports(self, context: Context) -> None:
         context._reports = reports = self.reports
@@ -417,7 +409,7 @@ class Handler(Generic[P, R]):
 
     @cached_property
     def _has_sets(self) -> bool:
-        return any(self.annotations[name].has_sets for name in self._names)
+        return any(self.annotations[name].has_sets for name in self.reading.names)
 
     def check(self, arguments: dict[str, Any]) -> None:
         """Check that the function accepts these arguments.
@@ -425,28 +417,30 @@ class Handler(Generic[P, R]):
         Raises:
             NotStarted: the function does not accept them.
         """
-        if self._required <= arguments.keys() <= self._names:
-            return
-        try:  # `bind` is much slower than the check above, but its error says what is wrong.
-            self._named.bind(**arguments)
-        except TypeError as error:
-            raise NotStarted(f"{self.name}: {error}") from None
+        try:
+            self._binding.bind_members(arguments)
+        except Mismatch as error:
+            raise NotStarted(f"{self.name}{error}") from None
 
     def _hint_at_mistake(self, args: tuple[object, ...], named: Mapping[str, object]) -> str:
         """Return a hint if the caller passed an option, or a value for the context's parameter."""
-        known = SubmitOptions.__annotations__.keys() - self._names
+        known = SubmitOptions.__annotations__.keys() - self.widest.names
         if options := [name for name in named if name in known]:
             example = f"{self.function.__name__}.using({options[0]}=…)"
             return f". {options[0]!r} is an option of the submission: submit `{example}` instead"
         first = next(iter(signature_of(self.function).parameters), None)
-        if self.has_context and (len(args) == len(self._positional) + 1 or first in named):
+        is_one_more = len(args) == len(self.widest.positional) + 1
+        if self.widest.has_context and (is_one_more or first in named):
             return f". {first!r} gets the context: if it is for data, write @task(context=False)"
-        unknown = named.keys() - self._names
-        if meant := suggestion(unknown, self._names):
+        unknown = named.keys() - self.widest.names
+        if meant := suggestion(unknown, self.widest.names):
             return meant
         if meant := suggestion(unknown, known):
             return f"{meant} Set options with `{self.function.__name__}.using(…)`"
         return ""
+
+    def _annotation_of(self, name: str) -> Annotation:
+        return self.annotations[name]
 
     def _written(self, name: str, value: Any) -> Any:
         try:
@@ -455,67 +449,6 @@ class Handler(Generic[P, R]):
             raise TypeError(f"{self.name}: {name} {error}") from error
         except (TypeError, ValueError, OverflowError) as error:
             raise TypeError(f"{self.name}: {name} cannot be sent: {error}") from error
-
-    def _bind_members(self, payload: Any) -> dict[str, Any]:
-        members = {} if payload is None else payload
-        if not isinstance(members, dict):
-            found = type(payload).__name__
-            if not self.parameters:
-                takes = f"{self.name} takes no data"
-                if self.has_context:
-                    first = next(iter(signature_of(self.function).parameters))
-                    takes += f", because {first!r} gets the context"
-                raise NotStarted(f"{takes}; the task has data of the type {found}")
-            names = ", ".join(parameter.name for parameter in self.parameters)
-            raise NotStarted(f"{self.name} takes an object with {names}, not {found}")
-        # Members are passed by name, never by position, because their order has no meaning.
-        self.check(members)
-        return dict(members)
-
-    @cached_property
-    def _sends_default(self) -> bool:
-        """Whether the only parameter's default is data, and no marker that the worker replaces.
-
-        Data is sent, because idempotency keys and `unique` compare it with that of earlier tasks.
-        """
-        (parameter,) = self.parameters
-        try:
-            kept(self._written(parameter.name, parameter.default))
-        except (TypeError, ValueError, OverflowError):
-            return False
-        return True
-
-    def _is_for_main(self, main: str, payload: Any, argument: str | None) -> bool:
-        """Whether the data is one value, although the handler has several parameters."""
-        if isinstance(payload, dict) and not is_envelope(payload):
-            # An object that only wraps another one is probably for a parameter that was renamed.
-            is_wrapper = len(payload) == 1 and isinstance(next(iter(payload.values())), dict)
-            return (
-                self._names.isdisjoint(payload) and not is_wrapper and bool(self.object_parameter)
-            )
-        if argument == ALL_ARGUMENTS:
-            return False
-        hint = self.annotations[main].hint
-        if payload is None:
-            return bool(self._required) and NoneType in get_args(hint)
-        # Such a list is meant as arguments by position, and `read` would let it pass.
-        return not (isinstance(payload, list) and hint in (str, int, float, bool))
-
-    def _takes_whole(self, payload: Any) -> bool:
-        """Whether to pass the whole data object to the handler's single parameter.
-
-        Normally the parameter gets only the member of the same name. It gets the whole object if
-        the handler has changed: the submitter's version had one parameter for each member, and this
-        version has one parameter for the whole object.
-        """
-        (parameter,) = self.parameters
-        if not payload or parameter.name in payload:
-            return False
-        return may_be_object(self.annotations[parameter.name].hint)
-
-    def _by_name(self) -> list[inspect.Parameter]:
-        keyword_only = inspect.Parameter.KEYWORD_ONLY
-        return [parameter.replace(kind=keyword_only) for parameter in self.parameters]
 
 
 class AsyncHandler(Handler[P, R]):
@@ -552,12 +485,27 @@ class PlainHandlerWithoutContext(Handler[P, R]):
         def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> R: ...
 
 
-def may_be_object(hint: Any) -> bool:
-    """Whether a value of this type can be encoded as a JSON object."""
-    origin = get_origin(hint) or hint
-    if origin in (Union, UnionType):
-        return any(map(may_be_object, get_args(hint)))
-    return not (isinstance(origin, type) and issubclass(origin, _NO_OBJECTS))
+if TYPE_CHECKING:
+
+    class OpenHandler(Handler[..., R], Generic[All, P, R, Called]):
+        """The static type of a handler whose first parameter takes anything.
+
+        `All` are the function's parameters, and `P` those after the first.
+        """
+
+        def __call__(self, /, *args: All.args, **kwargs: All.kwargs) -> Called: ...
+
+        @overload
+        def submit(self, /, *args: All.args, **kwargs: All.kwargs) -> BlockingHandle[R]: ...
+        @overload
+        def submit(self, /, *args: P.args, **kwargs: P.kwargs) -> BlockingHandle[R]: ...
+        def submit(self, /, *args: Any, **kwargs: Any) -> BlockingHandle[R]: ...
+
+        @overload
+        async def asubmit(self, /, *args: All.args, **kwargs: All.kwargs) -> Handle[R]: ...
+        @overload
+        async def asubmit(self, /, *args: P.args, **kwargs: P.kwargs) -> Handle[R]: ...
+        async def asubmit(self, /, *args: Any, **kwargs: Any) -> Handle[R]: ...
 
 
 def _check_for_process(handler: Handler[..., Any]) -> None:

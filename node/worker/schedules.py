@@ -114,5 +114,5 @@ def schedules_of(handlers: Iterable[Handler[..., Any]]) -> dict[str, Stated]:
                     f"two handlers have a schedule called {each.name!r}: {other!r} and "
                     f"{handler.name!r}"
                 )
-            found[each.name] = Stated(handler.submission(**each.arguments), each.options)
+            found[each.name] = Stated(handler.submission_by_name(each.arguments), each.options)
     return dict(sorted(found.items()))

@@ -1,6 +1,6 @@
 """What `@task` learns from a function's definition: its task type, and which parameters get data.
 
-It converts no annotation to a type, because the function's module is still being imported.
+Only `annotations_for` evaluates annotations: when `@task` runs, the module is still being imported.
 """
 
 from __future__ import annotations
@@ -8,11 +8,33 @@ from __future__ import annotations
 import inspect
 import re
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from inspect import Parameter
 from pathlib import Path
-from typing import Any, ForwardRef
+from types import GenericAlias
+from typing import (
+    Any,
+    ForwardRef,
+    Literal,
+    ParamSpecArgs,
+    ParamSpecKwargs,
+    TypeVarTuple,
+    get_args,
+    get_origin,
+)
+
+from quorate.gateway.client.mistakes import warn
+from quorate.gateway.conversion.annotations import Annotation, annotations_of, signature_of
+
+# What a function's first parameter gets. If it is "open", each call decides. "data now" is data
+# too, but got the context up to 0.5.0.
+First = Literal["context", "data", "data now", "open"]
 
 _CONTEXT_NAMES = ("context", "ctx")
+_CONTEXT_WORD = re.compile(r"\bContext\b")
+_INSTANCE_NAMES = ("self", "cls")
+_VARIADIC = {Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD}
 _ANYTHING = re.compile(r"(\w+\.)*(Any|object)")
 _MAIN_MODULES = ("__main__", "__mp_main__")  # The second is the first, in multiprocessing's child.
 
@@ -25,49 +47,90 @@ def default_name(function: Callable[..., Any]) -> str:
     """
     name = getattr(function, "__qualname__", None)
     if name is None or "<" in name:
+        hint = ". If it is a decorator's wrapper, give it @functools.wraps instead"
         raise TypeError(
             f"{name or function!r} is not a function at the top level of a module, so its task type"
-            ' needs a name: write @task("name")'
+            f' needs a name: write @task("name"){hint if _hides_function(function) else ""}'
         )
     return f"{_import_name(function.__module__)}.{name}"
 
 
-def takes_context(signature: inspect.Signature) -> bool:
-    """Whether the first parameter is the context. It is, unless it is clearly meant for data."""
-    first = next(iter(signature.parameters.values()), None)
-    if first is None or first.kind is first.KEYWORD_ONLY:
-        return False
-    if first.annotation is first.empty or first.name in _CONTEXT_NAMES or first.name[0] == "_":
-        return True
-    text = _text_of(first.annotation)
-    return "Context" in text or _ANYTHING.fullmatch(text) is not None
+def role_of_first(signature: inspect.Signature) -> First:
+    """What the first parameter gets, unless `context=` says it."""
+    if not signature.parameters:
+        return "data"
+    first, *others = signature.parameters.values()
+    if first.kind in (first.KEYWORD_ONLY, *_VARIADIC):
+        return "data"
+    text = "Any" if first.annotation is first.empty else _text_of(first.annotation)
+    if first.name in _CONTEXT_NAMES or first.name[0] == "_" or _CONTEXT_WORD.search(text):
+        return "context"
+    if "Context" not in text and not _ANYTHING.fullmatch(text):
+        return "data"
+    if not all_have_names(others):  # Releases refused these, so no program expects the context.
+        return "context" if first.name in _INSTANCE_NAMES else "data"
+    return "open" if first.default is None or first.default is first.empty else "data now"
 
 
-def data_parameters(
-    name: str, signature: inspect.Signature, *, has_context: bool
-) -> tuple[inspect.Parameter, ...]:
-    """Return the parameters that get the task's data.
+def all_have_names(parameters: Iterable[Parameter]) -> bool:
+    """Whether a call can pass each of the parameters by its name."""
+    return all(each.kind in (each.POSITIONAL_OR_KEYWORD, each.KEYWORD_ONLY) for each in parameters)
+
+
+def check_definition(name: str, function: Callable[..., Any]) -> None:
+    """Warn of a method, whose `self` would be the context.
 
     Raises:
-        TypeError: a worker could not call the function.
+        TypeError: a decorator hides the parameters, which may be the context or `Encrypted`.
     """
-    parameters = tuple(signature.parameters.values())
-    if has_context and not parameters:
+    parameters = signature_of(function).parameters
+    if _hides_function(function) and {each.kind for each in parameters.values()} >= _VARIADIC:
         raise TypeError(
-            f"the handler of {name!r} has no parameters: the first one must be the context"
+            f"the handler of {name!r} is {function.__qualname__}, which hides the parameters and"
+            " types of the function that it wraps: give it @functools.wraps. If you cannot, write"
+            " @task(context=False) or @task(context=True)"
         )
-    if any(each.kind in (each.VAR_POSITIONAL, each.VAR_KEYWORD) for each in parameters):
-        raise TypeError(f"the handler of {name!r} has * or ** parameters: name each one")
-    parameters = parameters[1:] if has_context else parameters
-    if any(each.kind is each.POSITIONAL_ONLY for each in parameters):
-        raise TypeError(f"the handler of {name!r} has positional-only parameters")
-    return parameters
+    owner = getattr(function, "__qualname__", "").rpartition(".")[0]
+    first = next(iter(parameters), None)
+    if first in _INSTANCE_NAMES and owner and not owner.endswith(">"):
+        warn(
+            f"the handler of {name!r} is a method, but a task has no instance of {owner} to pass as"
+            f" {first!r}: write a function that calls the method, or use a bound method, as in"
+            f' task("name")({owner}().{function.__name__})'
+        )
 
 
-def main_parameter(parameters: tuple[inspect.Parameter, ...]) -> str | None:
-    """The name of the only required parameter, or of the first one if all have defaults."""
-    required = [each for each in parameters if each.default is each.empty] or parameters[:1]
-    return required[0].name if len(required) == 1 else None
+def annotations_for(
+    name: str, function: Callable[..., Any], parameters: Sequence[Parameter]
+) -> dict[str, Annotation]:
+    """As `annotations_of`, but `*args: T` is a `list[T]`, and `**kwargs: T` a `dict[str, T]`."""
+    annotations = annotations_of(name, function, parameters)
+    for each in parameters:
+        if each.kind in _VARIADIC:
+            stars = "*" if each.kind is each.VAR_POSITIONAL else "**"
+            owner = f"the parameter '{stars}{each.name}' of {name!r}"
+            hint = _container_of(annotations[each.name].declared, stars)
+            annotations[each.name] = Annotation(hint, owner=owner)
+    return annotations
+
+
+def _container_of(hint: Any, stars: str) -> Any:
+    if getattr(get_origin(hint), "_name", None) == "Unpack":  # Also that of typing_extensions.
+        (hint,) = get_args(hint)
+        if not isinstance(hint, TypeVarTuple):
+            return hint
+    if hint is Parameter.empty or isinstance(hint, ParamSpecArgs | ParamSpecKwargs | TypeVarTuple):
+        hint = Any
+    return GenericAlias(list, hint) if stars == "*" else GenericAlias(dict, (str, hint))
+
+
+def _hides_function(function: Callable[..., Any]) -> bool:
+    """Whether this looks like the wrapper of a decorator without `functools.wraps`."""
+    for cell in getattr(inspect.unwrap(function), "__closure__", None) or ():
+        with suppress(ValueError):  # The variable has no value yet.
+            if inspect.isroutine(cell.cell_contents):
+                return True
+    return False
 
 
 def _text_of(annotation: object) -> str:

@@ -32,19 +32,24 @@ from quorate.node.worker.handler import Handler as Handler
 from quorate.node.worker.handler import MatchSteps as MatchSteps
 from quorate.node.worker.handler import PlainHandler as PlainHandler
 from quorate.node.worker.handler import PlainHandlerWithoutContext as PlainHandlerWithoutContext
-from quorate.node.worker.handler import may_be_object as may_be_object
 from quorate.node.worker.kept_values import kept as kept
 from quorate.node.worker.kept_values import kept_with_size as kept_with_size
-from quorate.node.worker.signatures import default_name, takes_context
+from quorate.node.worker.readings import may_be_object as may_be_object
+from quorate.node.worker.signatures import First, check_definition, default_name, role_of_first
 
 if TYPE_CHECKING:
     from quorate.gateway.client.sendable import Sendable
+    from quorate.node.worker.handler import OpenHandler
 
 
 P = ParamSpec("P")
 All = ParamSpec("All")
 R_co = TypeVar("R_co", covariant=True)
 Result = TypeVar("Result", bound="Sendable")
+
+# mypy takes this name for true. It needs no overloads with `TakesAnything`, because it gives `Any`
+# if the first parameter has no type. They would only obscure its errors, which cite the first one.
+MYPY = False
 
 _OWN = (
     "context", "process", "new_thread", "match_steps", "former_names", "renamed_steps", "output",
@@ -66,8 +71,28 @@ class TakesContext(Protocol[All, P, R_co]):
     def __call__(self, *args: All.args, **kwargs: All.kwargs) -> R_co: ...
 
 
+class TakesAnything(Protocol[All, P, R_co]):
+    """Like `TakesContext`, if the first parameter has no annotation, or `Any` or `object`."""
+
+    @overload
+    def __call__(self, first: object, /, *args: P.args, **kwargs: P.kwargs) -> R_co: ...
+    @overload
+    def __call__(self, *args: All.args, **kwargs: All.kwargs) -> R_co: ...
+
+
 class Decorator(Protocol):
     """The type of the decorator that `task` returns."""
+
+    if not MYPY:
+
+        @overload
+        def __call__(
+            self, function: TakesAnything[All, P, Result], /
+        ) -> OpenHandler[All, P, Result, Result]: ...
+        @overload
+        def __call__(
+            self, function: TakesAnything[All, P, Coroutine[Any, Any, Result]], /
+        ) -> OpenHandler[All, P, Result, Coroutine[Any, Any, Result]]: ...
 
     @overload
     def __call__(self, function: TakesContext[All, P, Result], /) -> PlainHandler[P, Result]: ...
@@ -96,6 +121,16 @@ class DecoratorWithoutContext(Protocol):
     def __call__(
         self, function: Callable[P, Coroutine[Any, Any, Result]], /
     ) -> AsyncHandlerWithoutContext[P, Result]: ...
+
+
+if not MYPY:
+
+    @overload
+    def task(function: TakesAnything[All, P, Result], /) -> OpenHandler[All, P, Result, Result]: ...
+    @overload
+    def task(
+        function: TakesAnything[All, P, Coroutine[Any, Any, Result]], /
+    ) -> OpenHandler[All, P, Result, Coroutine[Any, Any, Result]]: ...
 
 
 @overload
@@ -163,8 +198,8 @@ def task(
 
     Args:
         name: the name of the task type; by default `module.function`.
-        context: whether the function's first parameter gets the `Context`. By default it does,
-            unless it is annotated with another type.
+        context: whether the function's first parameter gets the `Context`. By default, its name,
+            annotation and default decide, and then the arguments of each task.
         process: run a plain function in a separate process.
         new_thread: give each run of a plain function a new thread. Use it if the function leaves
             state that the operating system or a C library keeps for each thread.
@@ -200,19 +235,24 @@ def task(
     hints = _report_hints(owner, {"output": output, "progress": progress, "checkpoint": checkpoint})
 
     def decorate(function: Callable[..., Any]) -> Any:
-        has_context = takes_context(signature_of(function)) if context is None else context
+        type_ = default_name(function) if name is None else name
+        first: First = "context" if context else "data"
+        if context is None:
+            check_definition(type_, function)
+            first = role_of_first(signature_of(function))
+        has_context = first in ("context", "open")
         kind: type[Handler[..., Any]]
         if inspect.iscoroutinefunction(function):
             kind = AsyncHandler if has_context else AsyncHandlerWithoutContext
         else:
             kind = PlainHandler if has_context else PlainHandlerWithoutContext
         return kind(
-            default_name(function) if name is None else name,
+            type_,
             function,
             cast("SubmitOptions", options),
             in_process=process,
             new_thread=new_thread,
-            has_context=has_context,
+            first=first,
             match_steps=match_steps,
             former_names=former_names,
             renamed_steps=renamed_steps,
@@ -256,6 +296,11 @@ def _report_hints(owner: str, given: Mapping[Report, object]) -> dict[Report, ob
 
 
 def _advice_for_options(unknown: list[str], own: Sequence[str]) -> str:
+    if {"bind", "pass_context", "takes_context"}.intersection(unknown):
+        return (
+            ". Instead, make `context: Context` the first parameter: it has `task_id` and"
+            " `attempt`. To retry, raise `Retry`"
+        )
     if any(name.startswith("batch") or name in ("size", "wait") for name in unknown):
         return ". For batches, write @batch_task(size=…, wait=…)"
     if single := [name for name in unknown if name in SubmitOptions.__annotations__]:

@@ -33,8 +33,11 @@ def task_tool(handler: Handler[..., Any], /, **options: Any) -> Tool[Any]:
     if not isinstance(handler, Handler):
         raise TypeError(f"task_tool needs a @task handler, not {shown(handler)}")
     name = handler.function.__name__
+    handler.warn_if_open()
 
-    async def call(*args: Any, **kwargs: Any) -> Any:
+    async def call(*given: Any, **arguments: Any) -> Any:
+        args, kwargs = handler.reading.as_call(arguments)
+        args += given  # Pydantic AI itself passes all by name.
         if (context := workflow_context()) is None:
             return await (await handler.asubmit(*args, **kwargs)).result()
         try:
@@ -46,7 +49,9 @@ def task_tool(handler: Handler[..., Any], /, **options: Any) -> Tool[Any]:
 
     hints = {each: annotation.declared for each, annotation in handler.annotations.items()}
     call.__annotations__ = {
-        each: hint for each, hint in hints.items() if hint is not inspect.Parameter.empty
+        each: hint
+        for each, hint in hints.items()
+        if hint is not inspect.Parameter.empty and each != handler.open_parameter
     }
     call.__name__, call.__doc__ = name, handler.function.__doc__
     call.__signature__ = inspect.Signature(handler.parameters)  # type: ignore[attr-defined]
@@ -74,5 +79,7 @@ def _clear_parts(handler: Handler[..., Any]) -> list[str]:
     return [
         "the result" if name == "return" else name
         for name, annotation in handler.annotations.items()
-        if not annotation.is_encrypted and annotation.hint not in (None, NoneType)
+        if name != handler.open_parameter
+        and not annotation.is_encrypted
+        and annotation.hint not in (None, NoneType)
     ]

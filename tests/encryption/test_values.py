@@ -312,3 +312,32 @@ def test_a_value_that_was_stored_in_clear_is_reported_once(caplog):
     (message,) = caplog.messages
     assert message.startswith("the iban is Encrypted, but the cluster has a value of it in clear")
     assert MARKER not in message
+
+
+def open_first(user, iban: Secret):
+    return [user, iban]
+
+
+def further(user, *ibans: Secret, **others: Secret):
+    return [user, *ibans, *others.values()]
+
+
+def unresolved(user, *ibans: "Secret | Missing", **others: "Secret | Missing"):  # noqa: F821
+    return [user, *ibans, *others.values()]
+
+
+@pytest.mark.parametrize("function", [open_first, further, unresolved])
+@pytest.mark.parametrize(("args", "kwargs"), [([MARKER], {}), ([], {"iban": MARKER})])
+def test_parameters_of_all_kinds_are_hidden(function, args, kwargs):
+    handler = task(function)
+
+    body = json.loads(handler.submission(7, *args, **kwargs).to_json())
+
+    assert not shows(body)
+    assert handler.call(Context(), handler.bind(body["data"], body["argument"])) == [7, MARKER]
+
+
+def test_an_encrypted_member_may_name_the_only_parameter():
+    handler = handler_for(Secret)
+
+    assert handler.read(handler.bind({"value": handler.encode(MARKER)})) == {"value": MARKER}

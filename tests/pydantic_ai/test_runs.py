@@ -350,6 +350,26 @@ def test_a_task_as_a_tool_is_a_child_on_its_queue(start, quorate_cluster):
     assert not handle.task()["warnings"]
 
 
+@task("numbers.total")
+def total(first: int, /, *others: int, **named: int) -> str:
+    return str(first + sum(others) + sum(named.values()))
+
+
+def test_the_model_names_parameters_of_all_kinds(start):
+    calls = [("total", {"first": 1}), ("total", {"first": 1, "others": [2], "named": {"a": 4}})]
+
+    handle = start(Script(calls, echo).agent(task_tool(total)), "hello", total)
+
+    assert handle.result(timeout=30) == "1 7"
+
+
+def test_a_tool_warns_that_the_model_does_not_see_a_first_parameter_without_a_type():
+    with pytest.warns(UserWarning, match="'x' gets the context"):
+        seen = task_tool(task("add")(lambda x, y: x + y)).tool_def
+
+    assert list(seen.parameters_json_schema["properties"]) == ["y"]
+
+
 def test_the_model_sees_a_task_without_its_context():
     seen = task_tool(count_words).tool_def
 

@@ -23,8 +23,10 @@ from tests.typing.work import (
     nothing,
     options,
     pay,
+    plus,
     resize,
     tick,
+    total,
     welcome,
 )
 
@@ -193,3 +195,11 @@ async def batches(client: Client, context: Context) -> None:
     assert_type(await context.step("embed", embed, "text"), list[float])
     await embed(["a", "b"])
     measure(context, ["a"])
+
+
+async def plain_functions(client: Client) -> None:
+    plus(1, 2)
+    plus.submit(1, 2)
+    plus.using(delay=1).submit(x=1, y=2)
+    await client.submit(plus, 1, 2)
+    assert_type(total.submit(1, 2, 3, unit="m"), BlockingHandle[int])

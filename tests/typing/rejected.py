@@ -5,7 +5,17 @@ from __future__ import annotations
 import quorate
 from quorate.gateway import BlockingClient, Client
 from quorate.node import Context, task
-from tests.typing.work import add, count, embed, forward, measure, resize, tick, welcome
+from tests.typing.work import (
+    add,
+    count,
+    embed,
+    forward,
+    measure,
+    resize,
+    tick,
+    total,
+    welcome,
+)
 
 
 async def submitting(client: Client) -> None:
@@ -139,3 +149,8 @@ def takes_one(text: str) -> list[int]:
 @quorate.batch_task()  # E: arg-type
 def returns_one(texts: list[str]) -> int:
     return len(texts)
+
+
+def plain_functions() -> None:
+    total.submit(1, "2")  # E: arg-type
+    total.delay(1)  # E: attr-defined

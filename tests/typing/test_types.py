@@ -65,9 +65,10 @@ def test_wrong_calls_are_refused_each_in_its_place(
 
 
 @pytest.mark.integration
-def test_pyright_rejects_the_same_uses_of_answers() -> None:
+@pytest.mark.parametrize("file", ["answers.py", "untyped.py"])
+def test_pyright_rejects_the_marked_lines(file: str) -> None:
     pytest.importorskip("pyright", reason="`make integrations` installs pyright")
-    options = ["--outputjson", "--pythonpath", sys.executable, HERE / "answers.py"]
+    options = ["--outputjson", "--pythonpath", sys.executable, HERE / file]
 
     read = subprocess.run(
         [sys.executable, "-m", "pyright", *options], cwd=ROOT, capture_output=True, check=False
@@ -75,4 +76,4 @@ def test_pyright_rejects_the_same_uses_of_answers() -> None:
 
     found = json.loads(read.stdout)["generalDiagnostics"]
     lines = {each["range"]["start"]["line"] + 1 for each in found}
-    assert lines == {line for line, _code in marked("answers.py")}, found
+    assert lines == {line for line, _code in marked(file)}, found

@@ -74,6 +74,16 @@ def forward(anything: object) -> str:
     return str(anything)
 
 
+@task
+def plus(x, y):  # type: ignore[no-untyped-def]
+    return x + y
+
+
+@task
+def total(first: int, /, *others: int, **named: str) -> int:
+    return first + sum(others) + len(named)
+
+
 @batch_task(size=100, wait=0.5)
 async def embed(texts: list[str]) -> list[list[float]]:
     return [[len(each)] for each in texts]

@@ -48,7 +48,7 @@ async def apply_encryption_rules(
 
 
 def _rule_of(type_: str, handler: Handler[..., Any]) -> dict[str, Any]:
-    owner, names = f"{handler.name} has require_encryption", [p.name for p in handler.parameters]
+    owner, names = f"{handler.name} has require_encryption", sorted(handler.widest.names)
     if not handler.takes_encrypted:
         raise ConfigurationError(f"{owner}, but none of its parameters is Encrypted")
     places = (place for name in names for place in handler.annotations[name].clear_places(name))
@@ -60,4 +60,5 @@ def _rule_of(type_: str, handler: Handler[..., Any]) -> dict[str, Any]:
         raise ConfigurationError(
             f"{owner}, but more than {CLEAR_PLACES_MAX:,} places in its data are not Encrypted"
         )
-    return {"type": type_, "parameter": names[0] if len(names) == 1 else None, "clear": clear}
+    only = handler.reading.only or handler.widest.only
+    return {"type": type_, "parameter": only, "clear": clear}

@@ -10,7 +10,7 @@ from typing import Literal
 import pytest
 from pydantic import AwareDatetime
 
-from quorate import BlockingClient, task
+from quorate import BlockingClient, Context, task
 from quorate.node.commands.cells import Notation
 from quorate.node.commands.checked_tasks import Application
 from quorate.node.commands.records import Unreadable, rows_or_json_records
@@ -174,3 +174,12 @@ def test_the_command_checks_all_rows_before_it_submits_one(command_line):
 def test_whole_tasks_are_checked_too(task_, message):
     with pytest.raises(Unreadable, match=f"^line 1: .*{message}"):
         Application([invoicing.__name__]).whole_tasks([("line 1", task_)])
+
+
+@pytest.mark.parametrize("function", [lambda x, y: (x, y), lambda _run, x, **more: (x, more["y"])])
+def test_columns_reach_a_first_parameter_without_a_type_and_further_keywords(function):
+    handler = task("any")(function)
+
+    data = Rows(handler, Notation()).data_of({"X": "a", "y": "b"})
+
+    assert handler.call(Context(), handler.bind(data, "*")) == ("a", "b")

@@ -100,10 +100,40 @@ def test_the_option_context_overrides_the_rule():
 
 def test_an_argument_for_the_parameter_of_the_context_is_explained():
     @task("a")
-    def add(left, right): ...
+    def add(_left, right): ...
 
-    with pytest.raises(TypeError, match=r"'left' gets the context: .* @task\(context=False\)"):
+    with pytest.raises(TypeError, match=r"'_left' gets the context: .* @task\(context=False\)"):
         add.submission(1, 2)
+
+
+def test_the_option_bind_of_celery_is_explained():
+    with pytest.raises(TypeError, match="make `context: Context` the first parameter"):
+        task(bind=True)
+
+
+def logged(function):
+    return lambda *args, **kwargs: function(*args, **kwargs)  # noqa: PLW0108
+
+
+@pytest.mark.parametrize("name", [None, "a"])
+def test_a_decorator_that_hides_the_parameters_is_explained(name):
+    with pytest.raises(TypeError, match=r"give it @functools\.wraps"):
+        task(name)(logged(welcome.function))
+
+
+def test_such_a_decorator_works_with_the_option_context():
+    handler, context = task("a", context=True)(logged(lambda *given: given)), Context()
+
+    assert handler.call(context, handler.bind(handler.encode(1, 2))) == (context, 1, 2)
+
+
+def test_a_method_needs_its_instance():
+    class Mailer:
+        def send(self, to): ...
+
+    with pytest.warns(UserWarning, match="is a method, but a task has no instance"):
+        task("a")(Mailer.send)
+    assert task("a")(Mailer().send).encode("ann") == {"to": "ann"}
 
 
 def test_calling_a_handler_without_a_context_just_runs_it():

@@ -65,13 +65,6 @@ def test_a_handler_without_parameters_takes_no_data() -> None:
         tick.bind("data")
 
 
-def test_a_handler_must_name_its_parameters() -> None:
-    with pytest.raises(TypeError, match="name each one"):
-
-        @task("variadic")
-        def variadic(_context: Context, *parts: str) -> None: ...
-
-
 def test_a_handler_that_asks_for_the_context_needs_a_parameter_for_it() -> None:
     with pytest.raises(TypeError, match="the first one must be the context"):
 

@@ -1,0 +1,386 @@
+"""Turns a call of a handler into a task's data, and back (docs/reference/parameters.md).
+
+It decides which parameter gets which value. It calls no handler, and leaves values to `Annotation`.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
+from functools import cached_property
+from inspect import Parameter, Signature
+from itertools import takewhile
+from types import NoneType, UnionType
+from typing import Any, Union, get_args, get_origin
+
+from quorate.gateway.client.mistakes import warn
+from quorate.gateway.client.submissions import ALL_ARGUMENTS
+from quorate.gateway.conversion.annotations import Annotation, Misfit
+from quorate.gateway.conversion.encryption.envelopes import is_envelope
+from quorate.node.worker.kept_values import kept
+from quorate.node.worker.signatures import all_have_names
+
+# Values by the name of their parameter. That of `*args` is a list, and that of `**kwargs` a dict.
+Arguments = dict[str, Any]
+Sent = tuple[Any, str]  # The fields `data` and `argument` of a task.
+
+_NO_OBJECTS = (NoneType, str, bytes, int, float, list, tuple, set, frozenset)
+_OPEN = (Any, object, Parameter.empty)
+
+log = logging.getLogger(__name__)
+
+
+class Mismatch(Exception):
+    """A call or data does not fit the parameters. The message continues the handler's name."""
+
+
+class Reading:
+    """One reading of a signature: the parameters that get data, with or without a context.
+
+    An only parameter gets the task's data unchanged. If there are several, the members of an object
+    are passed by name. Other data goes to the *main* parameter, so that a new parameter with a
+    default does not change its meaning.
+    """
+
+    def __init__(
+        self,
+        signature: Signature,
+        *,
+        has_context: bool,
+        annotation_of: Callable[[str], Annotation],
+        write: Callable[[str, Any], Any],
+    ) -> None:
+        """*write* gives the plain form of the value for a parameter."""
+        declared = list(signature.parameters.values())
+        has_own = has_context and declared[0].kind is not Parameter.VAR_POSITIONAL
+        self._context = declared.pop(0) if has_own else None
+        self.has_context = has_context
+        self.annotation_of = annotation_of
+        self.write = write
+        self.declared = tuple(declared)
+        self.is_called_by_name = all_have_names(declared)  # If not, a call needs `as_call`.
+        self.parameters = tuple(declared if self.is_called_by_name else map(_as_member, declared))
+        self.names = {each.name for each in declared}
+        self.only = declared[0].name if len(declared) == 1 else None
+        self.var_positional = next(iter(self._of_kind(Parameter.VAR_POSITIONAL)), None)
+        self.var_keyword = next(iter(self._of_kind(Parameter.VAR_KEYWORD)), None)
+        self.positional = self._of_kind(Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD)
+        self._keywords = {*self._of_kind(Parameter.POSITIONAL_OR_KEYWORD, Parameter.KEYWORD_ONLY)}
+        self._is_variadic = bool(self.var_positional or self.var_keyword)
+        if self.only and not self._is_variadic:
+            self.positional = [self.only]  # Releases take it by position even if it follows `*`.
+        self._required = {each.name for each in self.parameters if each.default is each.empty}
+        mains = [*self._required] or [each.name for each in declared[:1]]
+        self._main = mains[0] if len(mains) == 1 else None
+
+    def encode(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Sent:
+        """Convert a call to what is sent. Raises `Mismatch`, and what `write` raises."""
+        names = self.positional
+        if args and not kwargs and len(args) == len(names) == len(self.parameters):  # Most calls.
+            if self.only:
+                return self.write(self.only, args[0]), self.only
+            return {n: self.write(n, args[at]) for at, n in enumerate(names)}, ALL_ARGUMENTS
+        return self.encode_arguments(self.arguments_of(args, kwargs))
+
+    def encode_arguments(self, arguments: Arguments) -> Sent:
+        """Like `encode`, for arguments that are known to fit."""
+        if self.only and (arguments or self._sends_default):
+            value = arguments.get(self.only, self.parameters[0].default)
+            return self.write(self.only, value), self.only
+        return self.members_for(arguments) or None, ALL_ARGUMENTS
+
+    def members_for(self, arguments: Arguments) -> dict[str, Any]:
+        """The plain values in the order of their parameters, so equal calls have equal bytes."""
+        names = [each.name for each in self.parameters]
+        return {name: self.write(name, arguments[name]) for name in names if name in arguments}
+
+    def fits(self, count: int, keywords: Collection[str]) -> bool:
+        """Whether a call may have *count* arguments by position, and these *keywords*."""
+        given, named = self.positional[:count], self._keywords.intersection(keywords)
+        return (
+            (len(given) == count or self.var_positional is not None)
+            and (len(named) == len(keywords) or self.var_keyword is not None)
+            and named.isdisjoint(given)
+            and self._required <= named.union(given)
+        )
+
+    def arguments_of(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Arguments:
+        """Assign a call's values to the parameters, as Python does. Raises `Mismatch`."""
+        if not self.fits(len(args), kwargs):
+            raise _mismatch(self.declared, args, kwargs)
+        arguments = dict(zip(self.positional, args, strict=False))
+        if self.var_positional and (further := args[len(self.positional) :]):
+            arguments[self.var_positional] = list(further)
+        return self._with_keywords(arguments, kwargs)
+
+    def as_call(self, arguments: Arguments) -> tuple[list[Any], dict[str, Any]]:
+        """The reverse of `arguments_of`. It passes by name all that can be."""
+        kwargs = dict(arguments)
+        further = kwargs.pop(self.var_positional or "", ())
+        others = kwargs.pop(self.var_keyword or "", {})
+        count = len(self.positional if further else self._of_kind(Parameter.POSITIONAL_ONLY))
+        args = [kwargs.pop(each.name, each.default) for each in self.declared[:count]]
+        return [*args, *further], {**kwargs, **others}
+
+    def bind(self, data: Any, argument: str | None) -> Arguments:
+        """Assign a task's data to the parameters. Raises `Mismatch`."""
+        if argument in self.names:
+            if self.only and not self._is_variadic:
+                return {argument: data}
+            return self.bind_members({argument: data})
+        if self.var_keyword and argument not in (None, ALL_ARGUMENTS) and not self._required:
+            return self.bind_members({argument: data})
+        main, is_for_main = self._main, self._is_for_only if self.only else self._is_for_main
+        if main is None or not is_for_main(main, data, argument):
+            return self.bind_members(data)
+        return self.bind_members({main: data}) if self._is_variadic else {main: data}
+
+    def bind_members(self, data: Any) -> Arguments:
+        """Assign an object's members by name, as their order has no meaning. Raises `Mismatch`."""
+        members = {} if data is None else data
+        if not isinstance(members, dict):
+            raise Mismatch(self._why_no_value(type(data).__name__))
+        arguments = self._gathered(members) if self._is_variadic else dict(members)
+        if not self._required <= arguments.keys() <= self.names:
+            raise _mismatch([*map(_as_member, self.declared)], (), arguments)
+        return arguments
+
+    @cached_property
+    def object_parameter(self) -> str | None:
+        """The parameter that may get a whole object whose members name no parameter."""
+        if self._main is None or self.only:
+            return self._main
+        hint = self.annotation_of(self._main).hint
+        return self._main if self._required and hint not in _OPEN and may_be_object(hint) else None
+
+    def _of_kind(self, *kinds: object) -> list[str]:
+        return [each.name for each in self.declared if each.kind in kinds]
+
+    def _gathered(self, members: dict[str, Any]) -> Arguments:
+        """Check the values for `*` and `**`. The latter also gets the unknown members."""
+        for name, kind, what in (
+            (self.var_positional, (list, tuple), "a list"),
+            (self.var_keyword, (dict,), "an object"),
+        ):
+            if name in members and not isinstance(members[name], kind):
+                raise Mismatch(f": {name} must be {what}, not {type(members[name]).__name__}")
+        if self.var_keyword is None:
+            return dict(members)
+        arguments = {name: each for name, each in members.items() if name in self.names}
+        self._with_keywords(arguments, arguments.pop(self.var_keyword, {}))
+        unknown = {name: each for name, each in members.items() if name not in self.names}
+        return self._with_keywords(arguments, unknown)
+
+    def _with_keywords(self, arguments: Arguments, keywords: Mapping[str, Any]) -> Arguments:
+        context, others = self._context, self.var_keyword
+        if context and context.name in keywords and context.kind is not context.POSITIONAL_ONLY:
+            raise Mismatch(f": multiple values for argument {context.name!r}")
+        for name, value in keywords.items():
+            place = arguments
+            if others and name not in self._keywords:
+                place = arguments.setdefault(others, {})
+            if name in place:
+                raise Mismatch(f": multiple values for argument {name!r}")
+            place[name] = value
+        return arguments
+
+    def _why_no_value(self, found: str) -> str:
+        if names := ", ".join(each.name for each in self.parameters):
+            return f" takes an object with {names}, not {found}"
+        reason = f", because {self._context.name!r} gets the context" if self._context else ""
+        return f" takes no data{reason}; the task has data of the type {found}"
+
+    @cached_property
+    def _sends_default(self) -> bool:
+        """Whether the only parameter's default is data, and no marker that the worker replaces.
+
+        Data is sent, because idempotency keys and `unique` compare it with that of earlier tasks.
+        """
+        if self._is_variadic:
+            return False
+        (parameter,) = self.parameters
+        try:
+            kept(self.write(parameter.name, parameter.default))
+        except (TypeError, ValueError, OverflowError):
+            return False
+        return True
+
+    def _is_for_only(self, only: str, data: Any, argument: str | None) -> bool:
+        """Whether the only parameter gets all of the data, and not its member or its default."""
+        if argument == ALL_ARGUMENTS:
+            # The submitter's version may have had a parameter for each field of today's record.
+            return bool(data) and only not in data and may_be_object(self.annotation_of(only).hint)
+        if argument is not None:  # The parameter was renamed.
+            return True
+        if type(data) is dict and len(data) == 1 and only in data:
+            if type(data[only]) is dict and not is_envelope(data[only]):
+                return only != self.var_keyword
+            return only == self.var_keyword or _admits(self.annotation_of(only), data)
+        return data is not None or bool(self._required)
+
+    def _is_for_main(self, main: str, data: Any, argument: str | None) -> bool:
+        """Whether the data is one value, although the handler has several parameters."""
+        if isinstance(data, dict) and not is_envelope(data):
+            # An object that only wraps another one is probably for a parameter that was renamed.
+            is_wrapper = len(data) == 1 and isinstance(next(iter(data.values())), dict)
+            return self.names.isdisjoint(data) and not is_wrapper and bool(self.object_parameter)
+        if argument == ALL_ARGUMENTS:
+            return False
+        hint = self.annotation_of(main).hint
+        if data is None:
+            return bool(self._required) and NoneType in get_args(hint)
+        # Such a list is meant as arguments by position, and `Annotation` would let it pass.
+        takes_no_list = hint in (str, int, float, bool) or (self.var_positional and hint in _OPEN)
+        return not (isinstance(data, list) and takes_no_list)
+
+
+class TwoReadings:
+    """Chooses a reading if the first parameter may get data, but got the context up to 0.5.0.
+
+    A call without a value for that parameter is sent as those releases sent it. Any other is sent
+    as an object that names the parameter, which their workers refuse.
+    """
+
+    def __init__(self, name: str, *, released: Reading, whole: Reading, is_open: bool) -> None:
+        """Without data, the parameter gets the context if it *is_open*, and else its default."""
+        self._name = name
+        self._released = released
+        self._whole = whole
+        self._is_open = is_open
+        self._first = whole.parameters[0].name
+        can_both_fit = any(each.default is not each.empty for each in whole.parameters)
+        self._warns_caller = is_open and can_both_fit
+        self._warns_worker = is_open
+
+    def encode(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Sent:
+        """As `Reading.encode`."""
+        if self._is_open and self._released.fits(len(args), kwargs):
+            if self._warns_caller and self._whole.fits(len(args), kwargs):
+                warn(doubt(self._name, self._first))
+                self._warns_caller = False
+            return self._released.encode(args, kwargs)
+        try:
+            arguments = self._whole.arguments_of(args, kwargs)
+        except Mismatch as error:
+            if not self._is_open or self._first in kwargs:
+                raise
+            raise self._neither(error, _mismatch(self._released.declared, args, kwargs)) from None
+        return self.encode_arguments(arguments)
+
+    def encode_arguments(self, arguments: Arguments) -> Sent:
+        """As `Reading.encode_arguments`."""
+        if self._first not in arguments:
+            return self._released.encode_arguments(arguments)
+        if self._released.only and self._released.only not in arguments:
+            arguments = arguments | self._second_default
+        return self._whole.members_for(arguments), ALL_ARGUMENTS
+
+    def bind(self, data: Any, argument: str | None) -> Arguments:
+        """As `Reading.bind`."""
+        if argument == self._first:
+            return self._whole.bind(data, argument)
+        names_first = type(data) is dict and self._first in data
+        if names_first and argument == ALL_ARGUMENTS:
+            return self._whole.bind_members(data)
+        if names_first and argument is None:
+            with suppress(Mismatch):
+                return self._whole.bind_members(data)
+        if not self._is_open:
+            return self._whole.bind(data, argument)
+        try:
+            arguments = self._released.bind(data, argument)
+        except Mismatch as released_error:
+            try:
+                return self._whole.bind(data, argument)
+            except Mismatch as error:
+                raise error if names_first else self._neither(error, released_error) from None
+        if self._warns_worker and self._may_mean_first(data, argument, arguments):
+            self._warns_worker = False
+            log.warning("%s", doubt(self._name, self._first))
+        return arguments
+
+    def bind_members(self, data: Arguments) -> Arguments:
+        """As `Reading.bind_members`."""
+        return (self._whole if self._first in data else self._released).bind_members(data)
+
+    def _may_mean_first(self, data: Any, argument: str | None, arguments: Arguments) -> bool:
+        if argument is not None:  # The data does not tell which arguments were passed by position.
+            leading = [*takewhile(arguments.__contains__, self._released.positional)]
+            return self._whole.fits(len(leading), arguments.keys() - leading)
+        try:
+            self._whole.bind(data, argument)
+        except Mismatch:
+            if type(data) is list:  # It may be meant as arguments by position.
+                return self._whole.fits(len(data), ())
+            return type(data) is dict and self._first in data
+        return True
+
+    @cached_property
+    def _second_default(self) -> Arguments:
+        """What to add to data that names only the first of two parameters.
+
+        Without it, a released worker would pass the whole object to the second one.
+        """
+        (second,) = self._released.parameters
+        annotation = self._whole.annotation_of(second.name)
+        if not may_be_object(annotation.hint):
+            return {}
+        with suppress(TypeError, ValueError, OverflowError):
+            arrived = annotation.read(kept(self._whole.write(second.name, second.default)))
+            if type(arrived) is type(second.default) and arrived == second.default:
+                return {second.name: second.default}
+        raise TypeError(
+            f"{self._name}: a worker of Quorate 0.5 would pass the context as {self._first!r}:"
+            " write @task(context=False)"
+        )
+
+    def _neither(self, whole: Mismatch, released: Mismatch) -> Mismatch:
+        if whole.args == released.args:
+            return whole
+        other = str(released).lstrip(": ")
+        return Mismatch(f"{whole} (or, if {self._first!r} is for the context: {other})")
+
+
+def doubt(name: str, first: str) -> str:
+    """The warning that the parameter *first* of the handler *name* has two meanings."""
+    return (
+        f"{name}: the parameter {first!r} gets the context, but may be meant for data. If it is for"
+        " data, write @task(context=False); if not, write @task(context=True)"
+    )
+
+
+def may_be_object(hint: Any) -> bool:
+    """Whether a value of this type can be encoded as a JSON object."""
+    origin = get_origin(hint) or hint
+    if origin in (Union, UnionType):
+        return any(map(may_be_object, get_args(hint)))
+    return not (isinstance(origin, type) and issubclass(origin, _NO_OBJECTS))
+
+
+def _admits(annotation: Annotation, members: dict[str, Any]) -> bool:
+    if annotation.shape is None:  # Such an annotation lets any object pass.
+        return may_be_object(annotation.hint)
+    try:
+        annotation.read_clear(members)
+    except Misfit:
+        return False
+    return True
+
+
+def _as_member(parameter: Parameter) -> Parameter:
+    """The parameter as a member of a task's data."""
+    empty: dict[object, object] = {Parameter.VAR_POSITIONAL: [], Parameter.VAR_KEYWORD: {}}
+    default = empty.get(parameter.kind, parameter.default)
+    return parameter.replace(kind=Parameter.KEYWORD_ONLY, default=default)
+
+
+def _mismatch(
+    parameters: Sequence[Parameter], args: Sequence[Any], kwargs: Mapping[str, Any]
+) -> Mismatch:
+    """Say why a call does not fit. `Signature.bind` is too slow for those that do."""
+    try:
+        Signature(parameters).bind(*args, **kwargs)
+    except TypeError as error:
+        return Mismatch(f": {error}")
+    return Mismatch(": missing a positional-only argument")  # Some Pythons overlook that.

@@ -1,0 +1,187 @@
+"""Which parameter gets which value. `tests/upgrade` has generated signatures."""
+
+from __future__ import annotations
+
+import inspect
+from dataclasses import dataclass
+from datetime import date
+from typing import Annotated, Any, Literal, TypedDict, Unpack
+
+import pytest
+
+from quorate import Context, batch_task, schedule, task
+from quorate.node.codegen.catalogue import catalogue_of
+from quorate.node.worker.context import NotStarted
+from quorate.node.worker.kept_values import kept
+from quorate.node.worker.schedules import schedules_of
+from tests.node.worker.plain_handlers import add, chat, lengths, multiply, years
+
+CONTEXT = Context()
+DAY, TEXT = date(2030, 1, 31), "2030-01-31"
+DOUBT = r"'user_id' gets the context, .* write @task\(context=False\)"
+
+
+@dataclass
+class EmailContext:
+    to: str
+
+
+class Options(TypedDict):
+    day: date
+
+
+def handler_with(parameters, **options):
+    names = globals() | {"Annotated": Annotated, "Any": Any, "Literal": Literal, "Unpack": Unpack}
+    exec(f"def handle({parameters}): return locals()", names)  # noqa: S102
+    return task("any", **options)(names["handle"])
+
+
+def run(handler, data, argument=None):
+    return handler.call(CONTEXT, handler.bind(kept(data), argument))
+
+
+def submit(handler, *args, **kwargs):
+    submission = handler.submission(*args, **kwargs)
+    return run(handler, submission.data, submission.argument)
+
+
+@pytest.mark.parametrize(
+    ("parameters", "args", "kwargs"),
+    [
+        ("x, y", (1, 2), {}),
+        ("dry_run=False", (), {}),
+        ("payload: Any", ({"payload": 1},), {}),
+        ("mail: EmailContext", (EmailContext("ann"),), {}),
+        ("user_id, for_ever=False", (), {"user_id": 7}),
+        ("text, *values", ("a", 1), {}),
+        ("*args: date, **kwargs: date", (DAY,), {"args": DAY, "kwargs": DAY}),
+        ("*args: Unknown, **kwargs: Unknown", (1,), {"a": 2}),
+        ("*args: Unpack[tuple[int, date]]", (1, DAY), {}),
+        ("**options: Unpack[Options]", (), {"day": DAY}),
+    ],
+)
+def test_a_task_gets_the_arguments_of_a_direct_call(parameters, args, kwargs):
+    handler = handler_with(parameters)
+
+    assert submit(handler, *args, **kwargs) == handler(*args, **kwargs)
+
+
+@pytest.mark.parametrize(
+    ("parameters", "data", "expected"),
+    [
+        ("x, y", {"x": 1, "y": 2}, {"x": 1, "y": 2}),
+        ("run, y", 2, {"run": CONTEXT, "y": 2}),
+        ("x", 1, {"x": 1}),
+        ("x", {"x": 1}, {"x": 1}),
+        ("it: str", {"it": "a"}, {"it": "a"}),
+        ("it: date | None", {"it": TEXT}, {"it": DAY}),
+        ("it: Annotated[Literal['a'], 1]", {"it": "a"}, {"it": "a"}),
+        ("it: bytes", {"it": b"a"}, {"it": b"a"}),
+        ("it: str | dict", {"it": "a"}, {"it": {"it": "a"}}),
+        ("to: EmailContext, /", {"to": {"to": "a"}}, {"to": EmailContext("a")}),
+        ("day: Options", {"day": TEXT}, {"day": {"day": DAY}}),
+        ("*rest", [1, 2], {"rest": (1, 2)}),
+        ("a=0, *rest", {"rest": [1]}, {"a": 0, "rest": (1,)}),
+        ("**more", {"b": 1}, {"more": {"b": 1}}),
+        ("a, **more", {"a": 1, "b": 2}, {"a": 1, "more": {"b": 2}}),
+        ("a, b=0, **more", {"a": 1, "more": {"b": 2}}, {"a": 1, "b": 2, "more": {}}),
+    ],
+)
+def test_data_from_http_finds_its_parameters_without_a_warning(parameters, data, expected, caplog):
+    assert run(handler_with(parameters), data) == expected
+    assert not caplog.records
+
+
+@pytest.mark.parametrize(
+    ("parameters", "data", "reason"),
+    [
+        ("*rest", "text", "rest must be a list, not str"),
+        ("**more", 7, "more must be an object, not int"),
+        ("a, *rest", [1, 2], "takes an object with a, rest, not list"),
+        ("a, **more", {"a": 1, "more": {"a": 2}}, "multiple values for argument 'a'"),
+        ("ctx, **more", {"ctx": 1}, "multiple values for argument 'ctx'"),
+        ("a, b, c", {"b": 1}, "'a' .or, if 'a' is for the context: missing .* 'c'"),
+    ],
+)
+def test_data_that_fits_no_reading_is_refused(parameters, data, reason):
+    with pytest.raises(NotStarted, match=reason):
+        run(handler_with(parameters), data)
+
+
+def test_if_both_readings_fit_the_caller_and_the_worker_each_warn_once(caplog):
+    remove = handler_with("user_id, for_ever=False")
+
+    with pytest.warns(UserWarning, match=DOUBT) as warned:
+        results = [submit(remove.using(delay=1), 7) for _ in range(2)]
+
+    assert results == [{"user_id": CONTEXT, "for_ever": 7}] * 2
+    assert [str(each.message) for each in warned] == caplog.messages
+    assert [each.filename for each in warned] == [__file__]
+
+
+@pytest.mark.parametrize(
+    ("parameters", "data"), [("x, y=0", 7), ("x, y", {"x": 1, "z": 2}), ("x, y", [1, 2])]
+)
+def test_the_worker_warns_of_data_that_may_be_for_the_first_parameter(parameters, data, caplog):
+    run(handler_with(parameters), data)
+
+    assert "@task(context=False)" in caplog.text
+
+
+def test_tasks_that_wait_still_run_after_the_doubt_has_been_ended():
+    submission = handler_with("x").submission(1)
+
+    assert run(handler_with("x", context=False), submission.data, submission.argument) == {"x": 1}
+
+
+def test_a_call_that_a_released_worker_would_misread_is_refused():
+    with pytest.raises(TypeError, match=r"write @task\(context=False\)"):
+        handler_with("days=30, store=object()").submission(7)
+
+
+def test_a_catalogue_keeps_the_released_reading_and_warns():
+    with pytest.warns(UserWarning, match=DOUBT):
+        catalogue = catalogue_of({"any": handler_with("user_id, y")})
+
+    assert catalogue["properties"]["any"]["properties"]["arguments"]["required"] == ["y"]
+
+
+def test_a_catalogue_has_a_list_and_an_object_for_further_arguments():
+    described = catalogue_of({"years": years})["properties"]["years"]["properties"]["arguments"]
+
+    assert described["required"] == ["first"]
+    assert [each["type"] for each in described["properties"].values()] == [
+        "string",
+        "array",
+        "object",
+    ]
+
+
+@pytest.mark.parametrize("parameters", ["x, y", "x, y, /", "x, *y"])
+def test_a_schedule_names_parameters_of_any_kind(parameters):
+    handler = schedule(every=60, arguments={"x": 1, "y": [2]})(handler_with(parameters))
+
+    assert schedules_of([handler])["any"].task.data == {"x": 1, "y": [2]}
+
+
+def test_a_batch_handler_needs_its_items_as_one_list():
+    with pytest.raises(TypeError, match="must take one list"):
+        batch_task("any")(lambda *items: items)
+
+
+@pytest.mark.parametrize("verb", ["delay", "apply_async", "send", "kiq", "enqueue", "s"])
+def test_the_verbs_of_other_queues_point_to_submit(verb):
+    with pytest.raises(AttributeError, match=rf"no '{verb}': write .*add\.submit\("):
+        getattr(add, verb)
+    assert verb not in dict(inspect.getmembers(add))
+
+
+@pytest.mark.slow
+def test_a_cluster_runs_plain_functions_in_every_way(quorate_cluster):
+    quorate_cluster.serve(add, multiply, years, lengths, chat)
+
+    handles = [multiply.submit(2, 3), years.submit(DAY, DAY, first=DAY), lengths.submit("ab")]
+    handles.append(chat.inbox("a", "b").send("message", "c"))
+
+    assert [each.result(timeout=60) for each in handles] == [6, [2030] * 3, 2, ["a", "b", "c", 3]]
+    assert [each.arguments for each in quorate_cluster.submitted(add)] == [{"x": 1, "y": 2}]
