@@ -466,6 +466,13 @@ def test_a_worker_sends_output_in_order_before_its_result(client):
 
 
 @with_worker
+def test_a_worker_takes_an_object_that_names_the_only_parameter(client):
+    handle = client.submit("node.reverse", {"content": b"ab"}, queue="node")
+
+    assert handle.result(timeout=20) == b"ba"
+
+
+@with_worker
 @pytest.mark.integration
 def test_a_worker_takes_and_returns_large_values(client):
     content = os.urandom(3_000_000)

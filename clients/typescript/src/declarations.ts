@@ -1,6 +1,6 @@
 // What `quorate codegen` declares about task types, and how their values travel. It does no I/O.
 
-import { hasEncrypted, type Keys, type Method, type Places } from "./encryption.js";
+import { hasEncrypted, isEnvelope, type Keys, type Method, type Places } from "./encryption.js";
 import { InvalidValue } from "./errors.js";
 import { isMembers, type Members, type Plain } from "./msgpack.js";
 import { converted, type Schema } from "./values.js";
@@ -125,7 +125,12 @@ export class TaskType {
 		const members = isMarked
 			? Object.fromEntries(Object.entries(data).filter(([key]) => key !== MARK))
 			: byName(data, argument, parameters, declared.schema.required ?? []);
-		return this.#read(members, declared, "arguments");
+		try {
+			return await this.#read(members, declared, "arguments");
+		} catch (error) {
+			if (argument !== null || !namesOnly(data, parameters)) throw error;
+			return this.#read(data, declared, "arguments");
+		}
 	}
 
 	/** The plain form of what a handler reports, still in clear, and the places to encrypt. */
@@ -167,7 +172,14 @@ export class TaskType {
 	}
 }
 
-/** Which parameter gets the data: see docs/reference/types.md. */
+/** Whether the data's only member has the name of the only parameter, and is no object itself. */
+function namesOnly(data: Plain, names: string[]): boolean {
+	const [only, ...others] = isMembers(data) ? Object.entries(data) : [];
+	if (only === undefined || others.length > 0 || names.length > 1) return false;
+	return only[0] === names[0] && (isEnvelope(only[1]) || !isMembers(only[1]));
+}
+
+/** Which parameter gets the data: see docs/reference/parameters.md. */
 function byName(data: Plain, argument: string | null, names: string[], required: string[]): Plain {
 	if (argument === ALL_ARGUMENTS) return data ?? {};
 	if (argument !== null && names.includes(argument)) return { [argument]: data };

@@ -117,7 +117,7 @@ export function hasEncrypted(value: Plain): boolean {
 	return isMembers(value) && (Object.values(value).some(hasEncrypted) || isEnvelope(value));
 }
 
-function isEnvelope(value: Plain): value is { [TAG]: Plain } {
+export function isEnvelope(value: Plain): value is { [TAG]: Plain } {
 	return isMembers(value) && Object.hasOwn(value, TAG) && Object.keys(value).length === 1;
 }
 
