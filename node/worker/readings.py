@@ -97,6 +97,8 @@ class Reading:
 
     def fits(self, count: int, keywords: Collection[str]) -> bool:
         """Whether a call may have *count* arguments by position, and these *keywords*."""
+        if not keywords and count == len(self.positional) == len(self.parameters):
+            return True
         given, named = self.positional[:count], self._keywords.intersection(keywords)
         return (
             (len(given) == count or self.var_positional is not None)
@@ -249,8 +251,8 @@ class TwoReadings:
         self._whole = whole
         self._is_open = is_open
         self._first = whole.parameters[0].name
-        can_both_fit = any(each.default is not each.empty for each in whole.parameters)
-        self._warns_caller = is_open and can_both_fit
+        self._can_both_fit = any(each.default is not each.empty for each in whole.parameters)
+        self._warns_caller = is_open and self._can_both_fit
         self._warns_worker = is_open
 
     def encode(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Sent:
@@ -306,6 +308,8 @@ class TwoReadings:
 
     def _may_mean_first(self, data: Any, argument: str | None, arguments: Arguments) -> bool:
         if argument is not None:  # The data does not tell which arguments were passed by position.
+            if not self._can_both_fit:
+                return False
             leading = [*takewhile(arguments.__contains__, self._released.positional)]
             return self._whole.fits(len(leading), arguments.keys() - leading)
         try:
