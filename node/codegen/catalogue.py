@@ -6,6 +6,7 @@ It depends only on the program's code, so that a generated file can be compared 
 from __future__ import annotations
 
 import inspect
+import logging
 from collections.abc import Iterator, Mapping
 from functools import cache
 from typing import Any
@@ -17,17 +18,21 @@ from quorate.gateway.conversion.json_schemas import Schema, json_schemas
 from quorate.gateway.conversion.values import plain
 from quorate.node.worker.handler import Handler
 from quorate.node.worker.loading.imports import referred_to_by, values_in, with_imported
+from quorate.node.worker.readings import doubt
 from quorate.node.worker.tasks import options_of
 
 ENCRYPTED = "x-encrypted"
 OPTIONS = "x-options"
+
+log = logging.getLogger(__name__)
 
 
 def catalogue_of(handlers: Mapping[str, Handler[..., Any]]) -> Schema:
     """Describe the handlers. Former names of task types are included, for the tasks that exist."""
     handlers = dict(sorted(handlers.items()))
     for handler in dict.fromkeys(handlers.values()):
-        handler.warn_if_open()
+        if handler.open_parameter:
+            log.warning("%s", doubt(handler.name, handler.open_parameter))
     annotations = {
         (name, kind, part): annotation
         for name, handler in handlers.items()

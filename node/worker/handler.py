@@ -25,7 +25,7 @@ from typing import (
 )
 
 from quorate.cluster.errors import EncryptionError
-from quorate.gateway.client.mistakes import suggestion, warn
+from quorate.gateway.client.mistakes import suggestion
 from quorate.gateway.client.submissions import (
     ALL_ARGUMENTS,
     Submission,
@@ -48,7 +48,7 @@ from quorate.gateway.conversion.sorted_sets import with_sorted_sets
 from quorate.node.worker.context import Context, GiveUp, NotStarted, as_current
 from quorate.node.worker.inbox import Inbox
 from quorate.node.worker.other_verbs import OtherVerbs
-from quorate.node.worker.readings import Mismatch, Reading, TwoReadings, doubt
+from quorate.node.worker.readings import Mismatch, Reading, TwoReadings
 from quorate.node.worker.renames import checked_steps, checked_types
 from quorate.node.worker.signatures import First, annotations_for
 
@@ -255,11 +255,6 @@ class Handler(OtherVerbs, Generic[P, R]):
             submission.data, submission.argument = {**members, ARGUMENT: argument}, ALL_ARGUMENTS
         submission.returns, submission.reports = self.returns, self.reports
         return submission
-
-    def warn_if_open(self) -> None:
-        """Warn if `parameters` may lack the first one. It is for uses that have no call."""
-        if self.open_parameter is not None:
-            warn(doubt(self.name, self.open_parameter))
 
     @cached_property
     def returns(self) -> Annotation:

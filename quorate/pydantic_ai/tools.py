@@ -8,8 +8,10 @@ from typing import Any
 
 from pydantic_ai import FunctionToolset, ModelRetry, Tool, ToolDefinition, UserError
 
+from quorate.gateway.client.mistakes import warn
 from quorate.gateway.conversion.annotations import shown
 from quorate.node.worker.handler import Handler
+from quorate.node.worker.readings import doubt
 from quorate.node.worker.steps.errors import StepFailed
 from quorate.pydantic_ai.steps import workflow_context
 
@@ -33,7 +35,8 @@ def task_tool(handler: Handler[..., Any], /, **options: Any) -> Tool[Any]:
     if not isinstance(handler, Handler):
         raise TypeError(f"task_tool needs a @task handler, not {shown(handler)}")
     name = handler.function.__name__
-    handler.warn_if_open()
+    if handler.open_parameter:
+        warn(doubt(handler.name, handler.open_parameter))
 
     async def call(*given: Any, **arguments: Any) -> Any:
         args, kwargs = handler.reading.as_call(arguments)

@@ -139,11 +139,11 @@ def test_a_call_that_a_released_worker_would_misread_is_refused():
         handler_with("days=30, store=object()").submission(7)
 
 
-def test_a_catalogue_keeps_the_released_reading_and_warns():
-    with pytest.warns(UserWarning, match=DOUBT):
-        catalogue = catalogue_of({"any": handler_with("user_id, y")})
+def test_a_catalogue_keeps_the_released_reading_and_warns(caplog):
+    catalogue = catalogue_of({"any": handler_with("user_id, y")})
 
     assert catalogue["properties"]["any"]["properties"]["arguments"]["required"] == ["y"]
+    assert "'user_id' gets the context" in caplog.text
 
 
 def test_a_catalogue_has_a_list_and_an_object_for_further_arguments():
