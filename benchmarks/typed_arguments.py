@@ -16,7 +16,7 @@ from comparison.processes import BENCHMARKS, virtual_environment
 
 from benchmarks.results import Result
 
-BARS = {"submit": 0.3, "argument": 1.1, "result": 1.1}
+BARS = {"submit": 1.1, "argument": 1.1, "result": 1.1}
 KINDS = ("dataclass", "model")
 
 

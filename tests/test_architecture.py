@@ -75,7 +75,8 @@ WORKER_UPWARD = {
 
 # The files and folders of the gateway. Each may import only those before it, even for typing.
 GATEWAY_LAYERS = (
-    "forks", "types", "wire", "conversion", "validation", "threads", "tracing", "client",
+    "forks", "mistakes", "types", "wire", "conversion", "validation",
+    "threads", "tracing", "client",
     "time_slices", "schema", "access", "responses", "delivery", "server", "routing", "statistics",
     "submitting", "resources", "pages", "websocket_calls", "websocket", "app", "proxy",
 )  # fmt: skip

@@ -20,7 +20,15 @@ from uuid import UUID, uuid4
 from pydantic import BaseModel, ConfigDict, Field, TypeAdapter, field_validator
 
 from quorate import task
-from quorate.node.worker.kept_values import kept
+from quorate.node.worker.kept_values import kept, kept_with_size
+
+try:
+    from quorate.node.worker.kept_values import kept_result
+except ImportError:  # In 0.5.0, the annotation has no say in a result.
+
+    def kept_result(value: Any, _annotation: Any, bytes_max: int) -> tuple[Any, int]:
+        return kept_with_size(value, bytes_max)
+
 
 BURST = 50  # Calls that are timed together.
 
@@ -131,7 +139,7 @@ def conversions() -> Iterator[tuple[str, Callable[[], Any]]]:
         order = TypeAdapter(handler.returns.hint).validate_python(ORDER)
         yield f"submit_{name}", partial(handler.submission, order)
         yield f"argument_{name}", partial(handler.read, {"order": kept(handler.encode(order))})
-        yield f"result_{name}", partial(kept, order)
+        yield f"result_{name}", partial(kept_result, order, handler.returns, 10_000)
 
 
 def microseconds(convert: Callable[[], Any]) -> float:

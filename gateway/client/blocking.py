@@ -23,13 +23,13 @@ from quorate.gateway.client.client import Client, many_tasks, one_message, one_t
 from quorate.gateway.client.following import OnGap, OnRestart, OnRewind
 from quorate.gateway.client.handles import Handle, refuse_attribute
 from quorate.gateway.client.middleware import entered
-from quorate.gateway.client.mistakes import warn
 from quorate.gateway.client.portal import Portal
 from quorate.gateway.client.schedules import BlockingSchedules
 from quorate.gateway.client.signals import Signal
 from quorate.gateway.client.store import BlockingBucket
 from quorate.gateway.client.submissions import Submission, SubmitOptions, Submittable, submission_of
 from quorate.gateway.client.topics import Message
+from quorate.gateway.mistakes import warn
 from quorate.gateway.wire.timestamps import Duration
 
 if TYPE_CHECKING:

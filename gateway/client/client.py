@@ -180,8 +180,8 @@ class Client(
             caller = callers.of_running_loop()
             try:
                 answer = await caller.call("submit", outgoing.tasks[0], extras=outgoing.headers)
-            except TypeError:
-                check_data(outgoing.submissions)
+            except Exception as error:
+                check_data(outgoing.submissions, error)
                 raise
         return self._handle_of(answer, submission)
 
@@ -276,8 +276,8 @@ class Client(
         task = outgoing.tasks[0]
         try:
             answer = await self._caller.call("submit", task, extras=outgoing.headers, sent=sent)
-        except TypeError:
-            check_data(outgoing.submissions)
+        except Exception as error:
+            check_data(outgoing.submissions, error)
             raise
         return self._handle_of(answer, outgoing.submissions[0])
 
@@ -299,8 +299,8 @@ class Client(
         try:
             body = {**message, "task": task}
             answer = await self._caller.call("send", body, extras=outgoing.headers)
-        except TypeError:
-            check_data(outgoing.submissions)
+        except Exception as error:
+            check_data(outgoing.submissions, error)
             raise
         task_id, existed = answer.value["task_id"], not answer.value["started"]
         return Handle(self, task_id, submission.returns, answer.index, existed, submission.reports)
@@ -309,8 +309,8 @@ class Client(
         body = {"tasks": outgoing.tasks}
         try:
             answer = await self._caller.call("submit_batch", body, extras=outgoing.headers)
-        except TypeError:
-            check_data(outgoing.submissions)
+        except Exception as error:
+            check_data(outgoing.submissions, error)
             raise
         pairs = zip(answer.value["task_ids"], outgoing.submissions, strict=True)
         duplicates = frozenset(answer.value.get("duplicates", ()))

@@ -19,8 +19,8 @@ from typing import TYPE_CHECKING, Any, TypedDict, Unpack, cast
 from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.local_address import local_url
-from quorate.gateway.client.mistakes import suggestion
 from quorate.gateway.client.urls import parse_urls
+from quorate.gateway.mistakes import suggestion
 from quorate.gateway.wire.timestamps import Duration
 
 if TYPE_CHECKING:

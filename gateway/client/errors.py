@@ -34,6 +34,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, cast
 
 from quorate.cluster.errors import QuorateError
+from quorate.gateway.wire.encoding import Undecodable
 
 if TYPE_CHECKING:
     from quorate.gateway.types import Task
@@ -159,6 +160,13 @@ _BY_CODE: Mapping[str, type[RequestRefused]] = {
 def refusal(status: int, problem: Mapping[str, Any]) -> RequestRefused:
     """Return the exception for an error response."""
     return _BY_CODE.get(str(problem.get("code")), RequestRefused)(status, problem)
+
+
+def may_blame_value(error: Exception) -> bool:
+    """Whether a value that cannot be sent causes such an error, here or in the node."""
+    if isinstance(error, RequestRefused):
+        return error.code == "undecodable"
+    return type(error) in (TypeError, ValueError, OverflowError, UnicodeEncodeError, Undecodable)
 
 
 def refusal_in(status: int, content: bytes) -> RequestRefused:

@@ -22,13 +22,14 @@ from quorate.gateway.client import large_values, read_only
 from quorate.gateway.client.connection import Answer, AnswerLost, Connection, Oversized, Unreachable
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.direct import DirectCall, submit_beside
-from quorate.gateway.client.errors import refusal
+from quorate.gateway.client.errors import may_blame_value, refusal
 from quorate.gateway.client.leader_route import WRITES, LeaderRoute
 from quorate.gateway.client.older_nodes import without_members
 from quorate.gateway.client.pool import Connections
 from quorate.gateway.client.repeatable_calls import READS, is_repeatable
 from quorate.gateway.client.rotation import Rotation
 from quorate.gateway.client.urls import without_password
+from quorate.gateway.conversion.refusals import explained
 from quorate.gateway.wire.frames import FRAME_BYTES_MAX
 from quorate.gateway.wire.preferences import preferring_wait
 
@@ -216,6 +217,10 @@ class Caller:
         except Oversized:
             if not call.may_upload:
                 raise
+        except Exception as error:
+            if may_blame_value(error) and (placed := explained(error, body, converts_keys=False)):
+                raise placed from None
+            raise
         finally:
             places.release()
         return await self._call_with_uploads(call, patience)

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from quorate.gateway.conversion import results
 from quorate.gateway.conversion.annotations import Annotation, Misfit, shown
-from quorate.gateway.conversion.values import plain
+from quorate.gateway.conversion.refusals import placed_plain
 
 T = TypeVar("T")
 
@@ -66,7 +66,9 @@ class _TypedSignal(GenericAlias):
         signal: Signal[Any] = object.__new__(Signal)
         signal.name = name
         owner = f"the signal {name!r}"
-        signal._annotation = Annotation(NoneType if hint is None else hint, owner=owner)
+        signal._annotation = Annotation(
+            NoneType if hint is None else hint, owner=owner, is_enforced=True
+        )
         return signal
 
 
@@ -84,7 +86,7 @@ def as_sent(signal: Signal[Any] | str, data: Any) -> tuple[str, Any]:
     if not isinstance(signal, Signal):
         return signal, data
     try:
-        written = plain(signal._annotation.write(data))
+        written = placed_plain(signal._annotation.write(data))
         # The handler's check is stricter than `write`, and a misfit would fail its workflow.
         results.of_hint(hint_of(signal)).read(written)
     except Misfit as error:

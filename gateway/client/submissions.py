@@ -17,14 +17,14 @@ from typing import (
     cast,
 )
 
-import msgpack
-
 from quorate.gateway.client.declarations import LimitUnits, Queue, name_of, units_by_name
-from quorate.gateway.client.mistakes import suggestion, warn
+from quorate.gateway.client.errors import RequestRefused, may_blame_value
 from quorate.gateway.conversion.annotations import Annotation, shown
 from quorate.gateway.conversion.encryption.envelopes import deterministic, is_marked
+from quorate.gateway.conversion.refusals import explained
 from quorate.gateway.conversion.reports import UNDECLARED
-from quorate.gateway.conversion.values import from_text, simplified, to_text
+from quorate.gateway.conversion.values import from_text, to_text
+from quorate.gateway.mistakes import suggestion, warn
 from quorate.gateway.wire.ids import new_id, new_moment_us
 from quorate.gateway.wire.timestamps import (
     Duration,
@@ -236,8 +236,8 @@ class Submission(Generic[R_co]):
             del body["id"]
         try:
             return to_text(body)
-        except TypeError:
-            check_data([self])
+        except Exception as error:
+            check_data([self], error)
             raise
 
     @staticmethod
@@ -297,20 +297,18 @@ class Submittable(Protocol[P, R_co]):
         """Return the submission for a call with these arguments."""
 
 
-def check_data(submissions: Iterable[Submission[Any]]) -> None:
-    """Find out why submissions could not be serialized. It repeats that work, so call it only then.
-
-    Raises:
-        TypeError: it names the first task and argument with a value of an unsupported type.
-    """
+def check_data(submissions: Iterable[Submission[Any]], error: Exception) -> None:
+    """If a value has caused *error*, raise it again with the task, the argument and the place."""
+    if not may_blame_value(error):
+        return
+    converts_keys = not isinstance(error, RequestRefused)
     for each in submissions:
         are_several = each.argument == ALL_ARGUMENTS and isinstance(each.data, dict)
         arguments: Any = each.data if are_several else {each.argument or "data": each.data}
         for name, value in arguments.items():
-            try:
-                msgpack.packb(value, default=simplified)
-            except TypeError as error:
-                raise TypeError(f"{each.type}: {name} cannot be sent: {error}") from None
+            prefix = f"{each.type}: {name} cannot be sent: "
+            if placed := explained(error, value, prefix, converts_keys=converts_keys):
+                raise placed from None
 
 
 def submission_of(

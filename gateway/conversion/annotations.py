@@ -7,6 +7,7 @@ import logging
 import re
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from functools import cached_property
 from types import NoneType, UnionType
 from typing import TYPE_CHECKING, Annotated, Any, Union, get_args, get_origin
@@ -21,20 +22,30 @@ from quorate.gateway.conversion.encryption.places import (
     without_mark,
 )
 from quorate.gateway.conversion.hints import evaluated, module_of
+from quorate.gateway.conversion.refusals import UNSENDABLE, explained, placed_plain
 from quorate.gateway.conversion.scrubbing import remember
-from quorate.gateway.conversion.values import Ambiguous, plain, will_encrypt
+from quorate.gateway.conversion.shapes.base import SCALARS, Changed, Shape
+from quorate.gateway.conversion.shapes.losses import Losses
+from quorate.gateway.conversion.shapes.making import shape_of
+from quorate.gateway.conversion.values import Ambiguous, advice_for, are_equal, plain, will_encrypt
+from quorate.gateway.mistakes import warn
 
 if TYPE_CHECKING:
-    from quorate.gateway.conversion.shapes.base import Changed, Shape
     from quorate.gateway.conversion.shapes.conversion import Conversion
 
 VALUE_CHARACTERS_MAX = 100  # Longer values are shortened in error messages.
 
-_OPEN = (Any, object, inspect.Parameter.empty, dict, dict[str, Any], Mapping[str, Any])
+_ANYTHING = (Any, object, inspect.Parameter.empty)
+_OPEN = (*_ANYTHING, dict, dict[str, Any], Mapping[str, Any])
 _SCALARS = (bool, int, float, str)
 _JSON = (*_OPEN, *_SCALARS, NoneType, list)
 # Pydantic's reasons that quote nothing. Others may, and so may the path to a value.
 _SAFE_REASON = re.compile(r"(\w+: Field required|Input should be a valid [a-z ,]+)$")
+_UNRESOLVED = "a name that cannot be resolved: define or import it at the top level of the module"
+_LOOKS_ENCODED = (
+    "the value looks as if it were encoded already, so it arrives decoded. To end the doubt, make"
+    " it a field of a pydantic model"
+)
 
 _log = logging.getLogger(__name__)
 
@@ -55,20 +66,33 @@ class Annotation:
     """
 
     def __init__(
-        self, hint: Any, *, owner: str, is_optional: bool = False, is_result: bool = False
+        self,
+        hint: Any,
+        *,
+        owner: str,
+        is_optional: bool = False,
+        is_result: bool = False,
+        is_enforced: bool = False,
     ) -> None:
-        """Take the type from *hint*. *owner* names the parameter or result in log messages."""
+        """Take the type from *hint*. *owner* names the parameter or result in log messages.
+
+        *is_enforced* says that the caller refuses a value which does not have its JSON type.
+        """
         self.declared = hint
         self._places = Places(hint)
         self.is_encrypted = not self._places.is_clear  # Whether any part of its values is.
         self.hint = hint = without_mark(hint) if self.is_encrypted else hint
         self._owner = owner
-        self._has_warned = False
+        self._has_warned = False  # Of a value that it has read.
+        self._warned: set[str | None] = set()  # Of a change. Steps share their annotations.
         self._is_optional = is_optional  # If true, None fits as well.
         self._is_result = is_result  # If true, its values are not written by `write`.
+        self._allows_misfits = is_result or is_enforced  # If true, they cause no warning.
         self._is_of_json = _is_of_json(hint)
         self._scalars = _scalars_in(hint)
         self._refuses_text = bool in self._scalars or self._scalars == {int}
+        exact = frozenset(SCALARS) if hint in _ANYTHING else self._scalars
+        self.exact_types = frozenset() if self.is_encrypted else exact  # They need no check.
 
     def __repr__(self) -> str:
         is_detailed = get_origin(self.hint) is Annotated
@@ -83,7 +107,19 @@ class Annotation:
         """
         if self.is_encrypted:
             return self.privately(self.read_clear, self.decrypted(value))
-        return self.read_clear(value)
+        if type(value) in self.exact_types:
+            return value
+        converted = self.read_clear(value)
+        if self._scalars and not (self._allows_misfits or self._has_warned):
+            self._note_if_unconverted(converted)
+        return converted
+
+    def _note_if_unconverted(self, value: Any) -> None:
+        """Its sender may know no annotation, as `curl` does not."""
+        if value is not None and not isinstance(value, tuple(self._scalars)):
+            self._has_warned = True
+            kind = type(value).__name__
+            _log.warning("%s is annotated %r, but gets a value of type %s", self._owner, self, kind)
 
     def read_clear(self, value: Any) -> Any:
         """Like `read`, for a value that is not encrypted."""
@@ -106,10 +142,60 @@ class Annotation:
             TypeError, ValueError, OverflowError: the value has no plain form.
             EncryptionError: it cannot be encrypted.
         """
+        if type(value) in self.exact_types:
+            return value
         if self.is_encrypted:
             self._places.check(value)
             return self.encrypted(self.privately(self._write_clear, value))
         return self._write_clear(value)
+
+    def result_form(self, value: Any, owner: str | None = None) -> Any:
+        """What to store for a result, which need not fit. Usually that is *value* itself."""
+        if self._is_of_json or (conversion := self._conversion) is None:
+            return value
+        if not conversion.needs_reading_back:
+            return value
+        try:
+            return self._best_form(conversion, value, owner)
+        except Misfit as misfit:
+            if not self.is_encrypted and conversion.shape.holds(value):
+                self._warn(f"it {misfit}", owner)
+        except UNSENDABLE:  # Storing it fails in the same way.
+            pass
+        return value
+
+    def warn_of_losses(self, value: Any, owner: str | None = None) -> None:
+        """Warn, once for each *owner*, if the annotation does not bring a part of *value* back."""
+        losses = self._losses
+        if losses is None or owner in self._warned or (loss := losses.first_in(value)) is None:
+            return
+        if self._scalars or not self._is_of_json:
+            with suppress(*UNSENDABLE):  # A conversion, or the user's validator, may mend it.
+                arrived = self.read_clear(plain(self.result_form(value, owner)))
+                if type(arrived) in self._scalars or (
+                    not self._scalars and are_equal(value, arrived)
+                ):
+                    return
+        self._warn(loss.described(is_secret=self.is_encrypted), owner)
+
+    def _warn(self, text: str, owner: str | None = None) -> None:
+        if owner in self._warned:
+            return
+        if self._is_result:  # A warning may be raised, and must not fail work that is done.
+            _log.warning("%s: %s", owner or self._owner, text)
+        else:
+            warn(f"{self._owner}: {text}")
+        self._warned.add(owner)
+
+    @cached_property
+    def _losses(self) -> Losses | None:
+        shape = shape_of(self.hint) if self._is_of_json else self.shape
+        if shape is None:
+            return None
+        losses = Losses(
+            shape, is_converted=not self._is_of_json, allows_misfits=self._allows_misfits
+        )
+        return losses if losses.are_possible else None
 
     def clear_places(self, name: str) -> Iterator[str]:
         """The places that stay clear in a value with this *name*, as in `name.rows[].id`."""
@@ -119,8 +205,13 @@ class Annotation:
         """The plain form of *value*, encrypted where the annotation says so. It need not fit."""
         if type(value) is not str:
             self._places.check(value)
-            value = self.privately(plain, value)
+            value = self.privately(self._clear_result if self._is_result else placed_plain, value)
         return self._places.replace(value, encrypt)
+
+    def _clear_result(self, value: Any) -> Any:
+        written = placed_plain(self.result_form(value))
+        self.warn_of_losses(value)
+        return written
 
     def decrypted(self, value: Any) -> Any:
         """The plain *value* in clear, if the annotation expects encrypted parts."""
@@ -158,25 +249,49 @@ class Annotation:
         raise Misfit(f"{text}: {reason[0]}" if reason else text)
 
     def _write_clear(self, value: Any) -> Any:
+        if value is None and self._is_optional:
+            return value
         if self._is_of_json:
             if type(value) is str and self._refuses_text:
                 self.read_clear(value)
-            return value
-        if self._fits(value):
-            return value
-        if (conversion := self._conversion) is None:
+            written = value
+        elif (conversion := self._conversion) is None:
             return self._unconverted(value)
-        if (direct := conversion.direct_form(value)) is not None:
-            return direct
+        elif (written := conversion.direct_form(value)) is None:
+            written = self._best_form(conversion, value)
+        if self._losses is not None:
+            self.warn_of_losses(value)
+        return written
+
+    def _best_form(self, conversion: Conversion, value: Any, owner: str | None = None) -> Any:
+        """The usual plain form. If that does not bring *value* back, pydantic's JSON may."""
+        try:
+            written, arrived = self._usual_form(conversion, value)
+        except UNSENDABLE as error:
+            if forms := conversion.json_forms_of(value):
+                return forms[0]
+            if isinstance(error, Misfit):
+                raise
+            raise explained(error, value) or error from None
+        if not conversion.has_serializers or are_equal(value, arrived):
+            return written
+        if not (forms := conversion.json_forms_of(value)):
+            return written
+        if not conversion.is_written_form(written, arrived):
+            return forms[0]
+        self._warn(_LOOKS_ENCODED, owner)
+        return written
+
+    def _usual_form(self, conversion: Conversion, value: Any) -> tuple[Any, Any]:
         first: Misfit | None = None
         for written in conversion.forms_of(value):
             try:
-                changed = conversion.change(value, self.read_clear(written))
+                arrived = self.read_clear(written)
             except Misfit as misfit:
                 first = first or misfit
                 continue
-            if changed is None:
-                return written
+            if (changed := conversion.change(value, arrived)) is None:
+                return written, arrived
             first = first or Misfit(f"cannot be sent as {self!r}: {_described(changed)}")
         assert first is not None
         raise first
@@ -204,7 +319,7 @@ class Annotation:
         try:
             msgpack.packb(value)
         except TypeError as error:
-            what = "a name that cannot be resolved" if self._is_text else "an unsupported type"
+            what = _UNRESOLVED if self._is_text else f"an unsupported type: {advice_for(value)}"
             raise Misfit(f"cannot be sent as {self!r}, {what}") from error
         return value
 
@@ -239,9 +354,14 @@ def _described(changed: Changed) -> str:
     sent, arrived = shown(changed.sent), shown(changed.arrived)
     place = f"in {'.'.join(map(str, changed.path))}, " if changed.path else ""
     text = f"{place}{sent} would arrive as {arrived}"
+    if changed.is_in_table:
+        return f"{text}. A table converts no fields: send its id, or a model without `table=True`"
     if changed.is_in_union:
         return f"{text}. Give the types of the union different forms, such as a `Literal` field"
-    return text
+    kind = type(changed.sent)
+    if kind is not type(changed.arrived) and issubclass(kind, type(changed.arrived)):
+        return f"{text}. Annotate it with {kind.__name__}, or with a union that includes it"
+    return f"{text}. Send what would be lost as an argument of its own"
 
 
 def _is_of_json(hint: Any) -> bool:
@@ -250,7 +370,7 @@ def _is_of_json(hint: Any) -> bool:
     if origin in (Union, UnionType, list):
         return all(map(_is_of_json, arguments))
     if origin is dict:
-        return arguments[0] is str and _is_of_json(arguments[1])
+        return not arguments or (arguments[0] is str and _is_of_json(arguments[-1]))
     return hint in _JSON
 
 

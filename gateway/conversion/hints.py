@@ -49,6 +49,17 @@ def hints_of(kind: type) -> dict[str, Any]:
         return {}
 
 
+def value_of_alias(alias: Any) -> Any:
+    """What a `TypeAliasType` stands for. Before Python 3.12, it names itself in quotes."""
+    holder = SimpleNamespace(__annotations__={"it": alias.__value__})
+    module = vars(sys.modules.get(alias.__module__, holder))
+    own = {alias.__name__: alias, **_type_parameters(alias)}
+    try:
+        return get_type_hints(holder, module, own, include_extras=True)["it"]
+    except NameError:  # Pydantic looks in more places.
+        return alias.__value__
+
+
 def modules_of(kind: type) -> list[Namespace]:
     """The namespaces of the modules that define a class and its bases."""
     modules = (sys.modules.get(base.__module__) for base in kind.__mro__)

@@ -17,7 +17,7 @@ from pydantic_core import PydanticOmit
 
 from quorate.gateway.conversion.annotations import Annotation
 from quorate.gateway.conversion.pydantic_types import adapter_of
-from quorate.gateway.conversion.shapes.conversion import classes_in, shape_of
+from quorate.gateway.conversion.shapes.making import classes_in, shape_of
 
 Schema = dict[str, Any]
 

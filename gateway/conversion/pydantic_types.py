@@ -7,8 +7,9 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Callable, Collection, Iterable, Sequence
-from functools import cache
+from collections import deque
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence, Set
+from functools import cache, lru_cache
 from types import GenericAlias, SimpleNamespace, UnionType
 from typing import (
     Annotated,
@@ -39,6 +40,7 @@ from pydantic import (
     WrapValidator,
 )
 
+from quorate.gateway.conversion.encryption.places import entries_of
 from quorate.gateway.conversion.hints import modules_of, with_missing_names
 from quorate.gateway.conversion.shapes.members import members_of
 
@@ -52,16 +54,11 @@ _CHANGING = (
 )  # fmt: skip
 
 
-def converter(hint: Any, *, inner: Sequence[type]) -> Callable[[object], Any]:
-    """Return the function that converts a plain value to the type *hint*.
+def converter(adapter: TypeAdapter[Any]) -> Callable[[object], Any]:
+    """Return the function that converts a plain value with an adapter from `adapter_of`.
 
-    *inner* are the classes with fields that occur in the type. The function raises ValueError with
-    the reason if the value does not fit.
-
-    Raises:
-        Exception: pydantic does not support the type.
+    The function raises ValueError with the reason if the value does not fit.
     """
-    adapter = adapter_of(hint, inner)
     validate = adapter.validator.validate_python
 
     def convert(value: object) -> Any:
@@ -93,12 +90,54 @@ def dump_model(value: object) -> Any:
     try:
         return _dump(value, by_alias=True, round_trip=True)
     except TypeError:  # A set of models cannot become a set of dicts.
+        _refuse_iterators(value)
         return _dump(value, mode="json", by_alias=True, round_trip=True)
 
 
-def dumps_fields_as_they_are(kind: Any) -> bool:
-    """Whether `dump_model` changes nothing in this class and those inside, but models' keys."""
-    found = [kind.__pydantic_core_schema__]
+def json_form(adapter: TypeAdapter[Any], value: object) -> Any:
+    """What pydantic writes as JSON with an adapter from `adapter_of`. It may raise any error."""
+    _refuse_iterators(value)
+    dump = adapter.serializer.to_python
+    return dump((value,), mode="json", by_alias=True, round_trip=True, warnings=False)[0]
+
+
+def _refuse_iterators(value: object) -> None:
+    """For JSON, pydantic reads each iterator to its end, which may never come."""
+    found, seen = [value], {id(value)}
+    for each in found:
+        if isinstance(each, Iterator):
+            raise TypeError("an iterator cannot be converted to JSON")
+        is_collection = isinstance(each, list | tuple | Set | deque)
+        parts: Any = each if is_collection else (part for _, part in entries_of(each))
+        new = {id(part): part for part in parts if id(part) not in seen}
+        seen.update(new)
+        found += new.values()
+
+
+def dump_by_class(value: Any) -> Any:
+    """The JSON form that pydantic knows for the class of *value*, such as a `ZoneInfo`'s name.
+
+    Raises:
+        ValueError: there is none, or pydantic does not read it back equal.
+    """
+    try:
+        adapter = _adapter_of_class(value.__class__)
+        data = json_form(adapter, value)
+        if value == converter(adapter)(data):
+            return data
+    except Exception as error:  # The user's class may raise any error.
+        raise ValueError("pydantic cannot write it") from error
+    raise ValueError("pydantic does not read it back")
+
+
+@lru_cache(maxsize=1024)
+def _adapter_of_class(kind: type) -> TypeAdapter[Any]:
+    return adapter_of(kind, [kind])
+
+
+def has_serializers(schema: Any) -> bool:
+    """Whether a core schema makes pydantic change anything that it dumps, but models' keys."""
+    found = [schema]
     for each in found:
         if type(each) is list or type(each) is tuple:
             found += each
@@ -106,9 +145,9 @@ def dumps_fields_as_they_are(kind: Any) -> bool:
             found += each.values()
         elif type(each) is dict:
             if _changes_dump(each):
-                return False
+                return True
             found += [part for key, part in each.items() if key not in ("default", "metadata")]
-    return type(found[0]) is dict  # It is a placeholder until the class is fully defined.
+    return type(schema) is not dict  # It is a placeholder until the class is fully defined.
 
 
 def _changes_dump(schema: dict[str, Any]) -> bool:
@@ -127,7 +166,13 @@ def dump_simple(value: object) -> Any:
 
 
 def adapter_of(hint: Any, inner: Sequence[type]) -> TypeAdapter[Any]:
-    """Return the adapter for a tuple with one item of the type *hint*. See `converter`."""
+    """Return the adapter for a tuple with one item of the type *hint*.
+
+    *inner* are the classes with fields that occur in the type.
+
+    Raises:
+        Exception: pydantic does not support the type.
+    """
     if sys.version_info < (3, 12):
         for kind in filter(is_typeddict, inner):
             if not hasattr(kind, _SCHEMA_HOOK):

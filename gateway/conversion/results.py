@@ -81,7 +81,7 @@ class ResultType:
         return all(self._fits(each, arguments[-1]) for each in items)
 
 
-ANYTHING = ResultType(Annotation(Any, owner="a step"))
+ANYTHING = ResultType(Annotation(Any, owner="a step", is_result=True))
 
 # By module and annotation, because a handler may define its functions anew in each run.
 _of_functions: dict[tuple[str, object], ResultType] = {}

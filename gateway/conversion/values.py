@@ -10,12 +10,14 @@ import json
 import re
 import sys
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Set, ValuesView
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping, Set, ValuesView
+from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import fields, is_dataclass
 from decimal import Decimal
 from enum import Enum
 from functools import lru_cache, partial
+from io import IOBase
 from operator import attrgetter
 from types import NoneType
 from typing import Any, NoReturn
@@ -23,9 +25,17 @@ from uuid import UUID
 
 import msgpack
 
-from quorate.gateway.conversion.encryption.places import NOWHERE, encrypted_fields, is_in_use
+from quorate.cluster.constants import LARGE_BYTES_MAX
+from quorate.gateway.conversion.encryption.places import (
+    NOWHERE,
+    encrypted_fields,
+    is_in_use,
+)
+from quorate.gateway.conversion.shapes.members import has_members
 
-_PLAIN = (NoneType, int, float, str, bytes, list, tuple, dict)  # What msgpack itself supports.
+# What msgpack itself supports.
+_PLAIN = (NoneType, int, float, str, bytes, bytearray, memoryview, list, tuple, dict)
+_STEPS_MAX = 32
 _BYTES_TAG = re.compile(r"\$+bytes")
 
 # Whether the caller encrypts the fields that are annotated so. Otherwise they have no plain form.
@@ -79,9 +89,20 @@ def simplified(value: Any) -> Any:
     Raises:
         TypeError: there is no obvious form in JSON.
     """
+    steps = 0
     while (simplify := _simplifier(value.__class__)) is not None:
+        if (steps := steps + 1) > _STEPS_MAX:  # A serializer may return what it was given.
+            raise _refusal(value)
         value = simplify(value)
     return value
+
+
+def are_equal(one: object, other: object) -> bool:
+    """Whether `==` is true. It may raise, or return something like an array."""
+    try:
+        return bool(one == other)
+    except Exception:  # noqa: BLE001 - The user's class may raise any error.
+        return False
 
 
 @lru_cache(maxsize=1024)
@@ -96,32 +117,42 @@ def _simplifier(kind: type) -> Callable[[Any], Any] | None:
     if issubclass(kind, Set):
         return _sorted
     if issubclass(kind, deque | ValuesView | range):
-        return list
+        return _listed
     if issubclass(kind, Mapping):
         return dict
     if _is_of_numpy(kind):
         return _without_numpy
-    is_model = hasattr(kind, "__pydantic_serializer__")
+    # Pydantic's URLs and secrets have a serializer too, but no fields.
+    is_model = hasattr(kind, "__pydantic_serializer__") and has_members(kind)
     if is_dataclass(kind) and not is_model:
         names = [field.name for field in fields(kind)]
         by_name = partial(_by_name, names)
-        return partial(_unless_encrypted, by_name) if encrypted_fields(kind) else by_name
+        return partial(unless_encrypted, by_name) if encrypted_fields(kind) else by_name
     # Refuse iterators, because they may block and can be read only once. Refuse secrets, because
     # pydantic would replace them by asterisks.
     if issubclass(kind, Iterator) or hasattr(kind, "get_secret_value"):
         return _refuse
-    from quorate.gateway.conversion.pydantic_types import dump_model, dump_simple  # noqa: PLC0415
+    return _by_pydantic(kind, is_model=is_model)
 
-    if is_model:  # Pydantic converts the objects in its fields too, whatever their classes.
-        return partial(_unless_encrypted, partial(_dumped, dump_model))
-    return partial(_dumped, dump_simple)
+
+def _by_pydantic(kind: type, *, is_model: bool) -> Callable[[Any], Any]:
+    from quorate.gateway.conversion import pydantic_types  # noqa: PLC0415 - It is slow.
+
+    if not is_model:
+        return partial(_dumped, (pydantic_types.dump_simple, pydantic_types.dump_by_class))
+    dump = partial(_dumped, (pydantic_types.dump_model,))
+    if pydantic_types.has_serializers(getattr(kind, "__pydantic_core_schema__", None)):
+        dump = partial(_with_serializers, dump, pydantic_types.dump_by_class)
+    # Pydantic converts the objects in its fields too, whatever their classes.
+    return partial(unless_encrypted, dump)
 
 
 def _by_name(names: list[str], value: object) -> dict[str, Any]:
     return {name: getattr(value, name) for name in names}
 
 
-def _unless_encrypted(simplify: Callable[[object], Any], value: object) -> Any:
+def unless_encrypted(simplify: Callable[[object], Any], value: object) -> Any:
+    """Simplify *value*, or raise `TypeError` if that would put an encrypted field in clear."""
     if is_in_use() and not will_encrypt.get():
         NOWHERE.check(value)
     return simplify(value)
@@ -132,11 +163,33 @@ def _sorted(items: Set[Any]) -> list[Any]:
     return sorted(items, key=partial(msgpack.packb, default=simplified))
 
 
-def _dumped(dump: Callable[[object], Any], value: object) -> Any:
-    try:
-        return dump(value)
-    except ValueError:
-        raise _refusal(value) from None
+def _listed(items: Any) -> list[Any]:
+    if isinstance(items, range) and items[LARGE_BYTES_MAX // 5 :]:  # Most numbers take five bytes.
+        raise ValueError("the range is too long for a list: send its bounds instead")
+    return list(items)
+
+
+def _dumped(ways: tuple[Callable[[object], Any], ...], value: object) -> Any:
+    for dump in ways:
+        try:
+            return dump(value)
+        except (TypeError, ValueError):
+            pass
+    raise _refusal(value)
+
+
+def _with_serializers(
+    dump: Callable[[object], Any], as_json: Callable[[object], Any], model: object
+) -> Any:
+    """Dump a model that may have fields which only its serializers for JSON can write."""
+    dumped = dump(model)
+    if type(dumped) is not type(model):
+        try:
+            msgpack.packb(dumped, default=simplified)
+        except TypeError:
+            with suppress(ValueError):
+                return as_json(model)
+    return dumped
 
 
 def _refuse(value: object) -> NoReturn:
@@ -144,8 +197,27 @@ def _refuse(value: object) -> NoReturn:
 
 
 def _refusal(value: object) -> TypeError:
-    hint = ": make a list of it" if isinstance(value, Iterator | AsyncIterator) else ""
-    return TypeError(f"{type(value).__qualname__!r} objects cannot be converted to JSON{hint}")
+    name = type(value).__qualname__
+    return TypeError(f"{name!r} objects cannot be converted to JSON: {advice_for(value)}")
+
+
+def advice_for(value: object) -> str:
+    """What to send instead of an object that has no plain form."""
+    kind = type(value)
+    advice = {
+        "send None instead": kind.__name__ in ("NaTType", "NAType"),  # Those of pandas.
+        "send the file's content or its path": isinstance(value, IOBase),
+        "make a list of it": isinstance(value, Iterator | AsyncIterator),
+        "await it first": isinstance(value, Coroutine),
+        "send its name": callable(value),
+        "send its message": isinstance(value, BaseException),
+        "send its get_secret_value() as an Encrypted[str]": hasattr(kind, "get_secret_value"),
+        "give its fields types that pydantic supports, without cycles": has_members(kind),
+        "send its tolist()": _is_of_numpy(kind),
+        "send its to_dict()": hasattr(kind, "to_dict"),
+    }
+    usual = "send an id or a str instead, or make the class a dataclass or a pydantic model"
+    return next((text for text, fits in advice.items() if fits), usual)
 
 
 def _is_of_numpy(kind: type) -> bool:
@@ -205,4 +277,10 @@ def _text_key(key: object) -> str:
         return {True: "true", False: "false", None: "null"}[key]
     if isinstance(key, int | float):
         return str(key)
-    raise TypeError(f"a dict's key of type {type(key).__qualname__!r} cannot be converted to text")
+    if isinstance(key, bytes):
+        with suppress(UnicodeDecodeError):
+            return key.decode()
+    raise TypeError(
+        f"a dict's key of type {type(key).__qualname__!r} cannot be converted to text: send a list"
+        " of pairs instead"
+    )

@@ -18,7 +18,7 @@ from quorate.gateway.client.calls import TaskFilters
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.declarations import Queue, name_of
 from quorate.gateway.client.errors import RequestRefused, TaskUnknown
-from quorate.gateway.client.mistakes import suggestion
+from quorate.gateway.mistakes import suggestion
 from quorate.node.applying import ApplyOptions, renamed_schedules
 from quorate.node.checking.findings import Finding, Findings
 from quorate.node.checking.judging import can_start, judge_data, judge_steps

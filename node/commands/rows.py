@@ -14,7 +14,7 @@ from typing import Any, NamedTuple, get_args
 
 from quorate.gateway.conversion.annotations import shown
 from quorate.gateway.conversion.shapes.base import Composite, Constants, Shape, Simple, Validated
-from quorate.gateway.conversion.shapes.conversion import shape_of
+from quorate.gateway.conversion.shapes.making import shape_of
 from quorate.gateway.conversion.shapes.records import Record
 from quorate.gateway.conversion.shapes.unions import Choice
 from quorate.gateway.conversion.values import Ambiguous, plain

@@ -35,7 +35,7 @@ from quorate.gateway.wire.timestamps import Duration, in_seconds
 from quorate.node.worker.batch_item import BatchItem
 from quorate.node.worker.context import Context, GiveUp
 from quorate.node.worker.handler import Handler
-from quorate.node.worker.kept_values import kept_with_size
+from quorate.node.worker.kept_values import kept_result
 from quorate.node.worker.outcomes import UnreportableError, failure
 from quorate.node.worker.signatures import default_name, role_of_first
 from quorate.node.worker.tasks import check_options
@@ -165,7 +165,11 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
     def _only(self, results: Sequence[Any]) -> Any:
         if isinstance(results[0], BaseException):
             raise results[0]
-        return self._encrypted(results[0]) if self.returns.is_encrypted else results[0]
+        return (
+            self._encrypted(results[0])
+            if self.returns.is_encrypted
+            else self.returns.result_form(results[0])
+        )
 
     def _outcomes(
         self, items: list[BatchItem], refused: list[PlainOutcome | None], results: Sequence[Any]
@@ -179,7 +183,7 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
         try:
             if self.returns.is_encrypted:
                 result = self.returns.encrypted(result)
-            result, size = kept_with_size(result, LARGE_BYTES_MAX)
+            result, size = kept_result(result, self.returns, LARGE_BYTES_MAX)
             if item.parent is not None:  # No replay could get past a result that does not fit.
                 self.result_type.read(result)
         except Exception as error:  # noqa: BLE001 - The user's class may raise any error.

@@ -30,6 +30,7 @@ from typing import (
 
 from quorate.gateway.client.current_run import current_run, log_fields
 from quorate.gateway.client.signals import Signal, hint_of
+from quorate.gateway.conversion.annotations import Annotation
 from quorate.gateway.conversion.reports import UNDECLARED, Report, ReportTypes
 from quorate.gateway.conversion.scrubbing import RunSecrets
 from quorate.node.worker.batch_item import BatchItem
@@ -236,6 +237,7 @@ class Context:
     # See `Around` in steps/functions.py.
     _around_step: Callable[..., Any] | None = field(default=None, repr=False, compare=False)
     _reports: ReportTypes = field(default=UNDECLARED, repr=False, compare=False)
+    _returns: Annotation | None = field(default=None, repr=False, compare=False)
     if TYPE_CHECKING:
         dependencies: _Dependencies = field(default=_Dependencies())
     else:  # The slot of a field would replace the descriptor.

@@ -148,7 +148,7 @@ class HandlerRun:
                 if uses is not False:
                     self._watch(expects_steps=bool(uses))
         else:
-            self._start_on_thread(partial(on_thread, enter, self._call_with_steps))
+            self._start_on_thread(partial(on_thread, enter, self._call_with_steps, context))
 
     def _start_on_thread(self, work: Callable[[], Any]) -> None:
         context, threads = self.context, self._threads

@@ -25,7 +25,6 @@ from typing import (
 )
 
 from quorate.cluster.errors import EncryptionError
-from quorate.gateway.client.mistakes import suggestion
 from quorate.gateway.client.submissions import (
     ALL_ARGUMENTS,
     Submission,
@@ -45,6 +44,7 @@ from quorate.gateway.conversion.reports import UNDECLARED, Report, ReportTypes
 from quorate.gateway.conversion.results import ResultType, of_function
 from quorate.gateway.conversion.scrubbing import remember
 from quorate.gateway.conversion.sorted_sets import with_sorted_sets
+from quorate.gateway.mistakes import suggestion
 from quorate.node.worker.context import Context, GiveUp, NotStarted, as_current
 from quorate.node.worker.inbox import Inbox
 from quorate.node.worker.other_verbs import OtherVerbs
@@ -357,7 +357,8 @@ class Handler(OtherVerbs, Generic[P, R]):
             NotStarted: an argument does not fit its annotation.
         """
         converted = self.read(arguments)
-        function = self._encrypting if self.annotations["return"].is_encrypted else self.function
+        context._returns = returns = self.annotations["return"]
+        function = self._encrypting if returns.is_encrypted else self.function
         if self._report_hints or context.last_checkpoint is not None:
             self._prepare_reports(context)
         reading = self.widest if self.open_parameter in arguments else self.reading

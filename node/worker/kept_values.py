@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from typing import (
-    Any,
-)
+from typing import Any
 
 import msgpack
 
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
+from quorate.gateway.conversion.annotations import Annotation
+from quorate.gateway.conversion.refusals import UNSENDABLE, explained
 from quorate.gateway.conversion.values import plain, simplified
 from quorate.gateway.wire.encoding import INTEGER_MAX, INTEGER_MIN, Format, Undecodable, decode
 
@@ -32,15 +32,29 @@ def kept_with_size(value: Any, bytes_max: int = PAYLOAD_BYTES_MAX) -> tuple[Any,
     if value is None or (type(value) is int and INTEGER_MIN <= value <= INTEGER_MAX):
         return value, 0
     try:
-        return _copied(value, bytes_max)
-    # The value may have keys that are not strings, such as numbers. Convert them and try again.
-    except Undecodable:
-        return _copied(plain(value), bytes_max)
+        packed = msgpack.packb(value, default=simplified)
+        # The message to the cluster nests the value one level deeper, so leave room for that level.
+        if len(packed) <= bytes_max:
+            try:
+                return decode(packed, Format.MSGPACK, around=-1), len(packed)
+            except Undecodable:  # It may have keys that are not strings, such as numbers.
+                packed = msgpack.packb(plain(value))
+        if len(packed) <= bytes_max:
+            return decode(packed, Format.MSGPACK, around=-1), len(packed)
+    except UNSENDABLE as error:
+        raise explained(error, value) or error from None
+    raise ValueError(f"the value has {len(packed):,} bytes, the limit is {bytes_max:,}")
 
 
-def _copied(value: Any, bytes_max: int) -> tuple[Any, int]:
-    packed = msgpack.packb(value, default=simplified)
-    if len(packed) > bytes_max:
-        raise ValueError(f"the value has {len(packed):,} bytes, the limit is {bytes_max:,}")
-    # The message to the cluster nests the value one level deeper, so leave room for that level.
-    return decode(packed, Format.MSGPACK, around=-1), len(packed)
+def kept_result(
+    result: Any, returns: Annotation, bytes_max: int, owner: str | None = None
+) -> tuple[Any, int]:
+    """Like `kept_with_size`, in the form from which the annotation brings *result* back.
+
+    If it cannot, a warning names the *owner*. An encrypted result has got its form before.
+    """
+    if result is None or type(result) in returns.exact_types or returns.is_encrypted:
+        return kept_with_size(result, bytes_max)
+    copy = kept_with_size(returns.result_form(result, owner), bytes_max)
+    returns.warn_of_losses(result, owner)
+    return copy

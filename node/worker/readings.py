@@ -14,10 +14,10 @@ from itertools import takewhile
 from types import NoneType, UnionType
 from typing import Any, Union, get_args, get_origin
 
-from quorate.gateway.client.mistakes import warn
 from quorate.gateway.client.submissions import ALL_ARGUMENTS
 from quorate.gateway.conversion.annotations import Annotation, Misfit
 from quorate.gateway.conversion.encryption.envelopes import is_envelope
+from quorate.gateway.mistakes import warn
 from quorate.node.worker.kept_values import kept
 from quorate.node.worker.signatures import all_have_names
 

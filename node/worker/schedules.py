@@ -10,9 +10,9 @@ from typing import Any, NamedTuple, TypeVar, Unpack
 
 from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.schedule_times import check_cron, zone_of
-from quorate.gateway.client.mistakes import suggestion
 from quorate.gateway.client.schedules import ScheduleOptions
 from quorate.gateway.client.submissions import Submission, without_none
+from quorate.gateway.mistakes import suggestion
 from quorate.node.worker.context import NotStarted
 from quorate.node.worker.handler import Handler
 

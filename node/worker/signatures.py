@@ -24,8 +24,8 @@ from typing import (
     get_origin,
 )
 
-from quorate.gateway.client.mistakes import warn
 from quorate.gateway.conversion.annotations import Annotation, annotations_of, signature_of
+from quorate.gateway.mistakes import warn
 
 # What a function's first parameter gets. If it is "open", each call decides. "data now" is data
 # too, but got the context up to 0.5.0.

@@ -21,10 +21,10 @@ from typing import (
 
 from quorate.cluster.constants import DEFAULT_QUEUE
 from quorate.gateway.client.declarations import name_of
-from quorate.gateway.client.mistakes import suggestion
 from quorate.gateway.client.submissions import SubmitOptions, TaskOptions, requested
 from quorate.gateway.conversion.annotations import shown, signature_of
 from quorate.gateway.conversion.reports import Report
+from quorate.gateway.mistakes import suggestion
 from quorate.node.worker.context import Context
 from quorate.node.worker.handler import AsyncHandler as AsyncHandler
 from quorate.node.worker.handler import AsyncHandlerWithoutContext as AsyncHandlerWithoutContext

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, Unpack, cast
 from quorate.django.backend import check_arguments
 from quorate.django.interface import Task
 from quorate.django.task import OPTIONS, QuorateTask, as_stored
-from quorate.gateway.client.mistakes import suggestion
+from quorate.gateway.mistakes import suggestion
 from quorate.node.worker.handler import MatchSteps
 
 if TYPE_CHECKING:

@@ -8,8 +8,8 @@ from typing import Any
 
 from pydantic_ai import FunctionToolset, ModelRetry, Tool, ToolDefinition, UserError
 
-from quorate.gateway.client.mistakes import warn
 from quorate.gateway.conversion.annotations import shown
+from quorate.gateway.mistakes import warn
 from quorate.node.worker.handler import Handler
 from quorate.node.worker.readings import doubt
 from quorate.node.worker.steps.errors import StepFailed

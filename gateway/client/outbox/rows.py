@@ -92,8 +92,8 @@ def new_row(submission: Submission[Any], client: Client) -> tuple[str, Row]:
             elif "id" not in submission.options:
                 row_id = body["id"] = _alias_of(plain(body))
             text = to_text(body)
-        except TypeError:
-            check_data([submission])
+        except Exception as error:
+            check_data([submission], error)
             raise
         _check(body, characters=len(text))
     trace = json.dumps(outgoing.headers) if outgoing.headers else None

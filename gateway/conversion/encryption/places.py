@@ -63,6 +63,12 @@ class Places:
 
     def check(self, value: Any) -> None:
         """Raise `TypeError` if an object in *value* has an encrypted field in a clear place."""
+        try:
+            self._check(value)
+        except RecursionError:
+            raise ValueError("the value contains itself, or is nested too deeply") from None
+
+    def _check(self, value: Any) -> None:
         if self.is_whole or type(value) in _SCALARS:
             return
         for name in encrypted_fields(value.__class__):
@@ -75,10 +81,10 @@ class Places:
                 )
         if isinstance(value, list | tuple | Set | deque):
             for item in value:
-                (self if self.is_clear else self._of_items or _WHOLE).check(item)
+                (self if self.is_clear else self._of_items or _WHOLE)._check(item)
         else:
-            for key, item in _entries_of(value):
-                self._at(key).check(item)
+            for key, item in entries_of(value):
+                self._at(key)._check(item)
 
     def clear_places(self, name: str, around: tuple[list[Any], ...] = ()) -> Iterator[str]:
         """Name the places that stay clear. `[]` stands for each item, and `*` for each key.
@@ -258,7 +264,8 @@ def _is_record(hint: Any) -> bool:
     )
 
 
-def _entries_of(value: Any) -> Iterable[tuple[Any, Any]]:
+def entries_of(value: Any) -> Iterable[tuple[Any, Any]]:
+    """The keys or field names of *value*, each with its value. Other values have none."""
     if isinstance(value, Mapping):
         return value.items()
     if is_model(type(value)):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from enum import Enum
 from functools import cached_property
+from re import Pattern
 from types import NoneType
 from typing import Any, Protocol, get_args, get_origin
 
@@ -21,6 +22,7 @@ class Changed(Exception):
         self.arrived = arrived
         self.path: list[object] = []  # The fields and indexes that lead to the part.
         self.is_in_union = False
+        self.is_in_table = False
 
 
 class Shape:
@@ -217,7 +219,7 @@ def is_equal(sent: Any, arrived: Any) -> bool:
             return True
     except (TypeError, ValueError, ArithmeticError):  # For example, an array has no truth value.
         pass
-    if type(sent) is not type(arrived):
+    if type(sent) is not type(arrived) or type(sent) is Pattern:  # Its text lacks its flags.
         return False
     compares_itself = any("__eq__" in vars(base) for base in type(sent).__mro__[:-1])
     if not (compares_itself or isinstance(sent, Enum)):

@@ -5,30 +5,30 @@ Import this module only when a value needs it, because it imports pydantic.
 
 from __future__ import annotations
 
+import json
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping, Set
-from enum import Enum
-from functools import cached_property
-from types import NoneType, UnionType
-from typing import Annotated, Any, Literal, Union, get_args, get_origin
+from collections.abc import Iterator, Mapping, Set
+from contextlib import suppress
+from functools import cached_property, partial
+from typing import Any
 
 import msgspec
 
-from quorate.gateway.conversion.pydantic_types import changes_values, converter
+from quorate.gateway.conversion.pydantic_types import (
+    adapter_of,
+    converter,
+    has_serializers,
+    json_form,
+)
 from quorate.gateway.conversion.shapes.base import (
     Changed,
-    Composite,
-    Constants,
     Shape,
-    Simple,
-    Validated,
 )
-from quorate.gateway.conversion.shapes.containers import COLLECTIONS, Entries, Items
+from quorate.gateway.conversion.shapes.containers import Entries, Items
 from quorate.gateway.conversion.shapes.direct import Writer, equality_suffices, writer_of
-from quorate.gateway.conversion.shapes.members import config_of, has_members
+from quorate.gateway.conversion.shapes.making import classes_in, shape_of
 from quorate.gateway.conversion.shapes.records import Record
-from quorate.gateway.conversion.shapes.unions import Choice
-from quorate.gateway.conversion.values import Ambiguous, plain
+from quorate.gateway.conversion.values import Ambiguous, are_equal, plain, unless_encrypted
 
 # Text that pydantic reads as another value than its writer probably meant. As a time, these numbers
 # would count seconds or milliseconds since 1970.
@@ -48,9 +48,12 @@ class Conversion:
         Raises:
             Exception: pydantic does not support the type.
         """
-        shapes = _Shapes(is_result=is_result)
-        self.shape = shapes(hint)
-        self._convert = converter(hint, inner=classes_in(self.shape))
+        self.shape = shape_of(hint, is_result=is_result)
+        self._is_result = is_result
+        self._adapter = adapter_of(hint, classes_in(self.shape))
+        self._convert = converter(self._adapter)
+        # Whether the annotation has a say in how values are written, and not only their classes.
+        self.has_serializers = has_serializers(self._adapter.core_schema)
         self.has_sets = any(issubclass(each, Set) for each in classes_in(self.shape))
 
     def read(self, data: Any) -> Any:
@@ -77,6 +80,8 @@ class Conversion:
             _encode(data)  # It refuses huge integers and invalid strings.
             arrived = self.read(data)
             if not (trusts_equality and value == arrived):
+                if self.has_serializers and value != arrived:
+                    return None
                 self.shape.check(value, arrived)
         except Exception:  # noqa: BLE001 - The general way finds another form, or explains why not.
             return None
@@ -89,12 +94,36 @@ class Conversion:
             TypeError, ValueError, OverflowError: *value* has no plain form.
         """
         data = plain(value)
-        if not self.shape.has_models:
+        if self._is_result or not self.shape.has_models:
             yield data
             return
         yield self.shape.trimmed(value, data, keeps_unset=False)
         # A union may need the unset fields to tell its classes apart.
         yield self.shape.trimmed(value, data, keeps_unset=True)
+
+    def json_forms_of(self, value: Any) -> list[Any]:
+        """What pydantic writes as JSON for *value*, if that arrives equal. The best comes first."""
+        try:
+            data = plain(unless_encrypted(partial(json_form, self._adapter), value))
+            forms = (
+                [data]
+                if self._is_result
+                else [self.shape.trimmed(value, data, keeps_unset=False), data]
+            )
+        except Exception:  # noqa: BLE001 - The user's serializer may raise any error.
+            return []
+        return [each for each in forms if self._brings_back(each, value)]
+
+    def _brings_back(self, data: Any, value: Any) -> bool:
+        try:
+            arrived = self.read(data)
+        except ValueError:
+            return False
+        return are_equal(value, arrived) and self.change(value, arrived) is None
+
+    def is_written_form(self, data: Any, arrived: Any) -> bool:
+        """Whether the sender has done the serializer's work, as with base64 for `Base64Bytes`."""
+        return any(_loosely(each) == _loosely(data) for each in self.json_forms_of(arrived))
 
     def change(self, sent: Any, arrived: Any) -> Changed | None:
         """The first part of *sent* that has its annotated type, but has arrived changed."""
@@ -103,6 +132,11 @@ class Conversion:
         except Changed as changed:
             return changed
         return None
+
+    @cached_property
+    def needs_reading_back(self) -> bool:
+        """Whether a result must be read back to know that its plain form is right."""
+        return self.has_serializers or any(map(_may_not_come_back, self.shape.walk()))
 
     @cached_property
     def _direct_way(self) -> tuple[Writer, bool]:
@@ -121,72 +155,26 @@ class Conversion:
         return getattr(value, next(names, ""), None)
 
 
-def shape_of(hint: Any) -> Shape:
-    """The shape of a parameter's annotation."""
-    return _Shapes(is_result=False)(hint)
+def _may_not_come_back(shape: Shape) -> bool:
+    if isinstance(shape, Record):
+        return shape.is_table or bool(getattr(shape.kind, "__private_attributes__", None))
+    if isinstance(shape, Entries):
+        return isinstance(shape.parts[0], Record | Items)  # Such keys have no plain form.
+    return None in shape.choices
 
 
-class _Shapes:
-    """Makes the shapes of one annotation."""
-
-    def __init__(self, *, is_result: bool) -> None:
-        self.is_result = is_result
-        self.alias_generator: Any = None
-        self._by_generator = {id(None): self}  # All makers for one annotation share this.
-        self._known: list[Composite] = []  # A list, because not every annotation can be hashed.
-        self._converters: dict[Shape, Callable[[object], Any]] = {}
-
-    def __call__(self, hint: Any) -> Shape:
-        origin = get_origin(hint)
-        if origin is Annotated:
-            inner, *notes = get_args(hint)
-            return Validated(hint, self(inner)) if any(map(changes_values, notes)) else self(inner)
-        if origin is Literal:
-            return Constants(hint)
-        if hasattr(hint, "__supertype__"):  # A NewType.
-            return self(hint.__supertype__)
-        kind = _kind_of_shape(origin or (NoneType if hint is None else hint))
-        if not issubclass(kind, Composite):
-            return kind(origin or (NoneType if hint is None else hint))
-        for known in self._known:
-            if known.hint == hint and get_args(known.hint) == get_args(hint):
-                return known
-        self._known.append(kind(hint, self))
-        return self._known[-1]
-
-    def within(self, kind: type) -> _Shapes:
-        generator = config_of(kind).get("alias_generator")
-        if id(generator) not in self._by_generator:
-            other = self._by_generator[id(generator)] = _Shapes(is_result=self.is_result)
-            other.alias_generator, other._by_generator = generator, self._by_generator
-        return self._by_generator[id(generator)]
-
-    def converter(self, shape: Shape) -> Callable[[object], Any]:
-        if shape not in self._converters:
-            self._converters[shape] = converter(shape.hint, inner=classes_in(shape))
-        return self._converters[shape]
-
-
-def _kind_of_shape(kind: Any) -> type[Shape]:
-    if kind in (Union, UnionType) or type(kind).__name__ == "TypeAliasType":
-        return Choice
-    if not isinstance(kind, type) or kind in (Any, object):
-        return Shape
-    if has_members(kind):
-        return Record
-    if getattr(kind, "_is_protocol", False):
-        return Shape
-    if issubclass(kind, Enum):
-        return Simple
-    if issubclass(kind, Mapping):
-        return Entries
-    is_abstract = kind.__module__ == "collections.abc" and issubclass(kind, Iterable)
-    return Items if is_abstract or issubclass(kind, COLLECTIONS) else Simple
-
-
-def classes_in(shape: Shape) -> list[type]:
-    """The classes with fields or items that occur in a shape."""
-    return [each.kind for each in shape.walk() if isinstance(each, Record | Items)]
+def _loosely(data: Any) -> Any:
+    """*data* without the differences between bytes and text, or in white space and escapes."""
+    if type(data) is dict:
+        return {key: _loosely(each) for key, each in data.items()}
+    if type(data) is list:
+        return list(map(_loosely, data))
+    text = data.encode() if type(data) is str else data
+    if type(text) is not bytes:
+        return data
+    with suppress(ValueError, RecursionError):
+        text = json.dumps(json.loads(text)).encode()
+    return b"".join(text.split())
 
 
 def _refuse_guess(text: str, value: Any, *, place: str = "") -> None:

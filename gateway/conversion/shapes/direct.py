@@ -17,8 +17,8 @@ from uuid import UUID
 from quorate.gateway.conversion.encryption.places import encrypted_fields
 from quorate.gateway.conversion.pydantic_types import (
     dump_simple,
-    dumps_fields_as_they_are,
     has_pydantics_equality,
+    has_serializers,
 )
 from quorate.gateway.conversion.shapes.base import SCALARS, Constants, Shape, Simple, Validated
 from quorate.gateway.conversion.shapes.containers import Entries, Items
@@ -125,7 +125,7 @@ def _is_usual(record: Record) -> bool:
     kind = record.kind
     if record.is_root or record.is_irregular or encrypted_fields(kind):
         return False
-    if record.is_pydantic and not dumps_fields_as_they_are(kind):
+    if record.is_pydantic and has_serializers(kind.__pydantic_core_schema__):
         return False
     return record.is_dict or not issubclass(kind, Collection | Enum | int | float)
 

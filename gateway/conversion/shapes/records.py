@@ -21,6 +21,7 @@ from quorate.gateway.conversion.shapes.base import (
 from quorate.gateway.conversion.shapes.members import (
     Member,
     Path,
+    config_of,
     is_model,
     is_typed_dict,
     members_of,
@@ -42,6 +43,7 @@ class Record(Composite):
         self._class: Any = dict if self.is_dict else self.kind
         self.is_model = is_model(self.kind)
         self.is_root = getattr(self.kind, "__pydantic_root_model__", False)
+        self.is_table = bool(config_of(self.kind).get("table"))  # A table of SQLModel.
 
     @cached_property
     def members(self) -> list[tuple[Member, Shape]]:
@@ -114,7 +116,7 @@ class Record(Composite):
             return self.members[0][1].trimmed(value.root, data, keeps_unset=keeps_unset)
         if type(data) is not dict:
             return data
-        fields = self._fields_of(value)
+        fields = self.fields_of(value)
         given = value.__pydantic_fields_set__ if self.is_model else fields
         trimmed, moved = dict(data), []
         for member, shape in self.members:
@@ -140,7 +142,7 @@ class Record(Composite):
             return
         if not isinstance(arrived, dict) if self.is_dict else type(sent) is not type(arrived):
             raise Changed(sent, arrived)
-        ones, others = self._fields_of(sent), self._fields_of(arrived)
+        ones, others = self.fields_of(sent), self.fields_of(arrived)
         for name, shape in self._compared:
             one, other = ones.get(name, _NOTHING), others.get(name, _NOTHING)
             if one is _NOTHING or (type(one) is type(other) in SCALARS and one == other):
@@ -151,6 +153,7 @@ class Record(Composite):
                 shape.check(one, other)
             except Changed as changed:
                 changed.path.insert(0, name)
+                changed.is_in_table |= self.is_table
                 raise
         if self.is_model and (sent.__pydantic_extra__ or sent.__pydantic_private__):
             self._check_beside_fields(sent, arrived)
@@ -173,7 +176,8 @@ class Record(Composite):
             others = arrived.__pydantic_private__
             check_each((key, _OBJECT, item, others.get(key)) for key, item in private.items())
 
-    def _fields_of(self, value: Any) -> Mapping[str, Any]:
+    def fields_of(self, value: Any) -> Mapping[str, Any]:
+        """The fields of an instance, by name."""
         if self.is_dict:
             return cast("dict[str, Any]", value)
         if self.is_model:  # `getattr` would warn about deprecated fields.

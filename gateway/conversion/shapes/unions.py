@@ -8,6 +8,7 @@ from functools import cached_property
 from types import NoneType, UnionType
 from typing import Any, Union, get_args
 
+from quorate.gateway.conversion.hints import value_of_alias
 from quorate.gateway.conversion.shapes.base import SCALARS, Changed, Composite, Shape, passes
 from quorate.gateway.conversion.shapes.containers import Entries, Items
 from quorate.gateway.conversion.shapes.members import substituted
@@ -24,7 +25,7 @@ class Choice(Composite):
             hints = get_args(self.hint)
         else:
             names = dict(zip(self.kind.__type_params__, get_args(self.hint), strict=False))
-            hints = (substituted(self.kind.__value__, names),)
+            hints = (substituted(value_of_alias(self.kind), names),)
         shapes = map(self._shape_of, hints)
         return [part for s in shapes for part in (s.parts if isinstance(s, Choice) else [s])]
 
@@ -39,7 +40,8 @@ class Choice(Composite):
         return len(self.options) > 1 and not all(isinstance(s, Record) for s in self.options)
 
     @cached_property
-    def _takes_text(self) -> bool:
+    def takes_text(self) -> bool:
+        """Whether a string stays a string."""
         return self.holds("any text")
 
     @cached_property
@@ -53,7 +55,7 @@ class Choice(Composite):
             return False
         if self._shape_of.is_result:
             return True
-        return not self._takes_text and not all(isinstance(each, Composite) for each in unusual)
+        return not self.takes_text and not all(isinstance(each, Composite) for each in unusual)
 
     def holds(self, value: Any) -> bool:
         return any(shape.holds(value) for shape in self.parts)
@@ -122,7 +124,7 @@ class Choice(Composite):
         if len(self.options) == 1 and sent is not None:
             self.options[0].check(sent, arrived)
             return
-        if type(arrived) is str and self._takes_text and plain(sent) == arrived:
+        if type(arrived) is str and self.takes_text and plain(sent) == arrived:
             return  # In a union with `str`, text stays text.
         held = [shape for shape in self.parts if shape.holds(sent)]
         if not held and type(sent) is type(arrived):  # Some of its items are to be converted.

@@ -40,13 +40,12 @@ from quorate.node.worker.outcomes import (
     Completed,
     Outcome,
     Suspended,
-    UnreportableError,
     exited,
     failure,
 )
 from quorate.node.worker.processes.process_pool import Place, ProcessSetup
 from quorate.node.worker.resources import Resource
-from quorate.node.worker.runs.calling import Returned, with_steps
+from quorate.node.worker.runs.calling import Returned, completed, with_steps
 from quorate.node.worker.runs.kept_logs import keep_logs
 from quorate.node.worker.runs.open_resources import ProcessResources
 from quorate.node.worker.runs.run_logs import mark_records
@@ -171,14 +170,8 @@ class _Reporter:
             self._send("cancelled", None)
             return
         if isinstance(outcome, Completed):
-            try:
-                self._send("completed", outcome.result)
-            except OSError:  # The worker is gone.
-                raise
-            except Exception as error:  # noqa: BLE001 - The user's class may raise any error.
-                outcome = failure(UnreportableError(error))
-            else:
-                return
+            self._send("completed", outcome.result)
+            return
         kind = "failed" if outcome.started else "not_started"
         details = (outcome.retry, outcome.interrupted, outcome.exception, outcome.choice)
         self._send(kind, outcome.error, *details)
@@ -231,7 +224,7 @@ def _call(
             result = with_steps(partial(handler.call, context, arguments), context)
         except SystemExit as error:
             raise exited(error) from error
-    return result if type(result) is Suspended else Completed(result)
+    return completed(result, context)
 
 
 def _load(place: Place, setup: ProcessSetup) -> tuple[Handler[..., Any], list[Middleware[Context]]]:

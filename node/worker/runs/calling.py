@@ -16,7 +16,7 @@ from typing import Any, cast
 
 from quorate.cluster.constants import LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
 from quorate.node.worker.context import Context
-from quorate.node.worker.kept_values import kept_with_size
+from quorate.node.worker.kept_values import kept_result, kept_with_size
 from quorate.node.worker.outcomes import (
     Completed,
     HandlerCancelledError,
@@ -82,15 +82,15 @@ async def on_loop(enter: Enter, call: Callable[[], Awaitable[Any]], context: Con
                     raise
                 raise HandlerCancelledError(_NOT_STOPPED) from error
             try:
-                return _completed(result, PAYLOAD_BYTES_MAX)
+                return completed(result, context, PAYLOAD_BYTES_MAX)
             except UnreportableError:  # It may be large, and then takes long to copy.
                 pass
-            return await asyncio.to_thread(_completed, result)
+            return await asyncio.to_thread(completed, result, context)
     except (SystemExit, KeyboardInterrupt) as error:  # Middleware has raised it.
         raise exited(error) from error
 
 
-def on_thread(enter: Enter, call: Callable[[], Any]) -> Returned | Unfinished:
+def on_thread(enter: Enter, call: Callable[[], Any], context: Context) -> Returned | Unfinished:
     """Call a plain handler on the current thread."""
     with ExitStack() as middleware:
         middleware.push(enter())
@@ -103,7 +103,7 @@ def on_thread(enter: Enter, call: Callable[[], Any]) -> Returned | Unfinished:
             raise RuntimeError("handler raised StopIteration") from error
         if isinstance(result, CoroutineType):
             return Unfinished(result, middleware.pop_all())
-        return _completed(result)
+        return completed(result, context)
 
 
 def with_steps(call: Callable[[], Any], context: Context) -> Any:
@@ -130,10 +130,14 @@ def _forget_cancels() -> None:
         task.uncancel()
 
 
-def _completed(result: Any, bytes_max: int = LARGE_BYTES_MAX) -> Returned:
+def completed(result: Any, context: Context, bytes_max: int = LARGE_BYTES_MAX) -> Returned:
+    """The outcome of a run whose handler has returned *result*."""
     if type(result) is Suspended:
         return result
     try:
-        return Completed(*kept_with_size(result, bytes_max))
+        returns = context._returns
+        if result is None or returns is None or type(result) in returns.exact_types:
+            return Completed(*kept_with_size(result, bytes_max))
+        return Completed(*kept_result(result, returns, bytes_max))
     except Exception as error:  # noqa: BLE001 - The user's class may raise any error.
         raise UnreportableError(error) from None

@@ -9,12 +9,13 @@ import inspect
 import threading
 from collections.abc import Awaitable, Callable, Coroutine
 from contextvars import ContextVar
+from functools import partial
 from typing import Any, Protocol
 
 from quorate.cluster.constants import LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
 from quorate.cluster.state_machine.step_values import THIRD_REPLAY
 from quorate.node.worker.context import Cancellation, StopReason
-from quorate.node.worker.kept_values import kept_with_size
+from quorate.node.worker.kept_values import kept_result
 from quorate.node.worker.outcomes import Completed, UnreportableError, exited, failure
 from quorate.node.worker.session.actions import Object
 from quorate.node.worker.steps.kinds import Single
@@ -188,11 +189,19 @@ def _completed(step: Single, result: Any) -> Ended:
             result = step.returns.annotation.encrypted(result)
         # Only a workflow of the third version is sure to be in a cluster that takes the upload.
         may_be_large = step.kind == "task" or step.workflow.replay.version >= THIRD_REPLAY
-        copy, size = kept_with_size(result, LARGE_BYTES_MAX if may_be_large else PAYLOAD_BYTES_MAX)
+        bytes_max = LARGE_BYTES_MAX if may_be_large else PAYLOAD_BYTES_MAX
+        copy, size = kept_result(result, step.returns.annotation, bytes_max, _owner(step))
         step.returns.read(copy)  # Once it is saved, no replay could get past it.
     except Exception as error:  # noqa: BLE001 - The user's class may raise any error.
         return UnreportableError(error)
     return Completed(copy, size)
+
+
+def _owner(step: Single) -> str:
+    """Name the function, because a program may make ever new names for its steps."""
+    work: Any = step.call[0]
+    work = work.func if type(work) is partial else work
+    return f"the result of the step function {getattr(work, '__qualname__', type(work).__name__)!r}"
 
 
 def _raisable(error: BaseException) -> BaseException:

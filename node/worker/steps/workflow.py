@@ -26,7 +26,6 @@ from quorate.cluster.state_machine.step_values import (
     RETRIES_FROM,
 )
 from quorate.gateway.client.before_submit import prepared
-from quorate.gateway.client.mistakes import suggestion
 from quorate.gateway.client.submissions import (
     Submission,
     Submittable,
@@ -37,6 +36,7 @@ from quorate.gateway.conversion import results
 from quorate.gateway.conversion.annotations import shown
 from quorate.gateway.conversion.encryption.places import is_in_use
 from quorate.gateway.conversion.scrubbing import NO_RUN
+from quorate.gateway.mistakes import suggestion
 from quorate.gateway.validation.field_types import Invalid
 from quorate.gateway.validation.task_options import OPTIONS
 from quorate.gateway.wire import timestamps
@@ -420,7 +420,7 @@ def _child_fields(name: str, submission: Submission[Any]) -> tuple[Object, int]:
     del body["id"]
     try:
         body["data"], size = kept_with_size(body["data"], LARGE_BYTES_MAX)
-    except TypeError:
-        check_data([submission])
+    except Exception as error:
+        check_data([submission], error)
         raise
     return {"task": body}, size

@@ -15,8 +15,9 @@ from hypothesis import strategies as st
 
 from benchmarks.comparison.typed_values import ORDER, Order, OrderModel
 from quorate.gateway.conversion.annotations import Annotation, Misfit
-from quorate.gateway.conversion.shapes.conversion import Conversion, shape_of
+from quorate.gateway.conversion.shapes.conversion import Conversion
 from quorate.gateway.conversion.shapes.direct import writer_of
+from quorate.gateway.conversion.shapes.making import shape_of
 from quorate.gateway.conversion.values import plain
 from tests.gateway.conversion.everyday_types import EverydayTypes
 

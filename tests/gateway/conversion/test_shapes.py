@@ -258,6 +258,7 @@ def test_a_result_that_several_types_could_have_written_is_not_guessed():
         (Annotated[list[int], AfterValidator(sorted)], [2, 1], [1, 2]),
     ],
 )
+@pytest.mark.filterwarnings("ignore:the parameter")  # test_losses.py checks the warnings.
 def test_conversions_that_the_annotation_asks_for_are_no_change(hint, value, expected):
     handler = handler_of(hint)
 

@@ -270,12 +270,14 @@ PLAIN = (bare, loose, sloppy, inexact)
 
 @pytest.mark.parametrize("handler", [bare, loose])
 @pytest.mark.parametrize("data", ["2026-03-01", 5, [1], {"a": None}, b"\xff"])
+@pytest.mark.filterwarnings("ignore:the parameter")  # test_losses.py checks the warnings.
 def test_handlers_without_precise_annotations_get_the_data_as_it_is(
     client: BlockingClient, handler: Handler[..., Any], data: Any
 ) -> None:
     assert client.submit(handler, data, data).result(timeout=30) == [data, data]
 
 
+@pytest.mark.filterwarnings("ignore:the parameter")  # test_losses.py checks the warnings.
 def test_json_types_are_not_enforced(client: BlockingClient) -> None:
     """Earlier releases did not enforce JSON types, so existing annotations may be inaccurate."""
     data: Any = [None, 1.5, {"a": "b"}]
@@ -364,7 +366,7 @@ def test_an_annotation_may_be_made_of_others(hint: Any, value: Any) -> None:
         (Annotated[int, Field(gt=0)], -3, "it must be int, not -3: Input should be greater than 0"),
         (bytes, ["x" * 200], r"it must be bytes, not \['x{98}…: Input should be a valid bytes"),
         (threading.Event, threading.Event(), "it cannot be sent as threading.Event"),
-        (Login, Login(password=SecretStr("a")), "it cannot be sent: 'SecretStr' objects"),
+        (Login, Login(password=SecretStr("a")), "it cannot be sent: in password, 'SecretStr'"),
         (Iterable[int], iter([1]), "it cannot be sent: 'list_iterator' objects"),
     ],
     ids=["constrained", "bytes", "unsupported", "secret", "iterator"],

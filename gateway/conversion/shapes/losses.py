@@ -1,0 +1,224 @@
+"""Finds the parts of a value that their annotation does not bring back, as `Any` a `Decimal`.
+
+Such values are sent nevertheless, because programs rely on that. Messages quote no value.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Iterable, Mapping
+from enum import Enum
+from itertools import count, repeat
+from numbers import Real
+from pathlib import Path
+from types import NoneType
+from typing import Any
+
+from quorate.gateway.conversion.refusals import UNSENDABLE, place_of
+from quorate.gateway.conversion.shapes.base import SCALARS, Shape, Simple
+from quorate.gateway.conversion.shapes.containers import COLLECTIONS, Entries, Items
+from quorate.gateway.conversion.shapes.members import config_of, has_members
+from quorate.gateway.conversion.shapes.records import Record
+from quorate.gateway.conversion.shapes.unions import Choice
+from quorate.gateway.conversion.values import plain, simplified
+
+_SCALARS = frozenset(SCALARS)
+_TEXT = frozenset({str})
+_ANY = Shape(Any)
+_BASES = (Path, set, frozenset)  # Programs name these, and not the classes of their instances.
+
+
+class Loss(Exception):
+    """A part of a value that the receiver gets in another type than it expects."""
+
+    def __init__(self, what: str, *, hint: str = "", advice: str = "") -> None:
+        self.what = what
+        self.hint = hint  # The annotation that would bring the part back, if there is one.
+        self.advice = advice
+        self.path: list[object] = []
+
+    def described(self, *, is_secret: bool) -> str:
+        """Say where it is, what happens, and what helps."""
+        where = f"in {place_of(self.path)}, " if self.path and not is_secret else ""
+        if not self.hint:
+            advice = self.advice
+        elif all(type(step) is int for step in self.path):
+            advice = f"Annotate {'the items' if self.path else 'it'} with {self.hint}"
+        else:
+            advice = f"Annotate it with {self.hint}, as a parameter or a field of a dataclass"
+        return f"{where}{self.what}. {advice}"
+
+
+class Losses:
+    """The search in the values of one annotation.
+
+    Unless it *is_converted* by pydantic, it has only JSON's types, which nothing enforces. A part
+    of another type is then a loss too, unless it *allows_misfits*.
+    """
+
+    def __init__(self, shape: Shape, *, is_converted: bool, allows_misfits: bool) -> None:
+        self._shape = shape
+        self._is_converted = is_converted
+        self._allows_misfits = allows_misfits
+        self._searched = {_ANY} | {
+            each for each in shape.walk() if not is_converted or any(map(_may_lose, each.walk()))
+        }
+        self.are_possible = shape in self._searched
+
+    def first_in(self, value: Any) -> Loss | None:
+        """The first loss. None if there is none, or if a part before it cannot be sent at all."""
+        try:
+            self._search(self._shape, value)
+        except Loss as loss:
+            return loss
+        except (*UNSENDABLE, RecursionError):
+            pass
+        return None
+
+    def _search(self, shape: Shape, value: Any) -> None:
+        if shape not in self._searched:
+            return
+        if _is_open(shape):
+            self._in_anything(value)
+        elif not self._is_converted:
+            self._in_json(shape, value)
+        elif isinstance(shape, Choice):
+            self._in_choice(shape, value)
+        elif isinstance(shape, Record):
+            self._in_record(shape, value)
+        else:
+            self._in_container(shape, value)
+
+    def _each(self, steps: Iterable[object], shapes: Iterable[Shape], parts: Iterable[Any]) -> None:
+        for step, shape, part in zip(steps, shapes, parts, strict=False):
+            kind = type(part)
+            if kind in _SCALARS and (kind is shape.hint or type(shape) is Shape):
+                continue
+            try:
+                self._search(shape, part)
+            except Loss as loss:
+                loss.path.insert(0, step)
+                raise
+
+    def _in_anything(self, value: Any) -> None:
+        if isinstance(value, list):
+            if not _SCALARS.issuperset(map(type, value)):
+                self._each(count(), repeat(_ANY), value)
+        elif isinstance(value, dict | Mapping):
+            _check_keys(value)
+            if not _SCALARS.issuperset(map(type, value.values())):
+                self._each(value, repeat(_ANY), value.values())
+        elif isinstance(value, Enum) or not isinstance(value, SCALARS):
+            arrived = plain(value)
+            is_numpys = isinstance(arrived, Real) and hasattr(value, "dtype")
+            if not is_numpys:
+                raise _change(value, arrived)
+
+    def _in_json(self, shape: Shape, value: Any) -> None:
+        simple = simplified(value)
+        options = shape.parts if isinstance(shape, Choice) else [shape]
+        losses = []
+        for option in options:
+            try:
+                if _is_open(option):
+                    return self._in_anything(value)
+                if _takes(option, simple):
+                    return self._in_container(option, simple)
+            except Loss as loss:
+                losses.append(loss)
+        if losses:
+            raise losses[0]
+        self._in_anything(value)
+        if self._allows_misfits:
+            return None
+        given = _name(type(value))
+        wanted = " | ".join(_name(getattr(each, "kind", each.hint)) for each in options)
+        raise Loss(
+            f"{wanted} is annotated, but {given} is sent, and is not converted",
+            advice=f"Convert it, or annotate {wanted} | {given}",
+        )
+
+    def _in_container(self, shape: Shape, value: Any) -> None:
+        if isinstance(shape, Items) and isinstance(value, COLLECTIONS):
+            self._each(count(), shape.parts if shape.is_fixed else repeat(shape.parts[0]), value)
+        elif isinstance(shape, Entries) and isinstance(value, Mapping):
+            keys, values = shape.parts
+            if _is_open(keys) or (isinstance(keys, Choice) and keys.takes_text):
+                _check_keys(value)
+            self._each(value, repeat(values), value.values())
+
+    def _in_choice(self, choice: Choice, value: Any) -> None:
+        if type(value) in _SCALARS:
+            return
+        if any(map(_is_open, choice.parts)):
+            self._in_anything(value)
+            return
+        held = (each for each in choice.options if len(choice.options) == 1 or each.holds(value))
+        if (option := next(held, None)) is None:
+            return
+        if choice.takes_text and option.hint is not str and type(simplified(value)) is str:
+            what = f"{_name(type(value))} arrives as str"
+            raise Loss(what, advice="Remove str from the union, or send a str")
+        self._search(option, value)
+
+    def _in_record(self, record: Record, value: Any) -> None:
+        is_instance = not record.is_dict and isinstance(value, record.kind)
+        fields = record.fields_of(value) if is_instance else value
+        if not isinstance(fields, Mapping):
+            return
+        for member, shape in record.members:
+            if shape in self._searched and member.name in fields:
+                self._each([member.name], [shape], [fields[member.name]])
+        if is_instance and record.is_model and value.__pydantic_extra__:
+            self._in_anything(value.__pydantic_extra__)
+        if is_instance and record.is_table:
+            absent = [member.name for member, _ in record.members if member.name not in fields]
+            if absent:
+                raise Loss(
+                    f"{_name(record.kind)} is sent without {', '.join(absent)}",
+                    advice="After a commit, call session.refresh first, or send the row's id",
+                )
+
+
+def _is_open(shape: Shape) -> bool:
+    return type(shape) is Shape or shape.hint is Hashable
+
+
+def _may_lose(shape: Shape) -> bool:
+    if isinstance(shape, Record):
+        return shape.is_table or config_of(shape.kind).get("extra") == "allow"
+    if isinstance(shape, Choice):
+        return len(shape.options) > 1 and shape.takes_text
+    return _is_open(shape)
+
+
+def _takes(shape: Shape, simple: object) -> bool:
+    if isinstance(shape, Simple):
+        return isinstance(simple, int | float if shape.hint is float else shape.hint)
+    return isinstance(simple, dict if isinstance(shape, Entries) else list | tuple)
+
+
+def _check_keys(entries: Mapping[Any, Any]) -> None:
+    if _TEXT.issuperset(map(type, entries)):
+        return
+    for key in entries:
+        if not isinstance(key, str):
+            plain({key: None})
+            kind = _name(type(key))
+            raise Loss(f"a dict's keys can arrive only as str, not {kind}", hint=f"dict[{kind}, …]")
+
+
+def _change(value: object, arrived: object) -> Loss:
+    name = _name(type(value))
+    what = f"{name} arrives as {_name(type(arrived))}"
+    if (
+        isinstance(arrived, list)
+        and not isinstance(value, COLLECTIONS)
+        and not has_members(type(value))
+    ):
+        return Loss(what, hint="list")  # Such as a range, which no annotation brings back.
+    return Loss(what, hint=name)
+
+
+def _name(kind: type) -> str:
+    named = next((each for each in _BASES if issubclass(kind, each)), kind)
+    return "None" if kind is NoneType else named.__name__

@@ -1,0 +1,168 @@
+"""A value that its annotation does not bring back is sent as before, with one warning."""
+
+import dataclasses
+from collections import OrderedDict
+from datetime import date
+from decimal import Decimal
+from enum import StrEnum
+from inspect import Parameter
+from pathlib import Path
+from typing import Annotated, Any
+from uuid import UUID
+
+import pydantic
+import pytest
+
+from quorate import Context, Encrypted, Signal, batch_task, task
+from quorate.gateway.client.signals import as_sent
+from quorate.gateway.conversion.annotations import Annotation
+from quorate.gateway.conversion.values import plain
+from tests.encryption.judge import KEY, VARIABLE
+
+PRICE = Decimal("9.90")
+NOTHING = Parameter.empty
+Status = StrEnum("Status", "PAID")
+
+
+@dataclasses.dataclass
+class Event:
+    day: date
+    details: dict[str, Any]
+
+
+class Mended(pydantic.BaseModel):
+    price: Annotated[Any, pydantic.AfterValidator(Decimal)]
+
+
+def test_submit_warns_once_for_each_parameter_and_sends_the_same():
+    @task("bill")
+    def bill(line: dict[str, Any], n: int): ...
+
+    with pytest.warns(UserWarning, match="bill") as warned:
+        sent = [bill.using(delay=1).submission({"price": PRICE}, "abc").data for _ in range(2)]
+
+    assert plain(sent) == [{"line": {"price": "9.90"}, "n": "abc"}] * 2
+    assert {each.filename for each in warned} == {__file__}
+    assert [str(each.message) for each in warned] == [
+        (
+            "the parameter 'line' of 'bill': in price, Decimal arrives as str. Annotate it"
+            " with Decimal, as a parameter or a field of a dataclass"
+        ),
+        (
+            "the parameter 'n' of 'bill': int is annotated, but str is sent, and is not converted."
+            " Convert it, or annotate int | str"
+        ),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("hint", "value", "message"),
+    [
+        (NOTHING, PRICE, "it: Decimal arrives as str. Annotate it with Decimal"),
+        (NOTHING, Path("a"), "Annotate it with Path"),
+        (NOTHING, (1, 2), "tuple arrives as list. Annotate it with tuple"),
+        (NOTHING, Status.PAID, "Status arrives as str"),
+        (Any, Event(date.min, {}), "Event arrives as dict. Annotate it with Event"),
+        (list, [1, date.min], r"in 1, date arrives as str. Annotate the items with date"),
+        (list[float], [PRICE], "in 0, Decimal arrives as str"),
+        (list[int] | None, [1, "2"], "in 1, int is annotated, but str is sent"),
+        (list[str], "abc", "list is annotated, but str is sent"),
+        (int, 1.5, "int is annotated, but float is sent"),
+        (str, None, r"or annotate str \| None"),
+        (dict, {1: 2}, r"Annotate it with dict\[int, …\]"),
+        (dict, Event(date.min, {}), "in day, date arrives as str"),
+        (list[Event], [Event(date.min, {"a": {1}})], "in 0.details.a, set arrives as list"),
+        (Event, {"day": date.min, "details": {"a": PRICE}}, "in details.a, Decimal"),
+        (UUID | str, UUID(int=1), "UUID arrives as str. Remove str from the union"),
+        (pydantic.Base64Bytes, b"aGk=", "looks as if it were encoded already"),
+        (pydantic.Json, r'{"a": "\u00e4"}', "looks as if it were encoded already"),
+    ],
+)
+def test_a_warning_names_the_place_and_what_helps(hint, value, message):
+    with pytest.warns(UserWarning, match=message):
+        written = Annotation(hint, owner="it").write(value)
+
+    assert plain(written) == plain(value)
+
+
+@pytest.mark.parametrize(
+    ("hint", "value"),
+    [
+        (NOTHING, {"a": [1, 1.5, None, b"", OrderedDict(b=True)]}),
+        (int, "5"),
+        (float, PRICE),
+        (str, UUID(int=1)),
+        (list[float], (1, 2.5)),
+        (list[int] | list[str], ["a"]),
+        (Mended, Mended(price=PRICE)),
+    ],
+)
+def test_a_value_that_arrives_as_annotated_causes_no_warning(hint, value, recwarn):
+    Annotation(hint, owner="it").write(value)
+
+    assert not recwarn
+
+
+def test_the_worker_logs_once_that_data_from_http_has_another_type(caplog):
+    annotation = Annotation(int, owner="n")
+
+    assert [annotation.read(each) for each in ("5", "abc", "abc")] == [5, "abc", "abc"]
+    assert caplog.messages == ["n is annotated int, but gets a value of type str"]
+
+
+def test_a_signal_warns_too():
+    with pytest.warns(UserWarning, match="the signal 'offer': in price, Decimal"):
+        as_sent(Signal[dict]("offer"), {"price": PRICE})
+
+
+def test_messages_show_no_key_of_an_encrypted_value(monkeypatch):
+    monkeypatch.setenv(VARIABLE, KEY)
+    annotation = Annotation(Encrypted[dict], owner="it")
+
+    with pytest.warns(UserWarning, match="^it: Decimal arrives as str"):
+        annotation.write({"secret": PRICE})
+    with pytest.raises(OverflowError, match=r"^an integer of 71 bits"):
+        annotation.write({"secret": 2**70})
+
+
+def test_the_worker_logs_once_that_a_result_changes(quorate_cluster, caplog):
+    def price():
+        return PRICE
+
+    @batch_task("many", wait=0)
+    def many(items: list[int]) -> list[Any]:
+        return [date.min for _ in items]
+
+    @task("flow")
+    async def flow(context: Context) -> dict:
+        prices = [await context.step(f"price {number}", price) for number in range(2)]
+        return {"prices": prices, "total": PRICE}
+
+    quorate_cluster.serve(flow, many)
+
+    results = [flow.submit().result(timeout=60) for _ in range(2)]
+    many.submit(1).result(timeout=60)
+
+    assert results == [{"prices": ["9.90", "9.90"], "total": "9.90"}] * 2
+    assert [each.partition(". ")[0] for each in caplog.messages if "arrives" in each] == [
+        f"the result of the step function {price.__qualname__!r}: Decimal arrives as str",
+        "the result of 'flow': in total, Decimal arrives as str",
+        "a result of 'many': date arrives as str",
+    ]
+
+
+@pytest.mark.slow
+def test_a_row_whose_fields_a_commit_has_expired_is_not_sent_empty_in_silence():
+    import sqlmodel  # noqa: PLC0415 - It is slow.
+
+    from tests.gateway.conversion.samples import Customer  # noqa: PLC0415
+
+    engine, customer = sqlmodel.create_engine("sqlite://"), Customer(name="acme")
+    Customer.metadata.create_all(engine)
+    with sqlmodel.Session(engine) as session:
+        session.add(customer)
+        session.commit()
+
+        with pytest.warns(UserWarning, match=r"without id, name.* session\.refresh"):
+            Annotation(Customer, owner="it").write(customer)
+    engine.dispose()
