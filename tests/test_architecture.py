@@ -115,7 +115,7 @@ SEAMS_OF_TIME = {
     "node/worker/context.py": "names the type of a schedule's moment",
     "node/worker/steps/inputs.py": "names the types that a digest leaves out",
     "gateway/conversion/sorted_sets.py": "sorts dates",
-    "gateway/conversion/shapes/direct.py": "writes dates; reads no clock",
+    "gateway/conversion/shapes/one_pass_writers.py": "writes dates; reads no clock",
     "gateway/wire/ids.py": "a UUIDv7 begins with the time when it was made",
     "gateway/client/sendable.py": "names the types for type checkers",
     "gateway/client/store.py": "an entry has the date of its expiry; reads no clock",
@@ -142,7 +142,7 @@ SEAMS_OF_RANDOMNESS = {
     "node/worker/steps/inputs.py": "names the type of ids",
     "node/worker/steps/hash_order.py": "names the type of ids",
     "gateway/conversion/values.py": "names the type of ids",
-    "gateway/conversion/shapes/direct.py": "names the type of ids",
+    "gateway/conversion/shapes/one_pass_writers.py": "names the type of ids",
     "gateway/wire/ids.py": "the ids of tasks, workers and requests",
 }
 

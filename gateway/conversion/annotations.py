@@ -257,7 +257,7 @@ class Annotation:
             written = value
         elif (conversion := self._conversion) is None:
             return self._unconverted(value)
-        elif (written := conversion.direct_form(value)) is None:
+        elif (written := conversion.one_pass_form(value)) is None:
             written = self._best_form(conversion, value)
         if self._losses is not None:
             self.warn_of_losses(value)

@@ -15,7 +15,7 @@ from itertools import islice
 import msgpack
 
 from quorate.gateway.schema.problems import Problem
-from quorate.gateway.wire import fast_path, pieces
+from quorate.gateway.wire import c_encoding, pieces
 from quorate.gateway.wire.encoding import DEPTH_MAX, Format, Undecodable, decode
 
 LINES = "application/x-ndjson"
@@ -85,9 +85,9 @@ def _packed_batch(content: bytes) -> object:
 
 def _json_batch(content: bytes, member: str) -> object:
     if len(content) > pieces.WHOLE_BYTES_MAX:
-        # The whole may be too large for the fast path. Errors must name places in the whole.
-        with suppress(fast_path.Unusual, Undecodable):
-            items = fast_path.json_items(content, member)
+        # The whole may be too large to decode in C. Errors must name places in the whole.
+        with suppress(c_encoding.Unusual, Undecodable):
+            items = c_encoding.json_items(content, member)
             return {member: [decode(item, Format.JSON, around=-2) for item in items]}
     return decode(content, Format.JSON)
 

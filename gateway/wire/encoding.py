@@ -4,7 +4,7 @@ A value is None, a bool, an int of at most 64 bits, a finite float, a str, bytes
 or a dict of values with str keys. In JSON, bytes are `{"$bytes": base64}`. So both formats can
 represent the same values, and clients with different formats can read each other's data.
 
-This file defines what is valid and how it is stored. `fast_path.py` is tried first.
+This file defines what is valid and how it is stored. `c_encoding.py` is tried first.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ from typing import Any
 import msgpack
 import msgspec
 
-from quorate.gateway.wire import fast_path, pieces
-from quorate.gateway.wire.fast_path import BYTES_MEMBER, Encoded, Unusual
+from quorate.gateway.wire import c_encoding, pieces
+from quorate.gateway.wire.c_encoding import BYTES_MEMBER, Encoded, Unusual
 from quorate.gateway.wire.offload import INLINE_BYTES_MAX, run_on_thread
 
 DEPTH_MAX = 64
@@ -83,7 +83,7 @@ def encode(value: object, written_in: Format) -> bytes:
     if type(value) is Encoded:
         return value.payload
     try:
-        return fast_path.to_json(value, DEPTH_MAX)
+        return c_encoding.to_json(value, DEPTH_MAX)
     except Unusual:
         pass
     return _json_text(_compact, value).encode()
@@ -160,7 +160,7 @@ def decode_stored(payload: bytes, content_type: str) -> object:
     """
     if content_type == Format.JSON:
         try:
-            return fast_path.from_stored_json(payload)
+            return c_encoding.from_stored_json(payload)
         except Unusual:
             return json.loads(payload, object_hook=_untagged)
     if content_type == Format.MSGPACK:
@@ -170,7 +170,7 @@ def decode_stored(payload: bytes, content_type: str) -> object:
 
 def _from_json(body: bytes, levels: int, stored: str | None) -> object:
     try:
-        return fast_path.from_json(body, levels, stored)
+        return c_encoding.from_json(body, levels, stored)
     except Unusual:
         pass
     return _from_any_json(body, levels)
@@ -199,7 +199,7 @@ def _from_any_json(body: bytes, levels: int) -> object:
 
 def _from_msgpack(body: bytes, levels: int) -> Any:
     try:
-        return fast_path.from_msgpack(body, levels)
+        return c_encoding.from_msgpack(body, levels)
     except Unusual:
         pass
     return _from_any_msgpack(body, levels)

@@ -25,8 +25,8 @@ from quorate.gateway.conversion.shapes.base import (
     Shape,
 )
 from quorate.gateway.conversion.shapes.containers import Entries, Items
-from quorate.gateway.conversion.shapes.direct import Writer, equality_suffices, writer_of
 from quorate.gateway.conversion.shapes.making import classes_in, shape_of
+from quorate.gateway.conversion.shapes.one_pass_writers import Writer, equality_suffices, writer_of
 from quorate.gateway.conversion.shapes.records import Record
 from quorate.gateway.conversion.values import Ambiguous, are_equal, plain, unless_encrypted
 
@@ -72,10 +72,10 @@ class Conversion:
                     _refuse_guess(text, self._field(value, key), place=f"{key}: ")
         return value
 
-    def direct_form(self, value: Any) -> Any:
+    def one_pass_form(self, value: Any) -> Any:
         """The first of `forms_of`, if *value* is a usual one and arrives unchanged. Else None."""
         try:
-            write, trusts_equality = self._direct_way
+            write, trusts_equality = self._one_pass_way
             data = write(value)
             _encode(data)  # It refuses huge integers and invalid strings.
             arrived = self.read(data)
@@ -139,7 +139,7 @@ class Conversion:
         return self.has_serializers or any(map(_may_not_come_back, self.shape.walk()))
 
     @cached_property
-    def _direct_way(self) -> tuple[Writer, bool]:
+    def _one_pass_way(self) -> tuple[Writer, bool]:
         return writer_of(self.shape), equality_suffices(self.shape)
 
     def _field(self, value: Any, key: str) -> Any:

@@ -8,7 +8,7 @@ import pytest
 
 from quorate.gateway.schema import bulk
 from quorate.gateway.schema.problems import Problem
-from quorate.gateway.wire import fast_path, pieces
+from quorate.gateway.wire import c_encoding, pieces
 from quorate.gateway.wire.encoding import Format, Undecodable, canonical, decode, encode
 from tests.steps import counting_steps, most_lists_in_one_step
 
@@ -20,9 +20,9 @@ MANY = {
 
 
 @pytest.fixture(autouse=True)
-def short_fast_path(monkeypatch):
+def low_limit_in_c(monkeypatch):
     """With a lower limit, the bodies that exceed it can be smaller."""
-    monkeypatch.setattr(fast_path, "VALUES_MAX", pieces.WHOLE_VALUES_MAX)
+    monkeypatch.setattr(c_encoding, "VALUES_MAX", pieces.WHOLE_VALUES_MAX)
 
 
 @pytest.mark.parametrize("written_in", Format)
@@ -75,7 +75,7 @@ def outcome(body, written_in):
 
 
 def use_tiny_pieces(monkeypatch):
-    monkeypatch.setattr(fast_path, "VALUES_MAX", -1)
+    monkeypatch.setattr(c_encoding, "VALUES_MAX", -1)
     monkeypatch.setattr(pieces, "WHOLE_BYTES_MAX", 0)
     monkeypatch.setattr(pieces, "WHOLE_VALUES_MAX", -1)
     monkeypatch.setattr(pieces, "PIECE_BYTES_MAX", 24)

@@ -1,4 +1,4 @@
-"""The direct way writes what the general way writes, and accepts nothing that it refuses."""
+"""One pass writes what the general way writes, and accepts nothing that it refuses."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ from hypothesis import strategies as st
 from benchmarks.comparison.typed_values import ORDER, Order, OrderModel
 from quorate.gateway.conversion.annotations import Annotation, Misfit
 from quorate.gateway.conversion.shapes.conversion import Conversion
-from quorate.gateway.conversion.shapes.direct import writer_of
 from quorate.gateway.conversion.shapes.making import shape_of
+from quorate.gateway.conversion.shapes.one_pass_writers import writer_of
 from quorate.gateway.conversion.values import plain
 from tests.gateway.conversion.everyday_types import EverydayTypes
 
@@ -67,22 +67,22 @@ def generated(seed):
 
 
 @given(st.integers(0, 2**32))
-def test_a_direct_form_is_the_general_one_and_arrives_unchanged(seed):
+def test_a_one_pass_form_is_the_general_one_and_arrives_unchanged(seed):
     conversion, values = generated(seed)
 
     for value in values:
-        if (direct := conversion.direct_form(value)) is not None:
+        if (written := conversion.one_pass_form(value)) is not None:
             general = next(conversion.forms_of(value))
-            assert msgpack.packb(direct, strict_types=True) == msgpack.packb(general)
+            assert msgpack.packb(written, strict_types=True) == msgpack.packb(general)
             assert conversion.change(value, conversion.read(general)) is None
 
 
 @pytest.mark.parametrize("kind", [Order, OrderModel])
-def test_everyday_records_take_the_direct_way(kind):
+def test_everyday_records_take_the_one_pass_way(kind):
     order = pydantic.TypeAdapter(kind).validate_python(ORDER)
     conversion = Conversion(kind, is_result=False)
 
-    assert conversion.direct_form(order) == next(conversion.forms_of(order))
+    assert conversion.one_pass_form(order) == next(conversion.forms_of(order))
 
 
 @pytest.mark.parametrize("value", [Ignored(1), Same(1), Doubled(metadata=1)], ids=repr)

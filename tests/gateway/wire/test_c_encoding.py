@@ -16,7 +16,7 @@ from quorate.gateway.schema import bulk
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.gateway.submitting.submissions import new_task
-from quorate.gateway.wire import encoding, fast_path, pieces
+from quorate.gateway.wire import c_encoding, encoding, pieces
 from quorate.gateway.wire.encoding import (
     DEPTH_MAX,
     Format,
@@ -204,7 +204,7 @@ def test_a_batch_gives_the_same_value_or_error_item_by_item(monkeypatch):
     forms += (b'{"tasks":[%b],"tasks":[]}', b'{"tasks":[%b],"a":1}', b'{"a":[%b]}', b'{"tasks":%b}')
     lists = [[any_body(rng, Format.JSON) for _ in range(n % 3)] for n in range(BODIES // 2)]
     bodies = [sometimes_damaged(rng, rng.choice(forms) % b",".join(items)) for items in lists]
-    bodies += [released_json({"tasks": [None] * (fast_path.ITEMS_MAX + n)}) for n in (0, 1)]
+    bodies += [released_json({"tasks": [None] * (c_encoding.ITEMS_MAX + n)}) for n in (0, 1)]
     for body in bodies:
         found = outcome(bulk.decode_bulk, body, Format.JSON, "tasks")
 
@@ -217,8 +217,8 @@ def test_a_short_batch_that_announces_too_many_values_is_too_large():
 
 
 def test_floats_that_msgspec_reads_slowly_are_left_to_the_general_code():
-    with pytest.raises(fast_path.Unusual):
-        fast_path.from_json(b"[1.5e308]", DEPTH_MAX)
+    with pytest.raises(c_encoding.Unusual):
+        c_encoding.from_json(b"[1.5e308]", DEPTH_MAX)
 
 
 def nested_data(levels):
@@ -243,7 +243,7 @@ def test_no_python_code_runs_for_each_value_of_usual_data(levels, sent_in, read_
 
 def test_no_python_code_runs_for_each_value_of_a_large_batch():
     body = json.dumps({"tasks": [{"data": nested_data(0)}] * 25}).encode()
-    assert pieces.separators(body) > fast_path.VALUES_MAX
+    assert pieces.separators(body) > c_encoding.VALUES_MAX
 
     with counting_steps() as steps:
         bulk.decode_bulk(body, Format.JSON, "tasks")
