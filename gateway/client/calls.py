@@ -231,16 +231,23 @@ class Pages(Calls):
             yield task
 
     async def failures(
-        self, *, limit: int = 50, **filters: Unpack[FailureFilters]
+        self, *, limit: int = PAGE_LIMIT, **filters: Unpack[FailureFilters]
     ) -> list[types.FailureGroup]:
         """Return failed tasks in groups of the same type and error, with counts, newest first.
 
         Args:
-            limit: the most groups to return.
+            limit: the most groups to return, up to 1,000. If even these are not all, it logs a
+                warning: add a filter, or go through `dead_letters`.
             **filters: the `FailureFilters` that a task must match.
         """
         body = {"limit": limit, **as_parameters(filters)}
         answer = await self.call("failures", body, answer_seconds=SEARCH_SECONDS)
+        if answer["others"] and limit >= PAGE_LIMIT:
+            log.warning(
+                "failures() returns at most %d groups; failed tasks in further groups: %d",
+                PAGE_LIMIT,
+                answer["others"],
+            )
         return answer["failures"]
 
     async def waits(
@@ -255,13 +262,15 @@ class Pages(Calls):
         Args:
             queue: count only the tasks of this queue.
             type: count only the tasks of this type.
-            limit: the most groups to return.
+            limit: the most groups to return, up to 1,000. `others` counts the tasks of the rest.
         """
         body = {"queue": queue, "type": type, "limit": limit}
         return await self.call("waits", body, answer_seconds=SEARCH_SECONDS)
 
     async def task_events(self, task_id: str) -> list[types.TaskEvent]:
         """Return the task's history, one event for each change of state.
+
+        Of a long history, the cluster keeps only the first event and the newest ones.
 
         Args:
             task_id: the task's id.

@@ -14,19 +14,20 @@ from quorate.gateway import time_slices, types
 from quorate.gateway.statistics.versions import change_of, newest_first
 from quorate.gateway.statistics.window import Window
 
-NAMES_MAX = 10  # How many versions and queues of one type or tenant are shown.
+NAMES_MAX = 10  # How many versions and queues each type or tenant has in a list of all.
 _QUEUE, _NAME, _VERSION = range(3)  # The parts of a key.
 
 
 class _Group:
     """The rows of one type, tenant or queue."""
 
-    def __init__(self, name: str, window: Window) -> None:
+    def __init__(self, name: str, window: Window, names_max: int | None) -> None:
         self.name = name
         self.queues: set[str] = set()
         self.versions: defaultdict[str, Figures] = defaultdict(Figures)
         self._steps: defaultdict[int, Figures] = defaultdict(Figures)
         self._window = window
+        self._kept = slice(names_max)
 
     def add(self, step: int, key: Key, plain: list[Any]) -> None:
         self.queues.add(key[_QUEUE])
@@ -36,14 +37,14 @@ class _Group:
     def as_type(self) -> types.TypeFigures:
         return {
             "type": self.name,
-            "queues": sorted(self.queues)[:NAMES_MAX],
+            "queues": sorted(self.queues)[self._kept],
             **self._row(),
             "versions": [self._version(name) for name in self._shown_versions()],
             "change": change_of(self.versions, self._window),
         }
 
     def as_tenant(self) -> types.TenantFigures:
-        return {"tenant": self.name, "queues": sorted(self.queues)[:NAMES_MAX], **self._row()}
+        return {"tenant": self.name, "queues": sorted(self.queues)[self._kept], **self._row()}
 
     def as_queue(self) -> types.QueueFigures:
         return {"queue": self.name, **self._row()}
@@ -51,7 +52,7 @@ class _Group:
     def _shown_versions(self) -> list[str]:
         refusing = [name for name, row in self.versions.items() if row.last_ms and not row.attempts]
         refusing.sort(key=lambda name: -self.versions[name].last_ms)
-        return newest_first(self.versions)[:NAMES_MAX] + refusing[:NAMES_MAX]
+        return newest_first(self.versions)[self._kept] + refusing[self._kept]
 
     def _version(self, name: str) -> types.VersionFigures:
         row = self.versions[name]
@@ -108,7 +109,8 @@ async def _grouped(
             counts[key[part]].add_counts(plain)
     counts.pop("", None)
     names = nlargest(limit, counts, key=lambda name: counts[name].activity)
-    groups = {name: _Group(name, window) for name in names}
+    names_max = NAMES_MAX if view.query.name is None else None
+    groups = {name: _Group(name, window, names_max) for name in names}
     other = Figures()
     async for step, rows in _periods(view, window):
         for key, plain in rows:

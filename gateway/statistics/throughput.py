@@ -51,6 +51,7 @@ async def summarize(view: TableView, window: Window, limit: int) -> types.Statis
         "totals": _totals(total, range(window.steps)),
         "previous": _previous(total, window) if has_previous else None,
         "queues": await time_slices.each(lambda name: chart.queue(name, queues[name]), names),
+        "other_queues": len(totals) - len(names),
     }
 
 

@@ -58,6 +58,7 @@ class Statistics(Window):
     totals: Totals
     previous: Annotated[Totals | None, "`totals` one range earlier, if the cluster counted then."]
     queues: Annotated[list[QueueThroughput], "The busiest first."]
+    other_queues: Annotated[Count, "Number of queues beyond `limit`."]
 
 
 Verdict = Literal["failing", "slower", "faster", "same", "too_few_runs"]
@@ -111,14 +112,18 @@ class VersionFigures(Figures):
 
 class TypeFigures(SeriesFigures):
     type: str
-    queues: list[str]
-    versions: Annotated[list[VersionFigures], "The newest first, and then those without attempts."]
+    queues: Annotated[list[str], "The first ten by name, or all with the filter `type`."]
+    versions: Annotated[
+        list[VersionFigures],
+        "The newest first, and then those without attempts: ten of each, or all with the filter "
+        "`type`.",
+    ]
     change: Annotated[VersionChange | None, "The first of `versions` against the second."]
 
 
 class TenantFigures(SeriesFigures):
     tenant: str
-    queues: list[str]
+    queues: Annotated[list[str], "The first ten by name, or all with the filter `tenant`."]
 
 
 class QueueFigures(SeriesFigures):

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 import click
 
 from quorate.gateway import types
-from quorate.gateway.client.calls import PAGE_LIMIT
 from quorate.gateway.client.client import Client
 from quorate.node.commands.calls import hand_down, with_client
+from quorate.node.commands.listings import limit_options, print_pages
 from quorate.node.commands.options import client_options
-from quorate.node.commands.output import Row, as_json, print_table
+from quorate.node.commands.output import Row, as_json
 from quorate.node.commands.repeats import Filter
 from quorate.node.terminal import echo
 
@@ -37,14 +38,7 @@ COLUMNS = ("date", "by", "action", "target", "details")
 )
 @click.option("--after", cls=Filter, metavar="DATE", help="Only actions at this time or later.")
 @click.option("--before", cls=Filter, metavar="DATE", help="Only actions before this time.")
-@click.option(
-    "--limit",
-    type=click.IntRange(1, 100_000),
-    default=50,
-    show_default=True,
-    help="The most to list.",
-)
-@click.option("--all", "wants_all", is_flag=True, help="List all records that match.")
+@limit_options("records")
 @client_options
 @click.pass_context
 def audit(
@@ -52,7 +46,6 @@ def audit(
     /,
     *,
     limit: int,
-    wants_all: bool,
     url: str,
     patience: float,
     wants_json: bool,
@@ -64,16 +57,10 @@ def audit(
     given = {name: value for name, value in filters.items() if value is not None}
 
     async def work(client: Client) -> int:
-        records: list[types.AuditRecord] = []
-        cursor = None
-        while wanted := PAGE_LIMIT if wants_all else limit - len(records):
-            page = await client.audit_page(limit=wanted, cursor=cursor, **given)
-            records += page["records"]
-            if (cursor := page["next"]) is None:
-                break
-        print_table(records if wants_json else map(_row, records), COLUMNS, wants_json=wants_json)
-        if cursor is not None:
-            echo("quorate: there are older records; --all lists them", err=True)
+        read = partial(client.audit_page, **given)
+        page = await print_pages(
+            read, "records", limit=limit, columns=COLUMNS, as_row=_row, wants_json=wants_json
+        )
         for action, count in page["dropped"].items():
             if filters["action"] in (None, action):
                 echo(f"quorate: records of {action} dropped for lack of room: {count:,}", err=True)

@@ -16,11 +16,10 @@ from quorate.node.commands.calls import (
     with_client,
     yes_option,
 )
+from quorate.node.commands.listings import limit_options, print_pages
 from quorate.node.commands.options import client_options
-from quorate.node.commands.output import print_table
 from quorate.node.commands.repeats import Filter
 from quorate.node.commands.task_actions import confirm_children, each, removed
-from quorate.node.terminal import echo
 
 COLUMNS = ("id", "type", "queue", "attempts", "finished_at", "error")
 LEAST_FIRST = ("queue", "attempts", "finished_at")
@@ -37,13 +36,7 @@ type_option = click.option("--type", "type_", cls=Filter, help="Only tasks of th
 @click.group("dlq", cls=ListGroup)
 @queue_option
 @type_option
-@click.option(
-    "--limit",
-    type=click.IntRange(1, 1000),
-    default=50,
-    show_default=True,
-    help="Maximum number of tasks to list.",
-)
+@limit_options("dead letters")
 @client_options
 @click.pass_context
 def dlq(
@@ -64,12 +57,15 @@ def dlq(
         return 0
 
     async def work(client: Client) -> int:
-        filters = _filters(queue=queue, type=type_)
-        page = await client.dead_letters_page(limit=limit, **filters)
-        print_table(page["tasks"], COLUMNS, least_first=LEAST_FIRST, wants_json=wants_json)
-        if page["total"] > len(page["tasks"]):
-            shown = f"{len(page['tasks']):,} of {page['total']:,}"
-            echo(f"quorate: {shown} shown; use --limit to show more", err=True)
+        read = partial(client.dead_letters_page, **_filters(queue=queue, type=type_))
+        await print_pages(
+            read,
+            "tasks",
+            limit=limit,
+            columns=COLUMNS,
+            least_first=LEAST_FIRST,
+            wants_json=wants_json,
+        )
         return 0
 
     return with_client(url, patience, work)

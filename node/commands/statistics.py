@@ -7,9 +7,11 @@ from typing import Any, TypeVar
 
 import click
 
+from quorate.gateway.client.calls import PAGE_LIMIT
 from quorate.gateway.client.client import Client
 from quorate.gateway.statistics.window import RANGES
 from quorate.node.commands.calls import with_client
+from quorate.node.commands.listings import limit_options, note_more_groups
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import Row, print_table
 from quorate.node.commands.repeats import Filter
@@ -32,13 +34,6 @@ def _selecting(command: F) -> F:
             help="How far to look back.",
         ),
         click.option("--queue", cls=Filter, help="Only tasks in this queue."),
-        click.option(
-            "--limit",
-            type=click.IntRange(1, 1_000),
-            default=100,
-            show_default=True,
-            help="List this many of the busiest.",
-        ),
     )
     for option in reversed(options):
         command = option(command)
@@ -47,6 +42,7 @@ def _selecting(command: F) -> F:
 
 @click.command()
 @_selecting
+@limit_options("types", default=100, most=PAGE_LIMIT)
 @client_options
 def types(
     *, name: str | None, url: str, patience: float, wants_json: bool, **selection: Any
@@ -69,6 +65,7 @@ def types(
         if any(row.get("change") for row in rows):
             columns.append("change")
         _print(answer, rows, columns, wants_json=wants_json)
+        _note_others(answer, len(answer["types"]), selection["limit"])
         return 0
 
     return with_client(url, patience, work)
@@ -76,6 +73,7 @@ def types(
 
 @click.command("list", short_help="List the busiest, or show one. This is the default command.")
 @_selecting
+@limit_options("tenants", default=100, most=PAGE_LIMIT)
 @client_options
 def tenants(
     *, name: str | None, url: str, patience: float, wants_json: bool, **selection: Any
@@ -85,6 +83,7 @@ def tenants(
     async def work(client: Client) -> int:
         answer = await client.tenant_statistics(name, **selection)
         _print(answer, answer["tenants"], ("tenant", *FIGURES), wants_json=wants_json)
+        _note_others(answer, len(answer["tenants"]), selection["limit"])
         return 0
 
     return with_client(url, patience, work)
@@ -100,6 +99,13 @@ def _print(answer: Row, rows: Sequence[Row], columns: Sequence[str], *, wants_js
         print_table(map(_in_words, [*rows, *others]), columns, least_first=LEAST_FIRST)
     else:
         echo(f"no such tasks have run in the last {answer['range']}")
+
+
+def _note_others(answer: Row, shown: int, limit: int) -> None:
+    if answer["other"] and shown == limit:
+        note_more_groups(shown, otherwise="give a NAME, --queue or a shorter --range")
+    elif answer["other"]:
+        echo("quorate: there were more, but the cluster keeps only the busiest by name", err=True)
 
 
 def _in_words(row: Row) -> Row:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from itertools import groupby
 from operator import itemgetter
 from pathlib import Path
@@ -10,6 +11,7 @@ from typing import Any
 import click
 
 from quorate.gateway import types
+from quorate.gateway.client.calls import PAGE_LIMIT, SEARCH_SECONDS, as_parameters
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import RequestRefused
 from quorate.node.checking.exports import write_export
@@ -17,13 +19,13 @@ from quorate.node.checking.saved_tasks import read_task
 from quorate.node.commands.calls import with_client
 from quorate.node.commands.events import when
 from quorate.node.commands.filters import filter_options
+from quorate.node.commands.listings import limit_options, note_more_groups, print_pages
 from quorate.node.commands.options import FILE, client_options
 from quorate.node.commands.output import Row, as_json, print_object, print_table
 from quorate.node.commands.waiting import finished, wait_options
 from quorate.node.commands.workflows import print_steps, print_tree
 from quorate.node.terminal import echo, echo_text, escaped_line
 
-LIMIT_MAX = 1_000_000_000
 COLUMNS = ("id", "type", "queue", "priority", "status", "attempts", "created_at", "error")
 LEAST_FIRST = ("error", "attempts", "queue", "priority", "created_at")
 FAILURE_COLUMNS = ("count", "type", "error", "first_at", "last_at", "last_task_id")
@@ -95,11 +97,7 @@ async def _show(
     wants_json: bool,
 ) -> None:
     if wants_events:
-        events: list[Row] = [*await client.task_events(task["id"])]
-        if not wants_json:
-            events = [{"by": None, **each, "date": when(each)} for each in events]
-        least = ("lease_token", "worker_id", "error")
-        print_table(events, EVENT_COLUMNS, least_first=least, wants_json=wants_json)
+        _print_events(await client.call("task_events", {"id": task["id"]}), wants_json=wants_json)
     elif wants_data or wants_result:
         echo(as_json(await (client.data if wants_data else client.result)(task["id"])))
     elif wants_steps or wants_tree:
@@ -108,9 +106,21 @@ async def _show(
         logs = await _logs_of(client, task)
         if wants_json:
             print_object({**task, "logs": logs["lines"]} if logs else task, wants_json=True)
+            if logs and logs["dropped"]:
+                echo(f"quorate: {_dropped_lines(logs)}", err=True)
         else:
             _print_task(task)
             _print_logs(logs)
+
+
+def _print_events(timeline: types.Timeline, *, wants_json: bool) -> None:
+    events: list[Row] = [*timeline["events"]]
+    if not wants_json:
+        events = [{"by": None, **each, "date": when(each)} for each in events]
+    least = ("lease_token", "worker_id", "error")
+    print_table(events, EVENT_COLUMNS, least_first=least, wants_json=wants_json)
+    if dropped := timeline.get("dropped"):
+        echo(f"quorate: events after the first that are no longer kept: {dropped:,}", err=True)
 
 
 async def _logs_of(client: Client, task: types.Task) -> types.Logs | None:
@@ -127,7 +137,7 @@ def _print_logs(logs: types.Logs | None) -> None:
     if logs is None:
         return
     if logs["dropped"]:
-        echo("", f"{logs['dropped']:,} earlier lines of the logs are no longer kept")
+        echo("", _dropped_lines(logs))
     # A run that is interrupted, or that asks to run again, uses no attempt.
     for (attempt, run), lines in groupby(logs["lines"], key=itemgetter("attempt", "run")):
         echo("", f"attempt {attempt} logged" + ("" if run == attempt else f" in run {run}"))
@@ -135,6 +145,10 @@ def _print_logs(logs: types.Logs | None) -> None:
             head = escaped_line(f"{line['time']} {line['level'].upper()} {line['logger']}")
             # No line of a message may look like another record.
             echo_text(f"{head} {line['message']}".replace("\n", "\n    "))
+
+
+def _dropped_lines(logs: types.Logs) -> str:
+    return f"{logs['dropped']:,} earlier lines of the logs are no longer kept"
 
 
 def _print_task(task: Row) -> None:
@@ -150,25 +164,21 @@ def _print_task(task: Row) -> None:
 
 @click.command("tasks")
 @filter_options()
-@click.option(
-    "--limit",
-    type=click.IntRange(1, LIMIT_MAX),
-    default=50,
-    show_default=True,
-    help="Maximum number of tasks to list.",
-)
+@limit_options("tasks")
 @client_options
 def list_tasks(*, filters: Any, limit: int, url: str, patience: float, wants_json: bool) -> int:
     """List tasks, newest first."""
 
     async def work(client: Client) -> int:
-        page = await client.tasks_page(limit=limit, **filters)
-        rows = page["tasks"]
-        while len(rows) < limit and page["next"] is not None:
-            left = limit - len(rows)
-            page = await client.tasks_page(limit=left, cursor=page["next"], **filters)
-            rows += page["tasks"]
-        print_table(rows, COLUMNS, least_first=LEAST_FIRST, wants_json=wants_json)
+        read = partial(client.tasks_page, **filters)
+        await print_pages(
+            read,
+            "tasks",
+            limit=limit,
+            columns=COLUMNS,
+            least_first=LEAST_FIRST,
+            wants_json=wants_json,
+        )
         return 0
 
     return with_client(url, patience, work)
@@ -176,22 +186,19 @@ def list_tasks(*, filters: Any, limit: int, url: str, patience: float, wants_jso
 
 @click.command("failures")
 @filter_options(has_status=False)
-@click.option(
-    "--limit",
-    type=click.IntRange(1, 1000),
-    default=50,
-    show_default=True,
-    help="Maximum number of groups to list.",
-)
+@limit_options("groups", most=PAGE_LIMIT)
 @client_options
 def list_failures(*, filters: Any, limit: int, url: str, patience: float, wants_json: bool) -> int:
     """List failed tasks in groups of the same type and error, newest failure first."""
 
     async def work(client: Client) -> int:
-        rows = await client.failures(limit=limit, **filters)
+        body = {"limit": limit, **as_parameters(filters)}
+        answer = await client.call("failures", body, answer_seconds=SEARCH_SECONDS)
+        rows = answer["failures"]
         print_table(rows, FAILURE_COLUMNS, least_first=FAILURE_LEAST_FIRST, wants_json=wants_json)
-        if len(rows) == limit:
-            echo(f"quorate: {limit} groups shown; use --limit to show more", err=True)
+        if answer["others"]:
+            advice = "add a filter, or list the tasks with `quorate dlq --all`"
+            note_more_groups(len(rows), tasks=answer["others"], otherwise=advice)
         return 0
 
     return with_client(url, patience, work)

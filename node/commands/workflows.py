@@ -10,12 +10,14 @@ import click
 
 from quorate.cluster.state_machine.step_values import DEPENDENCY_PREFIX
 from quorate.gateway import types
+from quorate.gateway.client.calls import PAGE_LIMIT
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.failover import Object
 from quorate.gateway.client.submissions import Submission
 from quorate.gateway.validation.task_options import NOT_OF_RECIPIENT
 from quorate.gateway.wire.ids import new_id
 from quorate.node.commands.calls import LOOKUPS_MAX, task_if_known, with_client
+from quorate.node.commands.listings import limit_options, note_more_groups
 from quorate.node.commands.options import client_options, json_value
 from quorate.node.commands.output import Row, as_json, print_table
 from quorate.node.commands.repeats import Filter
@@ -32,19 +34,13 @@ DETAIL_CHARACTERS_MAX = 100
 @click.command("workflows")
 @click.option("--queue", cls=Filter, help="Only tasks in this queue.")
 @click.option("--type", cls=Filter, help="Only tasks of this type.")
-@click.option(
-    "--limit",
-    type=click.IntRange(1, 1_000),
-    default=100,
-    show_default=True,
-    help="List this many of the largest groups.",
-)
+@limit_options("groups", default=100, most=PAGE_LIMIT)
 @client_options
 def list_waits(*, url: str, patience: float, wants_json: bool, **selection: Any) -> int:
     """Count the blocked tasks of each type by the step at which they wait.
 
-    The task `first_task_id` has waited longest, since `first_at`. The next of the waits ends by
-    itself at `until`.
+    The largest group comes first. The task `first_task_id` has waited longest, since `first_at`.
+    The next of the waits ends by itself at `until`.
     """
 
     async def work(client: Client) -> int:
@@ -57,7 +53,8 @@ def list_waits(*, url: str, patience: float, wants_json: bool, **selection: Any)
         else:
             echo("no workflow is blocked")
         if answer["others"]:
-            echo(f"quorate: {answer['others']:,} more wait elsewhere; raise --limit", err=True)
+            advice = "add a filter, or list the tasks with `quorate tasks --status blocked --all`"
+            note_more_groups(len(answer["waits"]), tasks=answer["others"], otherwise=advice)
         return 0
 
     return with_client(url, patience, work)

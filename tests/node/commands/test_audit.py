@@ -19,5 +19,5 @@ def test_a_list_that_is_cut_short_says_so(command_line, quorate_cluster):
 
     assert kept.stdout == "records are kept for 30 days\n"
     assert newest.stdout.split()[-2:] == ["set_audit_retention", "days=30"]
-    assert "there are older records" in newest.stderr
+    assert "there are more" in newest.stderr
     assert (json.loads(exported.stdout)["action"], exported.stderr) == ("pause_queue", "")

@@ -286,7 +286,7 @@ def test_dead_letters_are_listed_put_back_and_removed(quorate: Quorate) -> None:
     assert table.stdout.split("\n")[0].split() == [
         *("id", "type", "queue", "attempts", "finished", "at", "error")
     ]
-    assert table.stderr == "quorate: 1 of 2 shown; use --limit to show more\n"
+    assert table.stderr == "quorate: 1 of 2 shown; use --all or --limit\n"
 
     assert quorate.run("dlq", "delete", first).stdout == f"{first}  removed\n"
     assert quorate.told("queues", "pause", "default")

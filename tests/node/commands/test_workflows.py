@@ -224,7 +224,7 @@ def test_blocked_workflows_are_counted_by_type_and_step(run):
         ["order", "signal", "ok", "1"],
         ["ship", "child", "label", "1"],
     ]
-    assert "1 more wait elsewhere" in run("workflows", "--limit", "1").stderr
+    assert "there are more, with 1 task;" in run("workflows", "--limit", "1").stderr
     assert run("workflows", "--type", "none").stdout == "no workflow is blocked\n"
 
 
