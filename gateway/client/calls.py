@@ -14,6 +14,7 @@ from quorate.gateway.client.callers import Callers, DefaultCallers
 from quorate.gateway.client.failover import ANSWER_SECONDS, Caller
 from quorate.gateway.client.large_values import download
 from quorate.gateway.client.signals import Signal, as_sent
+from quorate.gateway.types.values import StatusAlias
 from quorate.gateway.wire.ids import new_id
 from quorate.gateway.wire.timestamps import Duration, PointInTime, of_caller, seconds_to_wait
 
@@ -123,7 +124,7 @@ class FailureFilters(TypedDict, total=False):
 class TaskFilters(FailureFilters, total=False):
     """The filters that lists and actions have in common."""
 
-    status: types.TaskStatus
+    status: types.TaskStatus | StatusAlias
     signal: str  # The name of a signal on which the task is blocked.
     needs_limit: str  # A limit that the task lists, if it has not ended.
 

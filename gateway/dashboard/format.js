@@ -2,6 +2,9 @@
 
 import { h } from "./dom.js";
 
+// The statuses that all pages call by another word than the API does.
+export const WORDS = { pending: "waiting", processing: "running" };
+
 const UNITS = [
 	[86400, "day"],
 	[3600, "h"],

@@ -2,7 +2,7 @@
 
 import { may } from "./access.js";
 import { h, json } from "./dom.js";
-import { shortId } from "./format.js";
+import { shortId, WORDS } from "./format.js";
 import { icon } from "./icons.js";
 import { to } from "./route.js";
 import { share } from "./scales.js";
@@ -26,8 +26,6 @@ const SIGNS = {
 	broken: ["cross", "bad"],
 	inconclusive: ["question", "warn"],
 };
-// The statuses that all pages call by another word than the API does.
-const WORDS = { pending: "waiting", processing: "running" };
 
 const TITLE_LENGTH = 40; // A longer heading gets smaller letters.
 

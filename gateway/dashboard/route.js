@@ -1,15 +1,16 @@
 // The URL fragment holds the page's path and filters, so users can share a link to what they see.
 
+import { WORDS } from "./format.js";
+
 /**
  * Parse the URL fragment. For example, `#/tasks?status=failed` becomes `{ path: ["tasks"], query: {
  * status: "failed" } }`.
  */
 export function current() {
 	const [path, search] = location.hash.replace(/^#\/?/, "").split("?");
-	return {
-		path: path.split("/").filter(Boolean).map(decoded),
-		query: Object.fromEntries(new URLSearchParams(search)),
-	};
+	const query = Object.fromEntries(new URLSearchParams(search));
+	query.status &&= Object.keys(WORDS).find((name) => WORDS[name] === query.status) ?? query.status;
+	return { path: path.split("/").filter(Boolean).map(decoded), query };
 }
 
 /** Copy an object without the properties that are null, undefined or an empty string. */

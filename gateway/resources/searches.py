@@ -52,6 +52,7 @@ from quorate.gateway.schema.queries import FRESH, QueryParser, Reading
 from quorate.gateway.schema.response_sizes import ANSWER_BYTES_MAX
 from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server.service import Service
+from quorate.gateway.types.values import STATUS_ALIASES
 from quorate.gateway.validation import field_types
 from quorate.gateway.validation.field_types import Check, Schema
 from quorate.gateway.validation.fields import Field, Members, Shape
@@ -73,7 +74,6 @@ LIMIT_SMALL = 100
 
 META_ENTRIES_MAX = 16
 TEXT_CHARACTERS_MAX = 1_024
-STATUSES: Mapping[str, TaskStatus] = {status.value: status for status in TaskStatus}
 _META_PREFIX = "meta."
 _PLUS_LOST = re.compile(r"(?<=\d) (\d\d(?::?\d\d)?)$")
 
@@ -130,7 +130,15 @@ def _check_true(value: object) -> bool:
     return True
 
 
-STATUS = Field("status", field_types.one_of(STATUSES), "Filter by status.")
+def _status_field(*statuses: TaskStatus) -> Field[TaskStatus]:
+    named: dict[str, TaskStatus] = {status.value: status for status in statuses}
+    aliases = {alias: name for alias, name in STATUS_ALIASES.items() if name in named}
+    named |= {alias: named[name] for alias, name in aliases.items()}
+    meanings = "".join(f" `{alias}` means `{name}`." for alias, name in aliases.items())
+    return Field("status", field_types.one_of(named), f"Filter by status.{meanings}")
+
+
+STATUS = _status_field(*TaskStatus)
 QUEUE = Field("queue", check_name, "Filter by queue.")
 TYPE = Field("type", check_type, "Filter by task type.")
 WORKER = Field(
@@ -389,8 +397,7 @@ def _action_shape(name: str, *statuses: TaskStatus, more: tuple[Field[Any], ...]
 
     The body must contain either filters or `all`.
     """
-    status = field_types.one_of({status.value: status for status in statuses})
-    fields = (Field(STATUS.name, status, STATUS.description), *_MEMBERS, *more)
+    fields = (_status_field(*statuses), *_MEMBERS, *more)
     some = {"anyOf": [{"required": [field.name]} for field in fields]}
     rule: Schema = {
         "oneOf": [

@@ -38,6 +38,9 @@ TaskStatus = Literal[
     "cancelled",
     "expired",
 ]
+# The dashboard's words for two statuses. Filters take them too, but no response has them.
+StatusAlias = Literal["waiting", "running"]
+STATUS_ALIASES: dict[StatusAlias, TaskStatus] = {"waiting": "pending", "running": "processing"}
 
 
 class Success(TypedDict):

@@ -16,6 +16,7 @@ from quorate.gateway.client.errors import EntriesGone, EventsGone
 from quorate.gateway.client.events import EventSource
 from quorate.gateway.client.failover import Object
 from quorate.gateway.client.urls import parse_urls
+from quorate.gateway.types.values import STATUS_ALIASES
 from quorate.node.commands.calls import with_client
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import Row, as_json, print_table
@@ -124,6 +125,8 @@ def keys(*, pattern: str, url: str, patience: float, wants_json: bool) -> int:
 
     PATTERN selects rows by their key, for example 'tasks:*'.
     """
+    for alias, status in STATUS_ALIASES.items():
+        pattern = pattern.replace(alias, status)
 
     async def work(client: Client) -> int:
         rows = [row for row in await _records(client) if fnmatchcase(row["key"], pattern)]

@@ -12,7 +12,12 @@ from quorate.node.commands.repeats import Filter
 
 _DATE = "TIME"  # An RFC 3339 timestamp such as 2030-01-31T12:00:00Z, or just a date.
 _STATUS = click.option(
-    "--status", cls=Filter, help="Only tasks with this status, for example failed."
+    "--status",
+    cls=Filter,
+    type=str.lower,
+    metavar="STATUS",
+    help="Only tasks with this status: waiting (or pending), running (or processing), retrying,"
+    " scheduled, blocked, completed, failed, cancelled or expired.",
 )
 _SIGNAL = click.option(
     "--signal", cls=Filter, metavar="NAME", help="Only tasks that wait for this signal."

@@ -12,10 +12,10 @@ import pytest
 from aiohttp import web
 from jsonschema_rs import is_valid, meta
 
+from quorate.cluster.state_machine.model import TaskStatus
 from quorate.gateway.app import create_app
 from quorate.gateway.pages import docs
 from quorate.gateway.resources.catalogue import ROUTES
-from quorate.gateway.resources.searches import STATUSES
 from quorate.gateway.routing.calls import CONTENT_BYTES_MAX
 from quorate.gateway.schema import responses
 from quorate.gateway.schema.problems import PROBLEM_TYPES
@@ -93,7 +93,7 @@ def test_limits_are_those_that_are_checked() -> None:
     assert submission["queue"]["default"] == "default"
     assert SUBMISSION.schema["required"] == ["type", "data"]
     assert SUBMISSION.schema["additionalProperties"] is False
-    assert listing["status"]["enum"] == list(STATUSES)
+    assert listing["status"]["enum"] == [*(each.value for each in TaskStatus), "waiting", "running"]
 
 
 @pytest.mark.slow

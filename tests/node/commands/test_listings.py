@@ -122,3 +122,14 @@ def test_the_statistics_count_the_queues_that_they_leave_out(client):
     client.submit_many(Submission("t", queue=name) for name in "abc")
 
     assert [client.statistics(limit=each)["other_queues"] for each in (1, 3)] == [2, 0]
+
+
+@pytest.mark.parametrize(("word", "status"), [("running", "processing"), ("waiting", "pending")])
+def test_a_status_may_have_the_word_of_the_dashboard(client, run, word, status):
+    next(lease(client, 1))
+    client.submit("t", queue="unserved")
+
+    assert [each["status"] for each in client.tasks(status=word)] == [status]
+    assert [each["status"] for each in run("tasks", "--status", word.title())[0]] == [status]
+    assert [each["key"] for each in run("keys", f"tasks:{word}")[0]] == [f"tasks:{status}"]
+    assert run("cancel", "--status", word, "--yes")[0][0]["done"] == 1
