@@ -5,6 +5,7 @@ import { compareClock } from "./format.js";
 import { search } from "./route.js";
 
 const PATIENCE_MS = 10_000;
+export const LIMIT_MAX = 1_000; // The most items or groups that a node returns at once.
 const written = { index: 0 }; // Reads wait for this log entry, to show the user's own changes.
 
 /** Seconds since the node last heard from a leader. The node's data is at least that old. */
@@ -29,6 +30,18 @@ export function get(path, query = {}, patience = PATIENCE_MS) {
  */
 export function read(path, query = {}, patience = PATIENCE_MS) {
 	return get(path, { ...query, consistency: "stale", min_index: written.index || null }, patience);
+}
+
+/** Read all pages of the list `name`, as if it had only one. */
+export async function readAll(name) {
+	const items = [];
+	let cursor;
+	do {
+		const page = await read(name, { cursor, limit: LIMIT_MAX });
+		items.push(...page[name]);
+		cursor = page.next;
+	} while (cursor);
+	return { [name]: items };
 }
 
 /** Send a request that changes something. `body` is an object, or its text in JSON. */

@@ -1,6 +1,6 @@
 // Reads what the health checks need, and runs them.
 
-import { read } from "./api.js";
+import { read, readAll } from "./api.js";
 import { ago } from "./format.js";
 import { readNodes } from "./nodes.js";
 import { readHistory, readStatistics } from "./statistics.js";
@@ -35,7 +35,7 @@ export async function readHealth() {
 		readNodes(),
 		readHistory(),
 		read("queues"),
-		read("workers"),
+		readAll("workers"),
 		read("limits", { limit: 1 }),
 	]);
 	// `queues` is only the first page. If there are more pages, read the tasks in any case.

@@ -1,7 +1,7 @@
 // The search field. It opens what has this id or name, or else searches the text of all tasks.
 
 import { isMonitor, metaFilters } from "./access.js";
-import { read } from "./api.js";
+import { read, readAll } from "./api.js";
 import { h } from "./dom.js";
 import { icon } from "./icons.js";
 import { go } from "./route.js";
@@ -38,7 +38,7 @@ async function search(event) {
 
 async function destination(text) {
 	const listed = (name, query) =>
-		read(name, query).then(
+		(query ? read(name, query) : readAll(name)).then(
 			(page) => page[name],
 			() => [],
 		);

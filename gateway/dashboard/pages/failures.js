@@ -1,7 +1,7 @@
 // Failed tasks, grouped by type and error, with the number and the time of the failures.
 
 import { isMonitor } from "../access.js";
-import { read } from "../api.js";
+import { LIMIT_MAX, read } from "../api.js";
 import { spark } from "../chart.js";
 import { h } from "../dom.js";
 import { age, brief, counted, number } from "../format.js";
@@ -20,7 +20,6 @@ import {
 } from "../parts.js";
 import { given } from "../route.js";
 
-const GROUPS = 1000;
 const COLUMNS = {
 	Tasks: "n state",
 	Error: "grow lead",
@@ -36,7 +35,7 @@ export const failures = {
 	events: () => ({ kind: "failed,ready,removed" }),
 	pauseMax: 60_000, // Each request makes the node examine all failed tasks.
 	load: ({ query }) =>
-		read("tasks/failures", { queue: query.queue, type: query.type, limit: GROUPS }),
+		read("tasks/failures", { queue: query.queue, type: query.type, limit: LIMIT_MAX }),
 
 	view({ failures: groups, others }, { query }) {
 		const filter = given({ queue: query.queue, type: query.type });
@@ -71,7 +70,11 @@ export const failures = {
 					cells: cells(group, filter),
 				})),
 			),
-			others > 0 && p(`${counted(others, "further task")} failed with other errors.`),
+			others > 0 &&
+				p(
+					`${counted(others, "further task")} failed with other errors. `,
+					link(["tasks"], "All failed tasks", all),
+				),
 		];
 	},
 };

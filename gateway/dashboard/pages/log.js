@@ -1,6 +1,6 @@
 // The replicated log, newest entry first, with what each entry changed.
 
-import { get, read } from "../api.js";
+import { get, readAll } from "../api.js";
 import { h } from "../dom.js";
 import { brief, counted, number, shortId, time } from "../format.js";
 import { siblings } from "../navigation.js";
@@ -100,7 +100,7 @@ export const log = {
 		const before = chosen ? chosen + AFTER + 1 : query.before;
 		const [page, { workers }] = await Promise.all([
 			!before && held?.isLive ? newer(held.page) : older(before),
-			read("workers"),
+			readAll("workers"),
 		]);
 		const names = new Map(workers.map((worker) => [worker.id, worker.name]));
 		return { page, chosen, names, isLive: !before };

@@ -1,6 +1,6 @@
 // One queue: its tasks, its workers, and the buttons that pause or empty it.
 
-import { change, part, read } from "../api.js";
+import { change, part, read, readAll } from "../api.js";
 import { ask } from "../ask.js";
 import { h } from "../dom.js";
 import { flowCharts, flowTiles, timeCharts } from "../figures.js";
@@ -32,7 +32,7 @@ export const queue = {
 		const range = await rangeOf(query);
 		const [one, { workers }, flow, runs] = await Promise.all([
 			read(`queues/${part(name)}`),
-			read("workers"),
+			readAll("workers"),
 			readStatistics("", { range, queue: name }),
 			readStatistics("/types", { range, queue: name }),
 		]);

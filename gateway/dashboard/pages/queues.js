@@ -1,6 +1,6 @@
 // All queues: how many tasks wait, for how long, and the buttons that pause or empty a queue.
 
-import { change, part, read } from "../api.js";
+import { change, part, read, readAll } from "../api.js";
 import { act, ask } from "../ask.js";
 import { spark } from "../chart.js";
 import { h } from "../dom.js";
@@ -11,6 +11,7 @@ import {
 	DANGER,
 	empty,
 	link,
+	nextPage,
 	none,
 	p,
 	pausedTag,
@@ -45,8 +46,8 @@ export const queues = {
 
 	async load({ query }) {
 		const [listed, { workers }, flow] = await Promise.all([
-			read("queues"),
-			read("workers"),
+			read("queues", { cursor: query.cursor }),
+			readAll("workers"),
 			rangeOf(query).then((range) => readStatistics("", { range, limit: 100 })),
 		]);
 		return { ...listed, workers, flow };
@@ -63,17 +64,18 @@ export const queues = {
 				),
 			];
 		}
+		const isPart = next || route.query.cursor;
 		const rows = listed.map((queue) => ({
 			key: queue.name,
 			cells: cells(queue, workers, flow),
 		}));
 		return [
 			titled(
-				["Queues", h("small", `${number(listed.length)}${next ? " and more" : ""}`)],
+				["Queues", h("small", `${number(listed.length)}${isPart ? " and more" : ""}`)],
 				flow && rangeChoice(flow.range, route),
 			),
 			table("Queues", COLUMNS, rows),
-			next && p(`Only the first ${number(listed.length)} queues are shown.`),
+			next && h("p.pages", nextPage(["queues"], { ...route.query, cursor: next }, "Next page →")),
 			flow && queueCharts(flow),
 		];
 	},

@@ -1,6 +1,6 @@
 // The figures of runs, by task type or by tenant: the list of all, and the page of one.
 
-import { read } from "../api.js";
+import { LIMIT_MAX, read } from "../api.js";
 import { spark } from "../chart.js";
 import { h } from "../dom.js";
 import { changeTag, failureRate, tiles, timeCharts } from "../figures.js";
@@ -31,6 +31,7 @@ import {
 import { backlogCell, readBacklog } from "./backlog.js";
 import { taskTable } from "./task_table.js";
 
+const ROWS = 100;
 const EVERY_MS = 5_000;
 const USUAL = "24h"; // Long enough to include the last deployment.
 const OPEN_MAX = 3; // How many unfinished tasks of each status are shown.
@@ -94,7 +95,7 @@ function listOf(kind) {
 		async load({ query }) {
 			const range = await rangeOf(query, USUAL);
 			const [answer, backlog] = await Promise.all([
-				readStatistics(`/${list}`, { range }),
+				readStatistics(`/${list}`, { range, limit: query.all ? LIMIT_MAX : ROWS }),
 				kind.readBacklog?.(),
 			]);
 			return { range, answer, backlog };
@@ -144,10 +145,12 @@ function listing({ title, column, field, list }, { answer, backlog }, { path, qu
 				spark(one.steps.run_mean_seconds, "Mean run time", isWorse(one) ? "warn" : "busy"),
 		],
 	}));
+	const isCut = !query.all && sorted.length === ROWS;
+	const more = isCut && [" ", link(path, "Show more", { ...query, all: true })];
 	if (answer.other)
 		rows.push({
 			key: "other",
-			cells: [none("all others"), ...waiting(), ...cells(answer.other), ""],
+			cells: [[none("all others"), more], ...waiting(), ...cells(answer.other), ""],
 		});
 	const sorting = (sort) =>
 		sort in FIGURES &&

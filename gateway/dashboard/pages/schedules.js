@@ -1,6 +1,6 @@
 // All schedules: when each runs next, the status of its last task, and a button to pause them all.
 
-import { change, part, read } from "../api.js";
+import { change, part, read, readAll } from "../api.js";
 import { act, agreed, ask, tell } from "../ask.js";
 import { inWords } from "../cron.js";
 import { h } from "../dom.js";
@@ -173,12 +173,6 @@ async function changeAll(verb, isMeant, detail, body) {
 }
 
 async function namesOf(isMeant) {
-	const names = [];
-	let cursor;
-	do {
-		const page = await read("schedules", { cursor, limit: 1000 });
-		names.push(...page.schedules.filter(isMeant).map(({ name }) => name));
-		cursor = page.next;
-	} while (cursor);
-	return names;
+	const { schedules: all } = await readAll("schedules");
+	return all.filter(isMeant).map(({ name }) => name);
 }

@@ -1,7 +1,7 @@
 // One task: why it does not run, its data, its result, its steps, and every attempt.
 
 import { isMonitor, may } from "../access.js";
-import { get, part, read } from "../api.js";
+import { get, part, read, readAll } from "../api.js";
 import { h } from "../dom.js";
 import { brief, counted, duration, since, time } from "../format.js";
 import {
@@ -254,7 +254,7 @@ const facts = (one, workers, failing) =>
 /** Read the workers with these ids. A worker that has left is null. `known` has earlier results. */
 async function named(ids, known = new Map()) {
 	if (ids.every((id) => known.has(id))) return known;
-	const { workers } = await read("workers");
+	const { workers } = await readAll("workers");
 	const present = new Map(workers.map((worker) => [worker.id, worker]));
 	return new Map(ids.map((id) => [id, present.get(id) ?? known.get(id) ?? null]));
 }

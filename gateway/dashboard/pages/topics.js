@@ -41,7 +41,7 @@ export const topics = {
 		};
 	},
 
-	view: ({ prefix, seen, gap, refusal, isEarly }) => [
+	view: ({ prefix, seen, count, gap, refusal, isEarly }) => [
 		titled(
 			"Topics",
 			finder("Topics that begin with", prefix, (text) => go(["topics"], { prefix: text })),
@@ -50,6 +50,13 @@ export const topics = {
 		isEarly &&
 			h("p.hint", "The upgrade has not finished. Nodes of an older release get no messages."),
 		gap && h("p.hint", "Some messages were missed."),
+		count > ROWS &&
+			h(
+				"p.hint",
+				`The newest ${ROWS} are shown. `,
+				h("code", "quorate subscribe"),
+				" prints every new message.",
+			),
 		seen.length
 			? table("Messages", COLUMNS, seen.map(row))
 			: refusal

@@ -1,6 +1,6 @@
 // The workers as a table, a comparison of their code versions, and the page of one worker.
 
-import { change, part, read } from "../api.js";
+import { change, part, readAll } from "../api.js";
 import { ask } from "../ask.js";
 import { h } from "../dom.js";
 import { tiles } from "../figures.js";
@@ -50,9 +50,9 @@ const WORKERS = {
 export const workers = {
 	title: () => "Workers",
 	events: () => ({ kind: "worker_joined,worker_draining,worker_left,worker_lost" }),
-	load: () => read("workers"),
+	load: () => readAll("workers"),
 
-	view({ workers: all, next }, { path: [, chosen], query }) {
+	view({ workers: all }, { path: [, chosen], query }) {
 		const one = all.find(({ id }) => id === chosen);
 		if (one) return single(one);
 		if (chosen || !all.length) return [titled("Workers"), chosen ? gone() : absent()];
@@ -73,7 +73,6 @@ export const workers = {
 			totals(all, { name: "Workers", value: number(all.length), note: states(all) }),
 			versions.length > 1 && comparison(versions),
 			rows.length ? table("Workers", WORKERS, rows) : empty("No worker matches"),
-			next && p(`Only the first ${number(all.length)} workers are shown.`),
 		];
 	},
 };

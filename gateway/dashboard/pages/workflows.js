@@ -61,7 +61,11 @@ export const workflows = {
 			h(
 				"p.hint",
 				"A workflow counts at the first step that it waits for. ",
-				others > 0 && `${counted(others, "further one waits", "further ones wait")} elsewhere. `,
+				others > 0 && [
+					`${counted(others, "further one waits", "further ones wait")} elsewhere. `,
+					link(["tasks"], "All blocked tasks", { ...filter, status: "blocked" }),
+					". ",
+				],
 				since(countedAt) > OLD_SECONDS && ["They were counted ", age(countedAt), "."],
 			),
 		];
