@@ -46,7 +46,7 @@ def urls(project, tmp_path_factory, command_server):  # noqa: ARG001 - Without i
         "QUORATE_ENCRYPTION_KEYS": KEY,
     }
     with command_line.running("up", *options, **variables) as process:
-        events = (json.loads(line) for line in process.stdout)
+        events = (json.loads(line) for line in process.stdout if line.startswith("{"))
         yield next(event["urls"] for event in events if event["event"] == "ready")
 
 
