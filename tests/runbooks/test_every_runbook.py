@@ -15,6 +15,7 @@ NO_RUNBOOKS = {
     "upgrading.md#from-02",
     "upgrading.md#from-03",
     "upgrading.md#from-04",
+    "upgrading.md#from-05",
     "upgrading.md#older-workers-and-nodes",
 }
 
