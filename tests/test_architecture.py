@@ -104,29 +104,19 @@ SEAMS = {
 }
 
 # Modules that may read clocks or use randomness, and why. `chaos` may do so everywhere, with seeded
-# generators.
-CLOCKS = {"time", "datetime"}
-RANDOMNESS = {"random", "secrets", "uuid"}
+# generators. Any module may handle dates and ids that it was given.
+CLOCKS = re.compile(r"time\b|datetime\.\w+\.(now|utcnow|today)\b")
+RANDOMNESS = re.compile(r"(random|secrets|uuid\.uuid[14678]|os\.(urandom|getrandom))\b")
 SEAMS_OF_TIME = {
     "cluster/host.py": "the calendar from which the leader takes wall time",
     "cluster/snapshots/fork.py": "the process that writes a snapshot pauses",
-    "cluster/snapshots/offline.py": "names the date of a snapshot; reads no clock",
-    "cluster/schedule_times.py": "computes dates from cron expressions; reads no clock",
-    "node/worker/context.py": "names the type of a schedule's moment",
-    "node/worker/steps/inputs.py": "names the types that a digest leaves out",
-    "gateway/conversion/sorted_sets.py": "sorts dates",
-    "gateway/conversion/shapes/one_pass_writers.py": "writes dates; reads no clock",
     "gateway/wire/ids.py": "a UUIDv7 begins with the time when it was made",
-    "gateway/client/sendable.py": "names the types for type checkers",
-    "gateway/client/store.py": "an entry has the date of its expiry; reads no clock",
     "cluster/system/clocks.py": "timers must run in tests that freeze the time",
     "cluster/system/processes.py": "on macOS, a thread looks whether the parent has died",
-    "gateway/wire/timestamps.py": "formats and parses timestamps; reads no clock",
     "node/local/demo.py": "prints how many seconds each step took",
-    "node/worker/steps/workflow.py": "a sleep may end at a date; reads no clock",
     "node/worker/retry.py": "turns the time that a handler has chosen into a delay",
     "node/worker/builtin_tasks.py": "the built-in types put a timestamp into their results",
-    "node/logs.py": "log lines say when",
+    "node/logs.py": "limits how often a line is repeated",
     "node/backup_storage/s3.py": "a thread repeats failed requests for a limited time",
     "gateway/tracing/deferred.py": "the times of spans",
     "gateway/tracing/spans.py": "spans of the past need the time when they ended",
@@ -137,16 +127,13 @@ SEAMS_OF_TIME = {
 }
 SEAMS_OF_RANDOMNESS = {
     "cluster/host.py": "election timeouts and incarnations are random",
-    "gateway/client/sendable.py": "names the types for type checkers",
+    "gateway/conversion/encryption/keys.py": "keys and nonces",
     "gateway/tracing/sampling.py": "the ids of traces",
-    "node/worker/steps/inputs.py": "names the type of ids",
-    "node/worker/steps/hash_order.py": "names the type of ids",
-    "gateway/conversion/values.py": "names the type of ids",
-    "gateway/conversion/shapes/one_pass_writers.py": "names the type of ids",
     "gateway/wire/ids.py": "the ids of tasks, workers and requests",
 }
 
-IMPURE = CLOCKS | RANDOMNESS | {
+IMPURE = {
+    "time", "datetime", "random", "secrets", "uuid",
     "asyncio", "concurrent", "ctypes", "decimal", "io", "logging", "mmap", "multiprocessing",
     "os", "pathlib", "select", "selectors", "shutil", "signal", "socket", "socketserver", "ssl",
     "subprocess", "sys", "tempfile", "threading", "urllib", "http",
@@ -382,17 +369,35 @@ def test_a_library_is_imported_only_where_it_may_be(library: str, allowed: set[s
     ids=["clocks", "randomness"],
 )
 def test_clocks_and_randomness_are_used_only_where_they_may_be(
-    names: set[str], seams: dict[str, str]
+    names: re.Pattern[str], seams: dict[str, str]
 ) -> None:
     users = {
         module.path
         for module in source()
-        if module.package != "chaos"
-        for name, _line in module.imports
-        if name.split(".", maxsplit=1)[0] in names
+        if module.package != "chaos" and any(map(names.match, _imported_names_used(module)))
     }
 
     assert users == set(seams), "add a module with its reason, or remove it"
+
+
+@pytest.mark.parametrize(
+    ("code", "needs_reason"),
+    [
+        ("from time import monotonic as now; now()", True),
+        ("import datetime as dt; dt.date.today().year", True),
+        ("from datetime import datetime; field(default_factory=datetime.now)", True),
+        ("from uuid import uuid4; uuid4()", True),
+        ("import os.path; os.urandom(8)", True),
+        ("from datetime import datetime, time; datetime.combine(day, time.min)", False),
+        ("import uuid; uuid.UUID(secrets.text)", False),
+    ],
+)
+def test_only_reading_a_clock_or_drawing_needs_a_reason(code: str, needs_reason: bool) -> None:
+    tree = ast.parse(code)
+
+    used = _imported_names_used(Module("example.py", tree, tuple(ast.walk(tree)), ()))
+
+    assert any(CLOCKS.match(name) or RANDOMNESS.match(name) for name in used) == needs_reason
 
 
 def test_the_state_machine_imports_nothing_impure() -> None:
@@ -548,6 +553,22 @@ def _dotted_names(module: Module) -> Iterator[tuple[str, int]]:
                 first = first.value
             if isinstance(first, ast.Name):
                 yield ".".join((first.id, *reversed(parts))), node.lineno
+
+
+def _imported_names_used(module: Module) -> Iterator[str]:
+    """The full name of each use of an import, such as `datetime.date.today` for `date.today`."""
+    origins = {}
+    for node in module.nodes:
+        if isinstance(node, ast.ImportFrom):
+            origins |= {a.asname or a.name: f"{node.module}.{a.name}" for a in node.names}
+        elif isinstance(node, ast.Import):
+            for alias in node.names:
+                origin = alias.name if alias.asname else alias.name.partition(".")[0]
+                origins[alias.asname or origin] = origin
+    for name, _line in _dotted_names(module):
+        first, dot, rest = name.partition(".")
+        if first in origins:
+            yield origins[first] + dot + rest
 
 
 def _name_of(module: Module) -> str:
