@@ -113,8 +113,7 @@ def _files() -> _Files:
         if path.suffix in _TYPES
     }
     texts[_SCRIPT] = joined(texts, _SCRIPT)
-    sheet = _SHEET_IMPORT.sub(lambda found: texts[found[1]], texts[_SHEET])
-    texts[_SHEET] = sheet.replace("\t", "")
+    texts[_SHEET] = _SHEET_IMPORT.sub(lambda found: texts[found[1]], texts[_SHEET])
     digest = hashlib.sha256("\0".join(texts.values()).encode()).hexdigest()[:16]
     texts[_PAGE] = texts[_PAGE].replace("{files}", f"dashboard/{digest}")
     files = {

@@ -2,7 +2,7 @@
 
 A browser then needs one request instead of one for each module. Each module becomes a function, so
 that its names do not collide with those of other modules. The function returns the exports of the
-module. Comments that fill whole lines are left out, and so are the tabs that begin a line.
+module.
 
 Only the syntax that the dashboard's modules use is supported:
 `import { a, b as c } from "./file.js";`, and `export` before a `const`, `function` or `class`, each
@@ -17,7 +17,6 @@ from collections.abc import Mapping
 
 _IMPORT = re.compile(r'^import \{([^}]*)\} from "(.+)";$', re.MULTILINE)
 _EXPORT = re.compile(r"^export (?=(?:const|(?:async )?function|class) (\w+))", re.MULTILINE)
-_LEFT_OUT = re.compile(r"^[ \t]*(?://.*|/\*\*(?s:.*?)\*/)\n|^\t+", re.MULTILINE)
 _OTHER = re.compile(r"^(?:import|export)\b.*", re.MULTILINE)
 
 
@@ -46,7 +45,7 @@ def _add(
         _add(functions, modules, other, (*importers, path))
         return f'const {{{names.replace(" as ", ": ")}}} = modules["{other}"];'
 
-    body = _IMPORT.sub(imported, _LEFT_OUT.sub("", modules[path]))
+    body = _IMPORT.sub(imported, modules[path])
     exports = ", ".join(_EXPORT.findall(body))
     body = _EXPORT.sub("", body)
     if unknown := _OTHER.search(body):

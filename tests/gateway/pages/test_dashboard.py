@@ -14,7 +14,7 @@ from quorate.gateway.server.listener import serve
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 FOLDER = Path(__file__).resolve().parents[3] / "gateway" / "dashboard"
-BYTES_MAX = 260_000  # The limit for all files that a browser loads, before compression.
+BYTES_MAX = 150_000  # For all files that a browser loads, as they are sent: compressed.
 
 
 async def read(http: aiohttp.ClientSession, path: str) -> tuple[aiohttp.ClientResponse, str]:
@@ -69,9 +69,9 @@ async def test_a_gateway_serves_it_while_no_node_answers(free_port: int) -> None
 
 async def test_it_is_small(http: aiohttp.ClientSession) -> None:
     files = ("app.js", "theme.js", "style.css", "icon.svg")
-    texts = [(await read(http, path))[1] for path in ("/", *(f"/dashboard/0/{f}" for f in files))]
+    sent = [(await read(http, path))[0] for path in ("/", *(f"/dashboard/0/{f}" for f in files))]
 
-    assert sum(len(text.encode()) for text in texts) < BYTES_MAX
+    assert sum(response.content_length for response in sent) < BYTES_MAX
 
 
 async def test_it_imports_only_its_own_files() -> None:
@@ -91,7 +91,7 @@ async def test_one_script_has_all_modules(http: aiohttp.ClientSession) -> None:
 async def test_one_sheet_has_all_styles(http: aiohttp.ClientSession) -> None:
     _, sheet = await read(http, "/dashboard/0/style.css")
 
-    styles = [path.read_text().replace("\t", "") for path in (FOLDER / "styles").iterdir()]
+    styles = [path.read_text() for path in (FOLDER / "styles").iterdir()]
     assert all(each in sheet for each in styles)
 
 

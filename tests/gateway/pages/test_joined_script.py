@@ -27,17 +27,6 @@ def test_each_module_runs_once_after_those_that_it_imports() -> None:
     )
 
 
-def test_indentation_and_comments_that_fill_lines_are_left_out() -> None:
-    source = """/** What one is,
- * and why. */
-const one = 1; // Not two.
-  // Three.
-\t\tconst url = "http://one"; /** Four. */
-"""
-
-    assert "\nconst one = 1; // Not two.\nconst url" in joined({"app.js": source}, "app.js")
-
-
 @pytest.mark.parametrize(
     ("source", "message"),
     [
