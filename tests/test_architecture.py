@@ -92,8 +92,7 @@ SEAMS = {
     "pyrage": {"node/backup_storage/age.py"},
     "pydantic": {"gateway/conversion/pydantic_types.py", "gateway/conversion/json_schemas.py"},
     "opentelemetry": {
-        f"gateway/tracing/{name}.py"
-        for name in ("deferred", "export", "provider", "sampling", "spans")
+        f"gateway/tracing/{name}.py" for name in ("export", "provider", "sampling", "spans")
     },
     "sentry_sdk": set(),  # Only `quorate.sentry` imports it.
     "django": set(),  # Only `quorate.django` imports Django.
@@ -118,7 +117,6 @@ SEAMS_OF_TIME = {
     "node/worker/builtin_tasks.py": "the built-in types put a timestamp into their results",
     "node/logs.py": "limits how often a line is repeated",
     "node/backup_storage/s3.py": "a thread repeats failed requests for a limited time",
-    "gateway/tracing/deferred.py": "the times of spans",
     "gateway/tracing/spans.py": "spans of the past need the time when they ended",
     "node/worker/session/session_driver.py": "measures runs shorter than a tick of the loop",
     "node/worker/session/heartbeat_process.py": "sends heartbeats on time, without an event loop",

@@ -3,7 +3,7 @@
 This module replaces the SDK's `BatchSpanProcessor`, which can delay the exit of a process by 30
 seconds and logs every failure. If the collector does not answer, this module drops the spans and
 logs one warning. A forked process starts its own thread and exporter, and leaves the parent's spans
-to the parent.
+to the parent. That also holds under gevent, and for the forks of uWSGI, which skip Python's hooks.
 """
 
 from __future__ import annotations
@@ -24,7 +24,6 @@ from quorate.gateway import forks
 from quorate.gateway.threads import start_thread
 
 END_SECONDS = 2.0  # The longest time to spend sending the remaining spans at process exit.
-DEFERRED_MAX = 256  # Further spans are recorded at once, so that the thread keeps up.
 
 log = logging.getLogger(__name__)
 
@@ -59,7 +58,6 @@ class Export(SpanProcessor):
         self._has_thread = False
         self._exporter: SpanExporter | None = None
         self._waiting: deque[ReadableSpan] = deque()
-        self._deferred: deque[Callable[[], None]] = deque()
         self._has_spans = _Signal()
         # Set when the batch must be sent without waiting for more spans.
         self._is_due = _Signal()
@@ -71,9 +69,7 @@ class Export(SpanProcessor):
     def on_end(self, span: ReadableSpan) -> None:
         """Queue a finished span for export."""
         forks.notice()
-        if span.context is None or not span.context.trace_flags.sampled:
-            return
-        if self._is_closing and not self._sending.locked():  # Deferred spans end under this lock.
+        if self._is_closing or span.context is None or not span.context.trace_flags.sampled:
             return
         if len(self._waiting) >= self._waiting_max:
             self._failed(f"more than {self._waiting_max:,} spans are waiting")
@@ -83,22 +79,13 @@ class Export(SpanProcessor):
         if len(self._waiting) >= self._batch_max:
             self._is_due.set()
 
-    def defer(self, record: Callable[[], None]) -> None:
-        """Call *record* before the next batch is sent (`deferred.py`)."""
-        forks.notice()
-        if self._is_closing or len(self._deferred) >= DEFERRED_MAX:
-            record()
-            return
-        self._deferred.append(record)
-        self._wake()
-
     def shutdown(self) -> None:
         """Send the remaining spans. Give up after `END_SECONDS`, or if the collector fails."""
         forks.notice()
         self._is_closing = True
         self._is_due.set()
         self._has_spans.set()
-        if self._waiting or self._deferred:
+        if self._waiting:
             with suppress(RuntimeError):  # Since Python 3.12, no thread starts at exit.
                 self._start()
         if self._has_thread and not self._may_end.wait(END_SECONDS):
@@ -136,7 +123,6 @@ class Export(SpanProcessor):
 
     def _send_all(self) -> None:
         with self._sending:
-            self._record_deferred()
             while self._waiting:
                 count = min(len(self._waiting), self._batch_max)
                 batch = [self._waiting.popleft() for _ in range(count)]
@@ -147,13 +133,6 @@ class Export(SpanProcessor):
                 self._failed(reason)
                 if self._is_closing:
                     return
-
-    def _record_deferred(self) -> None:
-        for _ in range(len(self._deferred)):
-            try:
-                self._deferred.popleft()()
-            except Exception as error:  # noqa: BLE001 - A sampler or processor may raise any error.
-                self._failed(str(error) or type(error).__name__)
 
     def _send(self, batch: list[ReadableSpan]) -> str | None:
         """Send *batch*. Returns None on success, or else the reason for the failure."""

@@ -36,8 +36,7 @@ def create(service: str | None, instance: str | None) -> Spans:
         ValueError: a variable has an invalid value, or names an exporter that is not installed.
     """
     provider = TracerProvider(resource=_resource(service, instance))
-    exporters, defer = _exporters(), None
-    for exporter in exporters:
+    for exporter in _exporters():
         export = Export(
             exporter,
             delay_seconds=_number("OTEL_BSP_SCHEDULE_DELAY", DELAY_MS, least=0) / 1_000,
@@ -45,9 +44,7 @@ def create(service: str | None, instance: str | None) -> Spans:
             waiting_max=_number("OTEL_BSP_MAX_QUEUE_SIZE", WAITING_MAX),
         )
         provider.add_span_processor(export)
-        if len(exporters) == 1:  # Otherwise a collector that hangs would hold up the others.
-            defer = export.defer
-    return Spans(provider, defer)
+    return Spans(provider)
 
 
 def _resource(service: str | None, instance: str | None) -> Resource:

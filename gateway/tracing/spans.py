@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
-from functools import partial
 from typing import Any
 
 from opentelemetry import context, trace
@@ -21,7 +20,6 @@ from opentelemetry.trace import (
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
 from quorate.gateway.tracing import conventions
-from quorate.gateway.tracing.deferred import Defer, DeferredSpan
 from quorate.gateway.tracing.sampling import Sampling
 from quorate.gateway.wire import trace_context
 
@@ -34,10 +32,8 @@ _NANOSECONDS = 1_000_000_000
 class Spans:
     """Records the spans of tasks."""
 
-    def __init__(self, provider: TracerProvider, defer: Defer | None = None) -> None:
-        """A program's own provider has no *defer*: its processors may read the current context."""
+    def __init__(self, provider: TracerProvider) -> None:
         self.provider = provider
-        self._defer = defer
         self._tracer = provider.get_tracer("quorate")
         self._sampling = Sampling(self._tracer)
 
@@ -78,12 +74,10 @@ class Spans:
             if is_dropped:
                 return None
         name = conventions.name_of("submit", [task["type"] for task in tasks])
-        start = partial(self._start_submit, name, conventions.submit(tasks), current, drawn)
-        if drawn is not None and self._defer is not None:
-            return DeferredSpan(start, self._defer)
-        span = start(time.time_ns())
+        tracer = self._sampling.tracer_for(drawn)
+        span = tracer.start_span(name, current, SpanKind.PRODUCER, conventions.submit(tasks))
         headers.update(_headers(trace.set_span_in_context(span)))
-        return DeferredSpan(lambda _: span, self._defer)
+        return RequestSpan(span)
 
     def begin_commit(self, given: str | None, node_id: str) -> tuple[str | None, Commit | None]:
         """Begin the span in which this node commits a submission with the *given* trace context.
@@ -98,13 +92,13 @@ class Spans:
         stored = given or drawn
         if is_dropped:
             return stored, None
-        start = partial(self._start_commit, node_id, given, drawn)
-        if stored is not None:
-            return stored, Commit(start, self._defer)
-        span = start(time.time_ns())
-        headers = _headers(trace.set_span_in_context(span, _EMPTY))
-        stored = trace_context.read(headers, trace_context.TRACESTATE_FROM)
-        return stored, Commit(lambda _: span, self._defer)
+        parent = _EMPTY if given is None else _W3C.extract(trace_context.carrier(given), _EMPTY)
+        tracer = self._sampling.tracer_for(drawn)
+        span = tracer.start_span("commit", parent, attributes=conventions.commit(node_id))
+        if stored is None:
+            headers = _headers(trace.set_span_in_context(span, _EMPTY))
+            stored = trace_context.read(headers, trace_context.TRACESTATE_FROM)
+        return stored, Commit(span)
 
     def run(self, run: conventions.RunContext) -> RunSpan | None:
         """Record how long a leased task has waited, and begin the span of its run.
@@ -125,22 +119,6 @@ class Spans:
         context.attach(trace.set_span_in_context(span, parent))
         return RunSpan(span)
 
-    def _start_submit(
-        self,
-        name: str,
-        attributes: conventions.Attributes,
-        parent: Context,
-        drawn: str | None,
-        at_ns: int,
-    ) -> Span:
-        tracer = self._sampling.tracer_for(drawn)
-        return tracer.start_span(name, parent, SpanKind.PRODUCER, attributes, start_time=at_ns)
-
-    def _start_commit(self, node_id: str, given: str | None, drawn: str | None, at_ns: int) -> Span:
-        parent = _EMPTY if given is None else _W3C.extract(trace_context.carrier(given), _EMPTY)
-        tracer, attributes = self._sampling.tracer_for(drawn), conventions.commit(node_id)
-        return tracer.start_span("commit", parent, attributes=attributes, start_time=at_ns)
-
     def _wait(self, run: conventions.RunContext, parent: Context) -> None:
         waited = run.waited_seconds
         if waited is None:  # Older nodes do not send it.
@@ -153,20 +131,39 @@ class Spans:
         span.end(ended)
 
 
-class Commit(DeferredSpan):
+class RequestSpan:
+    """The span of a request. As a context manager, it ends with the `with` block."""
+
+    def __init__(self, span: Span) -> None:
+        self._span = span
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, _kind: object, error: BaseException | None, _frames: object) -> None:
+        self.end(error if isinstance(error, Exception) else None)
+
+    def end(self, error: Exception | None) -> None:
+        """End the span, as failed if there is an *error*."""
+        span = self._span
+        if error is not None:
+            span.set_attribute(conventions.ERROR_TYPE, getattr(error, "code", type(error).__name__))
+            span.set_status(StatusCode.ERROR, str(error))
+        span.end()
+
+
+class Commit(RequestSpan):
     """The span of a submission that a node commits."""
 
     @contextmanager
     def current(self) -> Iterator[None]:
         """Make the span the current one, and end it when the `with` block exits."""
-        span = self._start()
-        self._start = lambda: span
-        with _current(trace.set_span_in_context(span, _EMPTY)), self:
+        with _current(trace.set_span_in_context(self._span, _EMPTY)), self:
             yield
 
     def describe(self, answer: Mapping[str, Any], index: str | None) -> None:
         """Set the span's attributes from the submission's response."""
-        self._attributes = conventions.committed(answer, index)
+        self._span.set_attributes(conventions.committed(answer, index))
 
 
 class RunSpan:

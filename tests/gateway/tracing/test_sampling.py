@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import time
-
 import pytest
 from opentelemetry.sdk.trace import TracerProvider, sampling
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
-from quorate.gateway.tracing.export import DEFERRED_MAX, Export
+from quorate.gateway.tracing.export import Export
 from quorate.gateway.tracing.sampling import Sampling
 from quorate.gateway.tracing.spans import Spans
 
@@ -65,17 +63,16 @@ def test_a_sampler_of_the_program_sees_every_new_trace():
     assert Sampling(tracer).new_trace() == (None, False)
 
 
-def test_deferred_spans_keep_their_ids_and_times_and_are_sent_at_the_end():
+def test_sampled_spans_have_the_ids_that_were_sent():
     exporter, provider = InMemorySpanExporter(), provider_with(sampling.ParentBased(QUARTER))
     export = Export(lambda: exporter, delay_seconds=600, batch_max=1_000, waiting_max=1_000)
     provider.add_span_processor(export)
-    spans, sent = Spans(provider, export.defer), set()
-    while len(sent) <= DEFERRED_MAX // 2:
+    spans, sent = Spans(provider), set()
+    while len(sent) < 10:
         if submitting := spans.submit([{"id": "a", "type": "t"}], headers := {}):
             with submitting:
                 spans.begin_commit(headers["traceparent"], "node")[1].end(None)
             sent.add(tuple(int(part, 16) for part in headers["traceparent"].split("-")[1:]))
-    ended = time.time_ns()
 
     provider.shutdown()
 
@@ -83,4 +80,3 @@ def test_deferred_spans_keep_their_ids_and_times_and_are_sent_at_the_end():
     for name in ("submit t", "commit"):
         ids = [span.parent or span.context for span in found if span.name == name]
         assert {(each.trace_id, each.span_id, each.trace_flags) for each in ids} == sent
-    assert all(span.start_time <= span.end_time <= ended for span in found)
