@@ -1,6 +1,8 @@
 """Makes kombu understand `quorate://`. Every program that uses kombu imports this small module.
 
 kombu has no entry point for transports. So this module poses as a serializer that does nothing.
+It must not change or break a program with another broker, whose Celery may be of any version. All
+other patches belong in the modules that only a URL of Quorate loads.
 """
 
 from __future__ import annotations
@@ -8,6 +10,7 @@ from __future__ import annotations
 import os
 import re
 import sys
+from functools import wraps
 from importlib import import_module
 from typing import Any
 
@@ -19,14 +22,24 @@ from quorate.cluster.system.support import before_fork
 SCHEMES = {"quorate": "http", "quorates": "https"}
 SERIALIZER = (None, None, "application/x-quorate")
 
-_sanitize_others = kombu_url.sanitize_url
-
 
 def sanitize_url(url: str, mask: str = "**") -> str:
-    """Hide the password. kombu's own function fails on several hosts, as in `celery report`."""
-    if url.partition("://")[0].rpartition("+")[2] in SCHEMES:
-        return re.sub(r"://[^;]*@", f"://:{mask}@", url)
-    return str(_sanitize_others(url, mask))
+    """Hide the token in a URL of Quorate."""
+    return re.sub(r"://[^;]*@", f"://:{mask}@", url)
+
+
+def _sanitizing(sanitize_others: Any) -> Any:
+    """kombu's function fails on several hosts.
+
+    The patch cannot wait for the backend's import: `celery report` shows its URL without that.
+    """
+
+    @wraps(sanitize_others)
+    def sanitize(url: str, *args: Any, **options: Any) -> Any:
+        is_ours = str(url).partition("://")[0].rpartition("+")[2] in SCHEMES
+        return (sanitize_url if is_ours else sanitize_others)(url, *args, **options)
+
+    return sanitize
 
 
 def _prepare(settings: Any) -> None:
@@ -45,13 +58,14 @@ def _before_fork() -> None:
     if state := _celery_state():
         for app in list(state._get_active_apps()):
             # Reading `conf` would load it, which may be too early.
-            _prepare(app.conf if app.configured else app._preconf)
+            _prepare(app.conf if app.configured else getattr(app, "_preconf", {}))
 
 
 def _celery_state() -> Any:
     """Celery's register of applications, or None until it has been imported."""
     state = sys.modules.get("celery._state")
-    return state if hasattr(state, "_get_active_apps") else None
+    is_usable = hasattr(state, "_get_active_apps") and hasattr(state, "connect_on_app_finalize")
+    return state if is_usable else None
 
 
 class _AfterCelery:
@@ -69,4 +83,5 @@ sys.meta_path = [_AfterCelery(), *sys.meta_path]
 import_module("concurrent.futures.thread")
 before_fork(_before_fork)
 TRANSPORT_ALIASES.update(dict.fromkeys(SCHEMES, "quorate.celery.transport:Transport"))
-kombu_url.sanitize_url = sanitize_url
+if hasattr(kombu_url, "sanitize_url"):
+    kombu_url.sanitize_url = _sanitizing(kombu_url.sanitize_url)
