@@ -18,7 +18,7 @@ from quorate.django.interface import Task
 from quorate.django.results import as_call
 from quorate.django.runs import Run
 from quorate.django.task import options_of
-from quorate.django.threads import moved_here
+from quorate.django.threads import check_asgiref, moved_here
 from quorate.gateway.client.submissions import ALL_ARGUMENTS
 from quorate.gateway.conversion.reports import UNDECLARED
 from quorate.node.worker.context import Context
@@ -81,6 +81,7 @@ def project_modules() -> list[str]:
 
 def handler_of(task: Task[..., Any], backend: QuorateBackend) -> Handler[..., Any]:
     """Return the handler of *task*. Async tasks run on the worker's loop, others on threads."""
+    check_asgiref()
 
     def run(context: Context, args: Any = None, kwargs: Any = None) -> Any:
         return Run(task, backend, context, args or [], kwargs or {}).call()

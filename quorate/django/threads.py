@@ -14,9 +14,21 @@ from collections.abc import AsyncIterator, Iterator
 from concurrent.futures import Executor, Future
 from contextlib import asynccontextmanager, contextmanager
 
-from asgiref.sync import AsyncToSync, SyncToAsync, ThreadSensitiveContext, _restore_context
+import asgiref.sync
+from asgiref.sync import AsyncToSync, SyncToAsync, ThreadSensitiveContext
 from django.core.cache import caches, close_caches
 from django.db import connections
+
+from quorate.cluster.errors import ConfigurationError
+
+
+def check_asgiref() -> None:
+    """Raise `ConfigurationError` if tasks cannot run with this asgiref."""
+    if not hasattr(asgiref.sync, "_restore_context"):
+        raise ConfigurationError(
+            f"cannot run Django's tasks with asgiref {asgiref.__version__}, which has no"
+            " `sync._restore_context`: upgrade Quorate, or install an older asgiref"
+        )
 
 
 class DatabaseThread:
@@ -92,7 +104,7 @@ class DatabaseThread:
 @contextmanager
 def moved_here() -> Iterator[None]:
     """Show the inherited values on this thread or asyncio task, but not the connections."""
-    _restore_context(contextvars.copy_context())
+    asgiref.sync._restore_context(contextvars.copy_context())
     for alias in caches:
         # Deleting alone would miss another thread's cache, which `sync_to_async` brings back.
         caches[alias] = None

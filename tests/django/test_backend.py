@@ -21,7 +21,9 @@ from django.utils import timezone
 from shop import tasks
 
 from quorate import BlockingClient, NotCommitted
-from quorate.django import interface, options, schedule
+from quorate.cluster.errors import ConfigurationError
+from quorate.django import interface, options, schedule, threads
+from quorate.django.handlers import project_handlers
 from quorate.django.interface import (
     BaseTaskBackend,
     InvalidTask,
@@ -307,6 +309,14 @@ def test_the_settings_are_checked() -> None:
         "timeout",
         "url: 'http://:x'",
     ]
+
+
+def test_a_worker_refuses_an_asgiref_that_lacks_the_private_function(monkeypatch) -> None:
+    monkeypatch.delattr("asgiref.sync._restore_context")
+    runpy.run_path(threads.__file__)  # A web process only imports it.
+
+    with pytest.raises(ConfigurationError, match="install an older asgiref"):
+        project_handlers(task_backends["default"])
 
 
 @pytest.mark.slow
