@@ -72,6 +72,7 @@ def test_an_order_is_shipped_or_released(quorate_cluster, page, order_id, status
 @pytest.mark.slow
 async def test_the_tests_of_the_approval_pass(quorate_cluster, page):
     await page.test_an_expense_is_approved()
+    await page.test_the_approved_amount_is_returned()
     page.test_the_manager_has_six_days(quorate_cluster)
 
     assert page.calls == ["ask_manager"] * 4
@@ -126,9 +127,11 @@ def test_the_replies_to_one_ticket_reach_one_task(quorate_cluster, page):
     quorate_cluster.serve(page, replay=True)
 
     (task_id,) = {page.on_reply(7, text) for text in "ab"}
+    for _ in range(2):
+        page.on_mail(7, "mail-1", "c")
     quorate_cluster.advance(timedelta(minutes=6))
 
-    assert BlockingClient().handle(task_id).result(timeout=30) == ["a", "b"]
+    assert BlockingClient().handle(task_id).result(timeout=30) == ["a", "b", "c"]
 
 
 @pytest.mark.slow
@@ -149,3 +152,46 @@ def test_a_charge_has_ten_attempts_and_an_alert_is_no_compensation(quorate_clust
 
     assert (collecting.status(), collecting.steps()[0]["failed_attempts"]) == ("failed", 9)
     assert (page.calls, labelling.steps()[0].get("compensates")) == (["alert"], None)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("name", "arguments", "signals", "result", "calls"),
+    [
+        ("dispatch", [7], [], "ship", "ship"),
+        ("bill", [7], [], None, ""),
+        ("rate", [], [("stars", "many"), ("stars", 5)], 5, ""),
+        ("count_article", ["a", ["b c"]], [], 3, ""),
+        ("is_accepted", [], [], False, ""),
+        ("send_all", [[7]], [], ["ship"], "reserve ship"),
+        ("is_signed", [], [("buyer", None)], False, ""),
+        ("remind_weekly", ["ann", 2], [], None, "remind remind"),
+        ("pack", [], [("packed", None)], None, ""),
+        ("hold", [7], [], None, "reserve"),
+        ("reserve_flight", [], [], None, "log_in reserve log_out"),
+        ("post", [7], [("paid", None), ("packed", None)], "ship", "reserve ship"),
+    ],
+)
+def test_the_example_of_a_rule_completes(
+    quorate_cluster, page, *, name, arguments, signals, result, calls
+):
+    handle = getattr(page, name).using(retention=timedelta(days=9)).submit(*arguments)
+    for signal in signals:
+        handle.signal(*signal)
+
+    quorate_cluster.serve(page, replay=True)
+    quorate_cluster.advance(timedelta(days=8))
+
+    assert handle.result(timeout=30) == result
+    assert (page.calls, handle.task()["warnings"]) == (calls.split(), [])
+
+
+@pytest.mark.slow
+def test_a_failed_step_is_caught_and_an_own_error_is_compensated(quorate_cluster, page):
+    quorate_cluster.serve(page)
+    billing, delivering = page.try_to_bill.submit(DECLINED), page.deliver.submit(7, {})
+
+    settle(quorate_cluster)
+
+    assert billing.result(timeout=30).endswith("was declined")
+    assert (delivering.status(), page.calls) == ("failed", ["reserve", "release"])
