@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Union, get_args, get_origin
 
 import msgpack
 
+from quorate.gateway.conversion.dropped_fields import undeclared_keys
 from quorate.gateway.conversion.encryption.envelopes import decrypt, encrypt, is_envelope
 from quorate.gateway.conversion.encryption.places import (
     Places,
@@ -22,10 +23,10 @@ from quorate.gateway.conversion.encryption.places import (
     without_mark,
 )
 from quorate.gateway.conversion.hints import evaluated, module_of
-from quorate.gateway.conversion.refusals import UNSENDABLE, explained, placed_plain
+from quorate.gateway.conversion.refusals import UNSENDABLE, explained, place_of, placed_plain
 from quorate.gateway.conversion.scrubbing import remember
 from quorate.gateway.conversion.shapes.base import SCALARS, Changed, Shape
-from quorate.gateway.conversion.shapes.losses import Losses
+from quorate.gateway.conversion.shapes.losses import Losses, LostBehaviour
 from quorate.gateway.conversion.shapes.making import shape_of
 from quorate.gateway.conversion.values import Ambiguous, advice_for, are_equal, plain, will_encrypt
 from quorate.gateway.mistakes import warn
@@ -34,6 +35,7 @@ if TYPE_CHECKING:
     from quorate.gateway.conversion.shapes.conversion import Conversion
 
 VALUE_CHARACTERS_MAX = 100  # Longer values are shortened in error messages.
+READ_BACK_MAX = 3  # How many results of one function and class are compared with what arrives.
 
 _ANYTHING = (Any, object, inspect.Parameter.empty)
 _OPEN = (*_ANYTHING, dict, dict[str, Any], Mapping[str, Any])
@@ -85,6 +87,8 @@ class Annotation:
         self._owner = owner
         self._has_warned = False  # Of a value that it has read.
         self._warned: set[str | None] = set()  # Of a change. Steps share their annotations.
+        self._read_back: dict[object, int] = {}  # Counts results, by their owner and classes.
+        self.checked: set[object] = set()  # Those of its keys whose results need no more checks.
         self._is_optional = is_optional  # If true, None fits as well.
         self._is_result = is_result  # If true, its values are not written by `write`.
         self._allows_misfits = is_result or is_enforced  # If true, they cause no warning.
@@ -113,6 +117,14 @@ class Annotation:
         if self._scalars and not (self._allows_misfits or self._has_warned):
             self._note_if_unconverted(converted)
         return converted
+
+    def mute_reading(self) -> None:
+        """Let `read` log no warning of a value, because the caller knows that it would mislead."""
+        self._has_warned = True
+
+    def mute_writing(self) -> None:
+        """The same for `write`."""
+        self._warned.add(None)
 
     def _note_if_unconverted(self, value: Any) -> None:
         """Its sender may know no annotation, as `curl` does not."""
@@ -154,6 +166,8 @@ class Annotation:
         if self._is_of_json or (conversion := self._conversion) is None:
             return value
         if not conversion.needs_reading_back:
+            if self._is_result and owner not in self._warned:
+                self._spot_check(conversion, value, owner)
             return value
         try:
             return self._best_form(conversion, value, owner)
@@ -164,12 +178,43 @@ class Annotation:
             pass
         return value
 
+    def _spot_check(self, conversion: Conversion, value: Any, owner: str | None) -> None:
+        """Warn if one of the first results of its kind changes. To check all is too slow."""
+        key = (owner, conversion.kind_of(value))
+        if (count := self._read_back.get(key, 0)) >= READ_BACK_MAX:
+            if self._losses is None:
+                self.checked.add(key)
+            return
+        self._read_back[key] = count + 1
+        with suppress(Exception):  # Storing or reading the result reports the same error.
+            written = plain(value)
+            arrived = self.read_clear(written)
+            if are_equal(value, arrived):
+                return
+            if (changed := conversion.change(value, arrived)) is None:
+                self._warn_of_keys(conversion, written, owner)
+                return
+            # The log gets no value: the fields that a subclass adds may be private.
+            place = (
+                f"in {place_of(changed.path)}, " if changed.path and not self.is_encrypted else ""
+            )
+            sent, got = type(changed.sent).__name__, type(changed.arrived).__name__
+            what = f"{sent} arrives changed" if sent == got else f"{sent} arrives as {got}"
+            self._warn(f"{place}{what}. {_advice_for_change(changed)}", owner)
+
+    def _warn_of_keys(self, conversion: Conversion, written: Any, owner: str | None) -> None:
+        if owner in self._warned:
+            return
+        for record, key in undeclared_keys(conversion.shape, written):
+            what, kind = "a key" if self.is_encrypted else f"the key {shown(key)}", record.kind
+            self._warn(f"{what} is dropped. Declare it in {kind.__name__}, or leave it out", owner)
+
     def warn_of_losses(self, value: Any, owner: str | None = None) -> None:
         """Warn, once for each *owner*, if the annotation does not bring a part of *value* back."""
         losses = self._losses
         if losses is None or owner in self._warned or (loss := losses.first_in(value)) is None:
             return
-        if self._scalars or not self._is_of_json:
+        if (self._scalars or not self._is_of_json) and not isinstance(loss, LostBehaviour):
             with suppress(*UNSENDABLE):  # A conversion, or the user's validator, may mend it.
                 arrived = self.read_clear(plain(self.result_form(value, owner)))
                 if type(arrived) in self._scalars or (
@@ -273,9 +318,10 @@ class Annotation:
             if isinstance(error, Misfit):
                 raise
             raise explained(error, value) or error from None
-        if not conversion.has_serializers or are_equal(value, arrived):
+        if are_equal(value, arrived):
             return written
-        if not (forms := conversion.json_forms_of(value)):
+        if not (conversion.has_serializers and (forms := conversion.json_forms_of(value))):
+            self._warn_of_keys(conversion, written, owner)
             return written
         if not conversion.is_written_form(written, arrived):
             return forms[0]
@@ -319,7 +365,8 @@ class Annotation:
         try:
             msgpack.packb(value)
         except TypeError as error:
-            what = _UNRESOLVED if self._is_text else f"an unsupported type: {advice_for(value)}"
+            advice = f"{advice_for(value)}, and annotate the type that you send"
+            what = _UNRESOLVED if self._is_text else f"an unsupported type: {advice}"
             raise Misfit(f"cannot be sent as {self!r}, {what}") from error
         return value
 
@@ -343,7 +390,8 @@ class Annotation:
         try:
             return Conversion(self.hint, is_result=self._is_result)
         except Exception as error:  # noqa: BLE001 - An annotation may be any expression.
-            reason = str(error).partition("\n")[0]
+            # Pydantic goes on to advise `arbitrary_types_allowed`, which converts nothing.
+            reason = str(error).partition("\n")[0].partition(". Set `")[0]
             _log.warning(
                 "%s is not converted to %r, an unsupported type: %s", self._owner, self, reason
             )
@@ -353,15 +401,21 @@ class Annotation:
 def _described(changed: Changed) -> str:
     sent, arrived = shown(changed.sent), shown(changed.arrived)
     place = f"in {'.'.join(map(str, changed.path))}, " if changed.path else ""
-    text = f"{place}{sent} would arrive as {arrived}"
+    return f"{place}{sent} would arrive as {arrived}. {_advice_for_change(changed)}"
+
+
+def _advice_for_change(changed: Changed) -> str:
     if changed.is_in_table:
-        return f"{text}. A table converts no fields: send its id, or a model without `table=True`"
+        return "A table converts no fields: send its id, or a model without `table=True`"
     if changed.is_in_union:
-        return f"{text}. Give the types of the union different forms, such as a `Literal` field"
+        return "Give the types of the union different forms, such as a `Literal` field"
     kind = type(changed.sent)
     if kind is not type(changed.arrived) and issubclass(kind, type(changed.arrived)):
-        return f"{text}. Annotate it with {kind.__name__}, or with a union that includes it"
-    return f"{text}. Send what would be lost as an argument of its own"
+        return f"Annotate it with {kind.__name__}, or with a union that includes it"
+    return (
+        "Send what would be lost as a value of its own. If a validator or `__post_init__` changes"
+        " it, make that leave its own output unchanged"
+    )
 
 
 def _is_of_json(hint: Any) -> bool:

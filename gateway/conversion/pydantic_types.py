@@ -247,6 +247,8 @@ def _with_extensions(hint: Any) -> Any:
 def _reason(error: ValidationError) -> str:
     """Return pydantic's first error message, with the path to the invalid part of the value."""
     first = error.errors(include_url=False, include_context=False)[0]
+    if first["type"] == "date_from_datetime_inexact":
+        first["msg"] = "it has a time of day: send its date(), or annotate it with datetime"
     # Skip the first item of the path, which is the index in our wrapper tuple.
     place = ".".join(map(str, first["loc"][1:]))
     return f"{place}: {first['msg']}" if place else first["msg"]

@@ -213,7 +213,8 @@ def advice_for(value: object) -> str:
         "send its message": isinstance(value, BaseException),
         "send its get_secret_value() as an Encrypted[str]": hasattr(kind, "get_secret_value"),
         "give its fields types that pydantic supports, without cycles": has_members(kind),
-        "send its tolist()": _is_of_numpy(kind),
+        "send its tolist()": hasattr(kind, "tolist"),
+        'send its to_dict("records")': hasattr(kind, "to_records"),  # A DataFrame of pandas.
         "send its to_dict()": hasattr(kind, "to_dict"),
     }
     usual = "send an id or a str instead, or make the class a dataclass or a pydantic model"

@@ -19,7 +19,7 @@ from quorate.cluster.state_machine.step_values import (
     StepStatus,
 )
 from quorate.gateway.conversion.annotations import Annotation
-from quorate.node.checking.dropped_fields import dropped_fields
+from quorate.gateway.conversion.dropped_fields import dropped_fields
 from quorate.node.checking.findings import Finding
 from quorate.node.checking.local_run import LocalRun, Program, Start
 from quorate.node.checking.saved_tasks import SavedTask

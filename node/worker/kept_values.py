@@ -55,6 +55,8 @@ def kept_result(
     """
     if result is None or type(result) in returns.exact_types or returns.is_encrypted:
         return kept_with_size(result, bytes_max)
+    if (owner, type(result)) in returns.checked:
+        return kept_with_size(result, bytes_max)
     copy = kept_with_size(returns.result_form(result, owner), bytes_max)
     returns.warn_of_losses(result, owner)
     return copy

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from enum import Enum
 from functools import cached_property
 from re import Pattern
@@ -106,13 +107,33 @@ class Simple(Shape):
     def choices(self) -> list[Any]:
         return [each.value for each in self.hint] if issubclass(self.hint, Enum) else []
 
+    @cached_property
+    def _by_data(self) -> list[tuple[Any, Any]]:
+        """An enumeration's values that differ from their plain forms, each after that form."""
+        choices, pairs = self.choices, []
+        for value in choices:
+            with suppress(TypeError, ValueError, OverflowError):  # It cannot be sent.
+                if type(value) not in SCALARS and (written := plain(value)) not in choices:
+                    pairs.append((written, value))
+        return pairs
+
+    @property
+    def is_irregular(self) -> bool:
+        return bool(self._by_data)
+
+    def prepared(self, data: Any) -> Any:
+        for written, value in self._by_data:
+            if written == data:
+                return value
+        return data
+
     def holds(self, value: Any) -> bool:
         return isinstance(value, self.hint)
 
     def may_be(self, data: Any) -> bool:
         if self.hint is NoneType or data is None:
             return type(data) is self.hint
-        return not isinstance(data, dict | list)
+        return not isinstance(data, dict | list) or self.prepared(data) is not data
 
     def check(self, sent: Any, arrived: Any) -> None:
         kind = self.hint

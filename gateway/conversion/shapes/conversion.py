@@ -23,6 +23,7 @@ from quorate.gateway.conversion.pydantic_types import (
 from quorate.gateway.conversion.shapes.base import (
     Changed,
     Shape,
+    Simple,
 )
 from quorate.gateway.conversion.shapes.containers import Entries, Items
 from quorate.gateway.conversion.shapes.making import classes_in, shape_of
@@ -62,7 +63,7 @@ class Conversion:
         Raises:
             ValueError: *data* does not fit.
         """
-        value = self._convert(self.shape.prepared(data) if self.shape.needs_preparing else data)
+        value = self._convert_prepared(data) if self.shape.needs_preparing else self._convert(data)
         if type(data) is str:
             if _NUMBER.fullmatch(data):
                 _refuse_guess(data, value)
@@ -71,6 +72,25 @@ class Conversion:
                 if type(text) is str and _NUMBER.fullmatch(text):
                     _refuse_guess(text, self._field(value, key), place=f"{key}: ")
         return value
+
+    def _convert_prepared(self, data: Any) -> Any:
+        prepared = self.shape.prepared(data)
+        try:
+            return self._convert(prepared)
+        except ValueError:
+            # The user's validator may expect the plain form of an enumeration's value.
+            if any(isinstance(each, Simple) and each.is_irregular for each in self.shape.walk()):
+                with suppress(ValueError):
+                    return self._convert(data)
+            raise
+
+    def kind_of(self, value: Any) -> object:
+        """What tells *value* from others at a glance: its class, or those of its items."""
+        kind = type(value)
+        if kind is dict:
+            is_record = isinstance(self.shape, Record)
+            return len(value) if is_record else frozenset(map(type, value.values()))
+        return frozenset(map(type, value)) if kind is list or kind is tuple else kind
 
     def one_pass_form(self, value: Any) -> Any:
         """The first of `forms_of`, if *value* is a usual one and arrives unchanged. Else None."""

@@ -5,6 +5,7 @@ Such values are sent nevertheless, because programs rely on that. Messages quote
 
 from __future__ import annotations
 
+from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Mapping
 from enum import Enum
 from itertools import count, repeat
@@ -46,6 +47,10 @@ class Loss(Exception):
         else:
             advice = f"Annotate it with {self.hint}, as a parameter or a field of a dataclass"
         return f"{where}{self.what}. {advice}"
+
+
+class LostBehaviour(Loss):
+    """A part that arrives equal, but acts differently."""
 
 
 class Losses:
@@ -105,6 +110,8 @@ class Losses:
                 self._each(count(), repeat(_ANY), value)
         elif isinstance(value, dict | Mapping):
             _check_keys(value)
+            if type(value) is not dict:
+                _check_defaults(value)
             if not _SCALARS.issuperset(map(type, value.values())):
                 self._each(value, repeat(_ANY), value.values())
         elif isinstance(value, Enum) or not isinstance(value, SCALARS):
@@ -112,8 +119,11 @@ class Losses:
             is_numpys = isinstance(arrived, Real) and hasattr(value, "dtype")
             if not is_numpys:
                 raise _change(value, arrived)
+        elif type(value) is not str:
+            _check_markup(value)
 
     def _in_json(self, shape: Shape, value: Any) -> None:
+        _check_markup(value)
         simple = simplified(value)
         options = shape.parts if isinstance(shape, Choice) else [shape]
         losses = []
@@ -205,6 +215,25 @@ def _check_keys(entries: Mapping[Any, Any]) -> None:
             plain({key: None})
             kind = _name(type(key))
             raise Loss(f"a dict's keys can arrive only as str, not {kind}", hint=f"dict[{kind}, …]")
+
+
+def _check_defaults(entries: Mapping[Any, Any]) -> None:
+    if isinstance(entries, dict) and hasattr(type(entries), "__missing__"):
+        hints: dict[type, str] = {Counter: "Counter[str]", defaultdict: "defaultdict[str, …]"}
+        hint = hints.get(type(entries))
+        raise LostBehaviour(
+            f"{_name(type(entries))} arrives as dict, without a default for missing keys",
+            advice=f"Send dict(…), or annotate it with {hint}" if hint else "Send dict(…)",
+        )
+
+
+def _check_markup(value: object) -> None:
+    """Django and Jinja escape no text with `__html__`. Their `str(…)` may keep the class."""
+    if isinstance(value, str) and hasattr(value, "__html__"):
+        raise LostBehaviour(
+            f"{_name(type(value))} arrives as str, which templates escape",
+            advice='Send "".join(text), and mark it as safe where it arrives',
+        )
 
 
 def _change(value: object, arrived: object) -> Loss:

@@ -1,22 +1,24 @@
 """A value that its annotation does not bring back is sent as before, with one warning."""
 
 import dataclasses
-from collections import OrderedDict
+from collections import Counter, OrderedDict, defaultdict
 from datetime import date
 from decimal import Decimal
 from enum import StrEnum
 from inspect import Parameter
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated, Any, TypedDict
 from uuid import UUID
 
 import pydantic
 import pytest
+from django.utils.safestring import SafeString
 
 from quorate import Context, Encrypted, Signal, batch_task, task
 from quorate.gateway.client.signals import as_sent
-from quorate.gateway.conversion.annotations import Annotation
+from quorate.gateway.conversion.annotations import READ_BACK_MAX, Annotation
 from quorate.gateway.conversion.values import plain
+from quorate.node.worker.kept_values import kept_result
 from tests.encryption.judge import KEY, VARIABLE
 
 PRICE = Decimal("9.90")
@@ -32,6 +34,22 @@ class Event:
 
 class Mended(pydantic.BaseModel):
     price: Annotated[Any, pydantic.AfterValidator(Decimal)]
+
+
+class Visit(TypedDict):
+    day: date
+
+
+@dataclasses.dataclass
+class Paid(Event):
+    cents: int
+
+
+class User(pydantic.BaseModel):
+    avatar: Annotated[str, pydantic.AfterValidator(lambda name: f"/media/{name}")]
+
+
+EVENT, PAID = Event(date.min, {}), Paid(date.min, {}, 2)
 
 
 def test_submit_warns_once_for_each_parameter_and_sends_the_same():
@@ -74,6 +92,12 @@ def test_submit_warns_once_for_each_parameter_and_sends_the_same():
         (list[Event], [Event(date.min, {"a": {1}})], "in 0.details.a, set arrives as list"),
         (Event, {"day": date.min, "details": {"a": PRICE}}, "in details.a, Decimal"),
         (UUID | str, UUID(int=1), "UUID arrives as str. Remove str from the union"),
+        (list[Visit], [{"day": date.min, "x": 1}], "'x' is dropped. Declare it in Visit"),
+        (Event | None, vars(PAID), "'cents' is dropped. Declare it in Event"),
+        (str, SafeString("<b>"), "SafeString arrives as str, which templates escape"),
+        (dict, {"body": SafeString("<b>")}, "in body, SafeString arrives as str"),
+        (NOTHING, defaultdict(int), "defaultdict arrives as dict"),
+        (Event, Event(date.min, {"a": Counter("a")}), "in details.a, Counter arrives as dict"),
         (pydantic.Base64Bytes, b"aGk=", "looks as if it were encoded already"),
         (pydantic.Json, r'{"a": "\u00e4"}', "looks as if it were encoded already"),
     ],
@@ -90,6 +114,14 @@ def test_a_warning_names_the_place_and_what_helps(hint, value, message):
     [
         (NOTHING, {"a": [1, 1.5, None, b"", OrderedDict(b=True)]}),
         (int, "5"),
+        (str, Status.PAID),
+        (str, "".join(SafeString("<b>"))),
+        (dict[str, int], Counter("a")),
+        (Counter[str], Counter("a")),
+        (defaultdict[str, int], defaultdict(int, a=1)),
+        (Event, vars(EVENT)),
+        (Visit | dict[str, int], {"x": 1}),
+        (Mended, {"price": "1", "ignored": 1}),
         (float, PRICE),
         (str, UUID(int=1)),
         (list[float], (1, 2.5)),
@@ -108,6 +140,37 @@ def test_the_worker_logs_once_that_data_from_http_has_another_type(caplog):
 
     assert [annotation.read(each) for each in ("5", "abc", "abc")] == [5, "abc", "abc"]
     assert caplog.messages == ["n is annotated int, but gets a value of type str"]
+
+
+@pytest.mark.parametrize(
+    ("hint", "usual", "value", "advice"),
+    [
+        (Event, EVENT, PAID, "Annotate it with Paid"),
+        (list[Event], [EVENT], [EVENT, PAID], "Annotate it with Paid"),
+        (User | None, None, User(avatar="a.png"), "leave its own output unchanged"),
+        (Visit, {"day": date.min}, {"day": date.min, "x": 1}, "Declare it in Visit"),
+        (Event | Paid, EVENT, PAID, None),
+    ],
+)
+def test_a_result_that_changes_is_logged_once_even_after_usual_ones(
+    hint, usual, value, advice, caplog
+):
+    returns = Annotation(hint, owner="it", is_result=True)
+    results = [*[usual] * (READ_BACK_MAX + 1), value, value]
+
+    stored = [kept_result(each, returns, 1_000)[0] for each in results]
+
+    assert stored == plain(results)
+    assert [advice in each for each in caplog.messages] == ([True] if advice else [])
+
+
+def test_the_warning_of_an_encrypted_result_shows_no_value(monkeypatch, caplog):
+    monkeypatch.setenv(VARIABLE, KEY)
+
+    Annotation(Encrypted[User], owner="it", is_result=True).encrypted(User(avatar="secret"))
+
+    assert "arrives changed" in caplog.text
+    assert "secret" not in caplog.text
 
 
 def test_a_signal_warns_too():

@@ -13,7 +13,7 @@ import pytest
 
 from quorate import BlockingClient, Client, Context, RequestRefused, TaskFailed, task
 from quorate.gateway.client.outbox.rows import new_row
-from quorate.gateway.conversion.values import plain
+from quorate.gateway.conversion.values import advice_for, plain
 
 pytestmark = pytest.mark.timeout(60)
 
@@ -130,3 +130,13 @@ def test_what_pydantic_knows_by_its_class_needs_no_annotation():
     link = Link(url="https://example.com", zone="Europe/Berlin")
 
     assert plain(link) == {"url": "https://example.com/", "zone": "Europe/Berlin"}
+
+
+@pytest.mark.slow
+def test_the_advice_for_pandas_gives_no_numbers_as_keys():
+    import pandas as pd  # noqa: PLC0415 - It is slow.
+
+    table = pd.DataFrame({"a": [1]})
+
+    assert advice_for(table) == 'send its to_dict("records")'
+    assert advice_for(table["a"]) == "send its tolist()"

@@ -12,13 +12,14 @@ from collections import deque
 from collections.abc import Iterable, Iterator
 from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
+from enum import Enum
 from pathlib import Path
 from typing import Annotated, Any, TypedDict
 from uuid import UUID
 
 import numpy as np
 import pytest
-from pydantic import BaseModel, Field, SecretStr
+from pydantic import BaseModel, BeforeValidator, Field, SecretStr
 
 from quorate import BlockingClient, Client, Context, Handler, TaskFailed, task
 from quorate.node.local.cluster import wait_until
@@ -367,9 +368,11 @@ def test_an_annotation_may_be_made_of_others(hint: Any, value: Any) -> None:
         (bytes, ["x" * 200], r"it must be bytes, not \['x{98}…: Input should be a valid bytes"),
         (threading.Event, threading.Event(), "it cannot be sent as threading.Event"),
         (Login, Login(password=SecretStr("a")), "it cannot be sent: in password, 'SecretStr'"),
+        (date, ORDER.placed, r"it must be .* send its date\(\), or annotate it with datetime"),
+        (np.ndarray, np.ones(1), r"it .* tolist\(\), and annotate the type that you send"),
         (Iterable[int], iter([1]), "it cannot be sent: 'list_iterator' objects"),
     ],
-    ids=["constrained", "bytes", "unsupported", "secret", "iterator"],
+    ids=["constrained", "bytes", "unsupported", "secret", "datetime", "array", "iterator"],
 )
 def test_an_argument_that_cannot_be_sent_is_named(hint: Any, value: Any, message: str) -> None:
     with pytest.raises(TypeError, match=f"^everyday.any: {message}"):
@@ -379,3 +382,24 @@ def test_an_argument_that_cannot_be_sent_is_named(hint: Any, value: Any, message
 @pytest.mark.slow
 def test_an_annotation_that_is_not_supported_leaves_the_data_as_it_is() -> None:
     assert handler_of(threading.Event).read({"it": {"a": 1}}) == {"it": {"a": 1}}
+
+
+class Mixed(Enum):
+    PAIR = (1, "a")
+    RATE = Decimal("0.19")
+    DAY = date(2026, 3, 1)
+    ITEM = Item("pen", Decimal(1))
+    TEXT = "text"
+
+
+@pytest.mark.parametrize("hint", [list[Mixed], list[Mixed | None], list[Mixed | int]])
+def test_an_enumeration_may_have_values_that_json_lacks(hint: Any) -> None:
+    handler = handler_of(hint)
+
+    assert handler.read(handler.bind(handler.encode([*Mixed]))) == {"it": [*Mixed]}
+
+
+def test_a_validator_may_read_the_plain_form_of_such_a_value() -> None:
+    handler = handler_of(Annotated[Mixed, BeforeValidator(date.fromisoformat)])
+
+    assert handler.read({"it": "2026-03-01"}) == {"it": Mixed.DAY}

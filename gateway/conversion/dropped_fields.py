@@ -1,4 +1,4 @@
-"""Finds the saved fields that a conversion would leave out in silence. It does no I/O."""
+"""Finds the fields that a conversion would leave out in silence. It does no I/O."""
 
 from __future__ import annotations
 
@@ -6,14 +6,24 @@ import sys
 from collections.abc import Iterator
 from functools import lru_cache
 from itertools import repeat
-from typing import Annotated, Any, get_args, get_origin, is_typeddict
+from typing import TYPE_CHECKING, Annotated, Any, get_args, get_origin, is_typeddict
 
-from quorate.gateway.conversion.annotations import Annotation
 from quorate.gateway.conversion.shapes.base import Shape, Validated
 from quorate.gateway.conversion.shapes.containers import Entries, Items
-from quorate.gateway.conversion.shapes.members import Member, alias_paths, config_of, members_of
+from quorate.gateway.conversion.shapes.members import (
+    Member,
+    alias_paths,
+    config_of,
+    has_pydantic_fields,
+    members_of,
+)
 from quorate.gateway.conversion.shapes.records import Record
 from quorate.gateway.conversion.shapes.unions import Choice
+
+if TYPE_CHECKING:
+    from quorate.gateway.conversion.annotations import Annotation
+
+Dropped = tuple[Record | Items, str]  # A key, after the class that lacks it.
 
 
 def dropped_fields(annotation: Annotation, value: Any) -> list[str]:
@@ -23,10 +33,21 @@ def dropped_fields(annotation: Annotation, value: Any) -> list[str]:
     """
     value = annotation.decrypted(value)
     shape = annotation.shape if isinstance(value, dict | list) else None
-    return [] if shape is None else list(dict.fromkeys(_dropped(shape, value)))
+    found = () if shape is None else _dropped(shape, value)
+    return list(dict.fromkeys(f"{record.kind.__name__}.{key}" for record, key in found))
 
 
-def _dropped(shape: Shape, value: Any) -> Iterator[str]:
+def undeclared_keys(shape: Shape, value: Any) -> Iterator[Dropped]:
+    """Those that a TypedDict or a dataclass lacks. A model ignores keys wherever it is used."""
+    for record, key in _dropped(shape, value):
+        is_init_var = key in getattr(record.kind, "__dataclass_fields__", ())
+        if not (
+            has_pydantic_fields(record.kind) or is_init_var or config_of(record.kind).get("extra")
+        ):
+            yield record, key
+
+
+def _dropped(shape: Shape, value: Any) -> Iterator[Dropped]:
     if not isinstance(value, dict | list) or isinstance(shape, Validated):
         return
     if isinstance(shape, Record):
@@ -57,7 +78,7 @@ def _may_take(shape: Shape, value: Any) -> bool:
     )
 
 
-def _of_record(record: Record, value: Any) -> Iterator[str]:
+def _of_record(record: Record, value: Any) -> Iterator[Dropped]:
     if _decides_itself(record):
         return
     if record.is_root:
@@ -66,11 +87,11 @@ def _of_record(record: Record, value: Any) -> Iterator[str]:
         yield from _of_object(record, value)
 
 
-def _of_object(record: Record | Items, value: dict[Any, Any]) -> Iterator[str]:
+def _of_object(record: Record | Items, value: dict[Any, Any]) -> Iterator[Dropped]:
     shapes = _shapes_by_key(record)
     for key, each in value.items():
         if key not in shapes:
-            yield f"{record.kind.__name__}.{key}"
+            yield record, key
         elif (shape := shapes[key]) is not None:
             yield from _dropped(shape, each)
 

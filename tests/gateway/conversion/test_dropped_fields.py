@@ -17,7 +17,7 @@ from pydantic import (
 )
 
 from quorate.gateway.conversion.annotations import Annotation
-from quorate.node.checking.dropped_fields import dropped_fields
+from quorate.gateway.conversion.dropped_fields import dropped_fields
 
 
 @dataclass
