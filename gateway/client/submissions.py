@@ -19,6 +19,7 @@ from typing import (
 
 from quorate.gateway.client.declarations import LimitUnits, Queue, name_of, units_by_name
 from quorate.gateway.client.errors import RequestRefused, may_blame_value
+from quorate.gateway.client.other_options import our_options
 from quorate.gateway.conversion.annotations import Annotation, shown
 from quorate.gateway.conversion.encryption.envelopes import deterministic, is_marked
 from quorate.gateway.conversion.refusals import explained
@@ -121,13 +122,14 @@ class SubmitOptions(TaskOptions, total=False):
 
 # A node also accepts the request's other fields, as in `client.submit("add", data=[1, 2])`.
 _ACCEPTED = frozenset({*SubmitOptions.__annotations__, "argument", "data", "origin_tenant", "type"})
+_ONE_VALUE = '. After the name of a type, pass the arguments as one dict, such as {"x": 1, "y": 2}'
 
 
-def warn_of_unknown(type_: str, options: Mapping[str, object]) -> None:
+def warn_of_unknown(type_: str, options: Mapping[str, object], advice: str = "") -> None:
     """Warn if an option is unknown. The task may be submitted much later, and is refused then."""
     if not _ACCEPTED.issuperset(options):
         unknown = sorted(options.keys() - _ACCEPTED)
-        meant = suggestion(unknown, SubmitOptions.__annotations__)
+        meant = our_options(unknown) or suggestion(unknown, SubmitOptions.__annotations__) or advice
         warn(f"unknown options for task type {type_!r}: {', '.join(unknown)}{meant}")
 
 
@@ -208,7 +210,7 @@ class Submission(Generic[R_co]):
         **options: Unpack[SubmitOptions],
     ) -> None:
         if options:
-            warn_of_unknown(type_, options)
+            warn_of_unknown(type_, options, _ONE_VALUE)
             if None in options.values():
                 options = without_none(options)
         self.type = type_
@@ -321,6 +323,8 @@ def submission_of(
             handler's parameters.
     """
     if isinstance(task, str):
+        if len(args) > 1:
+            raise TypeError(f"{task}: a task has one value as data, not {len(args)}{_ONE_VALUE}")
         return Submission(task, *args, **kwargs)
     if not hasattr(task, "submission"):
         raise TypeError(f"{task!r} is neither a task type nor a handler decorated with @task")

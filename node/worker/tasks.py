@@ -21,6 +21,7 @@ from typing import (
 
 from quorate.cluster.constants import DEFAULT_QUEUE
 from quorate.gateway.client.declarations import name_of
+from quorate.gateway.client.other_options import our_options
 from quorate.gateway.client.submissions import SubmitOptions, TaskOptions, requested
 from quorate.gateway.conversion.annotations import shown, signature_of
 from quorate.gateway.conversion.reports import Report
@@ -299,10 +300,10 @@ def _advice_for_options(unknown: list[str], own: Sequence[str]) -> str:
     if {"bind", "pass_context", "takes_context"}.intersection(unknown):
         return (
             ". Instead, make `context: Context` the first parameter: it has `task_id` and"
-            " `attempt`. To retry, raise `Retry`"
+            f" `attempt`. To retry, raise `Retry`{our_options(unknown)}"
         )
     if any(name.startswith("batch") or name in ("size", "wait") for name in unknown):
         return ". For batches, write @batch_task(size=…, wait=…)"
     if single := [name for name in unknown if name in SubmitOptions.__annotations__]:
         return f". {single[0]!r} is an option of a single task: set it with `using({single[0]}=…)`"
-    return suggestion(unknown, [*TaskOptions.__annotations__, *own])
+    return our_options(unknown) or suggestion(unknown, [*TaskOptions.__annotations__, *own])
