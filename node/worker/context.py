@@ -247,6 +247,15 @@ class Context:
             if dependencies and self._source is None and self._workflow is None:
                 self.dependencies = dependencies
 
+        def __getitem__(self, key: object) -> None:
+            raise TypeError(
+                f"a Context is no dict, and has no key {key!r}: use its attributes, such as"
+                " `task_id` and `attempt`, and @resource for what tasks share. If the parameter is"
+                " for data, write @task(context=False)"
+            )
+
+        __iter__ = None  # Otherwise Python would iterate with `__getitem__`.
+
     @staticmethod
     def current() -> Context | None:
         """The context of the handler that is calling, or None outside a handler.
