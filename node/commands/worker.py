@@ -42,6 +42,7 @@ from quorate.node.worker.loading.unserved import (
     load_overlooked,
     log_other_queues,
     warn_of_overlooked,
+    warn_of_src,
 )
 from quorate.node.worker.processes.process_exit import (
     ProcessExit,
@@ -185,6 +186,7 @@ def _load(modules: Sequence[str], queues: Sequence[str] | None) -> dict[str, Han
     overlooked = [e for e in load_overlooked(modules) if queues is None or queue_of(e) in queues]
     warn_of_overlooked("this worker does not serve", overlooked, modules)
     handlers = load_handlers(modules or (BUILT_IN,))
+    warn_of_src(handlers)
     log_other_queues(handlers, modules, queues)
     return handlers
 

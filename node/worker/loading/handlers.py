@@ -45,7 +45,8 @@ def by_type(handlers: Iterable[Handler[..., Any]]) -> dict[str, Handler[..., Any
             if not _is_same(other, handler.function):
                 raise ConfigurationError(
                     f"there are two handlers for the task type {name!r}:"
-                    f" {_place(other)} and {_place(handler.function)}"
+                    f" {_place(other)} and {_place(handler.function)}. Give each its own type,"
+                    ' as in @task("name") or task("name")(function)'
                 )
     return found
 

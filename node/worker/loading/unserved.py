@@ -64,6 +64,22 @@ def warn_of_overlooked(
         log.warning("%s %s: %s", what, listed(types), fix)
 
 
+def warn_of_src(served: Mapping[str, Handler[..., Any]]) -> None:
+    """Warn of types that are named after the folder `src`, unless that is meant as a package."""
+    if getattr(sys.modules.get("src"), "__file__", None):
+        return
+    for type_, handler in served.items():
+        if type_.startswith("src.") and type_.startswith(f"{handler.function.__module__}."):
+            log.warning(
+                "this worker serves %s, but a caller that imports it without `src.` submits %s: set"
+                " PYTHONPATH=src, and name the modules without `src.`. If callers import from `src`"
+                " too, add src/__init__.py",
+                type_,
+                type_.removeprefix("src."),
+            )
+            return
+
+
 def log_other_queues(
     served: Mapping[str, Handler[..., Any]], names: Sequence[str], queues: Sequence[str] | None
 ) -> None:

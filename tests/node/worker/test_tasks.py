@@ -141,7 +141,9 @@ def test_two_handlers_of_one_type_are_refused() -> None:
     module.greet = greet  # type: ignore[attr-defined]
     module.impostor = impostor  # type: ignore[attr-defined]
 
-    with pytest.raises(ConfigurationError, match=r"type 'greet': .*\.greet and .*\.impostor$"):
+    with pytest.raises(
+        ConfigurationError, match=r"type 'greet': .*\.greet and .*\.impostor\. Give"
+    ):
         handlers_in([module])
 
 

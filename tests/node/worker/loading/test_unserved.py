@@ -71,3 +71,23 @@ def test_apply_names_the_schedules_that_it_leaves_out(run, quorate_cluster):
 
     assert "not applying the declarations of shop.emails.send: add shop.emails" in said
     assert "Jobs" not in said
+
+
+@pytest.mark.parametrize("is_package", [False, True])
+def test_types_that_are_named_after_src_cause_a_warning_unless_it_is_a_package(
+    command_line, tmp_path, is_package
+):
+    files = {"src/shop/tasks.py": "@task\ndef order(): ..."}
+    write_program(tmp_path, files | ({"src/__init__.py": ""} if is_package else {}))
+
+    done = command_line.run("worker", "--check", "src.shop.tasks")
+
+    assert done.returncode == 0
+    assert ("submits shop.tasks.order: set PYTHONPATH=src" in done.stderr) is not is_package
+
+
+def test_two_bound_methods_with_one_type_are_told_to_take_names(command_line, tmp_path):
+    source = "class Sender:\n def send(self): ...\na, b = task(Sender().send), task(Sender().send)"
+    write_program(tmp_path, {"shop.py": source})
+
+    assert 'task("name")(function)' in command_line.run("worker", "--check", "shop").stderr
