@@ -50,7 +50,7 @@ class Application:
         """
         handler = self.handler_of(task.get("type"))
         try:
-            arguments = handler.read(handler.bind(task.get("data"), task.get("argument")))
+            arguments = handler.read_unsent(handler.bind(task.get("data"), task.get("argument")))
             if handler.takes_encrypted:
                 submission = handler.submission_by_name(arguments)
                 task.update(data=comparable(submission.data, options), argument=submission.argument)

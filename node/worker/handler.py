@@ -25,6 +25,7 @@ from typing import (
 )
 
 from quorate.cluster.errors import EncryptionError
+from quorate.gateway.client.other_options import our_options
 from quorate.gateway.client.submissions import (
     ALL_ARGUMENTS,
     Submission,
@@ -50,7 +51,7 @@ from quorate.node.worker.inbox import Inbox
 from quorate.node.worker.other_verbs import OtherVerbs
 from quorate.node.worker.readings import Mismatch, Reading, TwoReadings
 from quorate.node.worker.renames import checked_steps, checked_types
-from quorate.node.worker.signatures import First, annotations_for
+from quorate.node.worker.signatures import First, advice_for_decorated, annotations_for
 
 if TYPE_CHECKING:
     from quorate.gateway.client.blocking import BlockingHandle
@@ -134,7 +135,11 @@ class Handler(OtherVerbs, Generic[P, R]):
         if first in ("open", "data now"):
             released = read(has_context=True)
             self._binding = TwoReadings(
-                self.name, released=released, whole=self.widest, is_open=first == "open"
+                self.name,
+                released=released,
+                whole=self.widest,
+                is_open=first == "open",
+                advice=advice_for_decorated(self.function),
             )
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
@@ -335,6 +340,13 @@ class Handler(OtherVerbs, Generic[P, R]):
                 raise NotStarted(f"{self.name}: {name} cannot be decrypted: {error}") from None
         return converted
 
+    def read_unsent(self, arguments: dict[str, Any]) -> dict[str, Any]:
+        """Like `read`, in a command whose data is not encrypted yet, and not in the cluster."""
+        for name in arguments:
+            if self.annotations[name].is_encrypted:
+                self.annotations[name].mute_reading()
+        return self.read(arguments)
+
     def read_checkpoint(self, value: Any) -> Any:
         """Convert a stored checkpoint to its declared type.
 
@@ -431,9 +443,11 @@ class Handler(OtherVerbs, Generic[P, R]):
         unknown = named.keys() - self.widest.names
         if meant := suggestion(unknown, self.widest.names):
             return meant
+        if ours := our_options(unknown):
+            return f"{ours}. Set options with `{self.function.__name__}.using(…)`"
         if meant := suggestion(unknown, known):
             return f"{meant} Set options with `{self.function.__name__}.using(…)`"
-        return ""
+        return advice_for_decorated(self.function)
 
     def _annotation_of(self, name: str) -> Annotation:
         return self.annotations[name]

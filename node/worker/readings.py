@@ -6,6 +6,7 @@ It decides which parameter gets which value. It calls no handler, and leaves val
 from __future__ import annotations
 
 import logging
+import re
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property
@@ -27,6 +28,7 @@ Sent = tuple[Any, str]  # The fields `data` and `argument` of a task.
 
 _NO_OBJECTS = (NoneType, str, bytes, int, float, list, tuple, set, frozenset)
 _OPEN = (Any, object, Parameter.empty)
+_MENTIONS_CONTEXT = re.compile(r"context|ctx", re.IGNORECASE)
 
 log = logging.getLogger(__name__)
 
@@ -244,23 +246,35 @@ class TwoReadings:
     as an object that names the parameter, which their workers refuse.
     """
 
-    def __init__(self, name: str, *, released: Reading, whole: Reading, is_open: bool) -> None:
-        """Without data, the parameter gets the context if it *is_open*, and else its default."""
+    def __init__(
+        self, name: str, *, released: Reading, whole: Reading, is_open: bool, advice: str
+    ) -> None:
+        """Without data, the parameter gets the context if it *is_open*, and else its default.
+
+        *advice* is appended to the warning that it has got the context.
+        """
         self._name = name
         self._released = released
         self._whole = whole
         self._is_open = is_open
         self._first = whole.parameters[0].name
         self._can_both_fit = any(each.default is not each.empty for each in whole.parameters)
-        self._warns_caller = is_open and self._can_both_fit
+        # If so, a call that fits only with the context has probably left out an argument.
+        self._looks_like_data = not _MENTIONS_CONTEXT.search(str(whole.parameters[0]))
+        self._doubt = doubt(name, self._first) + advice
+        self._warns_caller = is_open
         self._warns_worker = is_open
 
     def encode(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Sent:
         """As `Reading.encode`."""
         if self._is_open and self._released.fits(len(args), kwargs):
-            if self._warns_caller and self._whole.fits(len(args), kwargs):
-                warn(doubt(self._name, self._first))
+            if self._warns_caller and (
+                self._looks_like_data or self._whole.fits(len(args), kwargs)
+            ):
+                warn(self._doubt)
                 self._warns_caller = False
+                for each in self._displaced():
+                    each.mute_writing()
             return self._released.encode(args, kwargs)
         try:
             arguments = self._whole.arguments_of(args, kwargs)
@@ -299,14 +313,23 @@ class TwoReadings:
                 raise error if names_first else self._neither(error, released_error) from None
         if self._warns_worker and self._may_mean_first(data, argument, arguments):
             self._warns_worker = False
-            log.warning("%s", doubt(self._name, self._first))
+            log.warning("%s", self._doubt)
+            for each in self._displaced():
+                each.mute_reading()
         return arguments
 
     def bind_members(self, data: Arguments) -> Arguments:
         """As `Reading.bind_members`."""
         return (self._whole if self._first in data else self._released).bind_members(data)
 
+    def _displaced(self) -> list[Annotation]:
+        """Those that may get their neighbour's value, so that advice on its type would mislead."""
+        annotations = map(self._released.annotation_of, self._released.positional)
+        return [each for each in annotations if not each.is_encrypted]
+
     def _may_mean_first(self, data: Any, argument: str | None, arguments: Arguments) -> bool:
+        if self._looks_like_data:
+            return True
         if argument is not None:  # The data does not tell which arguments were passed by position.
             if not self._can_both_fit:
                 return False

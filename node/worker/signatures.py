@@ -1,6 +1,6 @@
 """What `@task` learns from a function's definition: its task type, and which parameters get data.
 
-Only `annotations_for` evaluates annotations: when `@task` runs, the module is still being imported.
+Only `annotations_for` may import for an annotation: `@task` runs while its module is imported.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from inspect import Parameter
 from pathlib import Path
-from types import GenericAlias
+from types import GenericAlias, NoneType, SimpleNamespace, UnionType
 from typing import (
     Any,
     ForwardRef,
@@ -20,12 +20,16 @@ from typing import (
     ParamSpecArgs,
     ParamSpecKwargs,
     TypeVarTuple,
+    Union,
     get_args,
     get_origin,
+    get_type_hints,
 )
 
 from quorate.gateway.conversion.annotations import Annotation, annotations_of, signature_of
+from quorate.gateway.conversion.hints import module_of
 from quorate.gateway.mistakes import warn
+from quorate.node.worker.context import Context
 
 # What a function's first parameter gets. If it is "open", each call decides. "data now" is data
 # too, but got the context up to 0.5.0.
@@ -47,6 +51,11 @@ def default_name(function: Callable[..., Any]) -> str:
     """
     name = getattr(function, "__qualname__", None)
     if name is None or "<" in name:
+        if _hides_parameters(function):
+            raise TypeError(
+                f"{name!r} hides the name and the parameters of the function that it wraps: give it"
+                ' @functools.wraps. If you cannot, write @task("name", context=False)'
+            )
         hint = ". If it is a decorator's wrapper, give it @functools.wraps instead"
         raise TypeError(
             f"{name or function!r} is not a function at the top level of a module, so its task type"
@@ -78,13 +87,13 @@ def all_have_names(parameters: Iterable[Parameter]) -> bool:
 
 
 def check_definition(name: str, function: Callable[..., Any]) -> None:
-    """Warn of a method, whose `self` would be the context.
+    """Warn of a method, whose `self` would be the context, and of misleading annotations.
 
     Raises:
         TypeError: a decorator hides the parameters, which may be the context or `Encrypted`.
     """
     parameters = signature_of(function).parameters
-    if _hides_function(function) and {each.kind for each in parameters.values()} >= _VARIADIC:
+    if _hides_parameters(function):
         raise TypeError(
             f"the handler of {name!r} is {function.__qualname__}, which hides the parameters and"
             " types of the function that it wraps: give it @functools.wraps. If you cannot, write"
@@ -98,6 +107,18 @@ def check_definition(name: str, function: Callable[..., Any]) -> None:
             f" {first!r}: write a function that calls the method, or use a bound method, as in"
             f' task("name")({owner}().{function.__name__})'
         )
+    else:
+        _check_annotations(name, function)
+
+
+def advice_for_decorated(function: Callable[..., Any]) -> str:
+    """Text to append if a call does not fit. `functools.wraps` shows the inner parameters."""
+    if not hasattr(function, "__wrapped__"):
+        return ""
+    return (
+        ". If a decorator supplies or takes an argument, put @task on a new function that has the"
+        " caller's parameters and calls the decorated one"
+    )
 
 
 def annotations_for(
@@ -114,6 +135,48 @@ def annotations_for(
     return annotations
 
 
+def _check_annotations(name: str, function: Callable[..., Any]) -> None:
+    """Warn if the context goes to a parameter for data, or not to the one annotated for it."""
+    signature = signature_of(function)
+    role = role_of_first(signature)
+    for at, each in enumerate(signature.parameters.values()):
+        text = _text_of(each.annotation)
+        if at == 0 and role == "context":
+            kinds = _kinds_of(each.annotation, function)
+            if kinds and all(map(_excludes_context, kinds)):
+                warn(
+                    f"{name}: the parameter {each.name!r} gets the context, but is annotated"
+                    f" {text}. If it is for data, write @task(context=False); if not, annotate it"
+                    " with quorate.Context"
+                )
+        elif role != "context" and _CONTEXT_WORD.search(text):
+            kinds = _kinds_of(each.annotation, function)
+            if not (kinds and all(map(_excludes_context, kinds))):
+                warn(
+                    f"{name}: the parameter {each.name!r} does not get the context: make it the"
+                    " first positional parameter. If it needs none, write @task(context=False)"
+                )
+
+
+def _kinds_of(annotation: object, function: Callable[..., Any]) -> list[Any]:
+    """The types that an annotation admits, except None. Empty if it cannot be evaluated yet."""
+    holder = SimpleNamespace(__annotations__={"it": annotation})
+    try:
+        hint = get_type_hints(holder, module_of(function))["it"]
+    except Exception:  # noqa: BLE001 - An annotation may be any expression.
+        return []
+    options = get_args(hint) if get_origin(hint) in (Union, UnionType) else (hint,)
+    bases = (getattr(each, "__supertype__", each) for each in options)  # Those of a NewType.
+    return [get_origin(each) or each for each in bases if each is not NoneType]
+
+
+def _excludes_context(kind: Any) -> bool:
+    if not isinstance(kind, type):
+        return kind is Literal
+    is_open = kind in (Any, object, Parameter.empty) or getattr(kind, "_is_protocol", False)
+    return not (is_open or issubclass(kind, Context))
+
+
 def _container_of(hint: Any, stars: str) -> Any:
     if getattr(get_origin(hint), "_name", None) == "Unpack":  # Also that of typing_extensions.
         (hint,) = get_args(hint)
@@ -122,6 +185,12 @@ def _container_of(hint: Any, stars: str) -> Any:
     if hint is Parameter.empty or isinstance(hint, ParamSpecArgs | ParamSpecKwargs | TypeVarTuple):
         hint = Any
     return GenericAlias(list, hint) if stars == "*" else GenericAlias(dict, (str, hint))
+
+
+def _hides_parameters(function: Callable[..., Any]) -> bool:
+    if not _hides_function(function):
+        return False
+    return {each.kind for each in signature_of(function).parameters.values()} >= _VARIADIC
 
 
 def _hides_function(function: Callable[..., Any]) -> bool:

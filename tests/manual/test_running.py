@@ -141,7 +141,7 @@ def test_a_rate_spreads_its_tasks_evenly(flow_control, quorate_cluster, units, s
 
 @pytest.mark.slow
 def test_a_key_waits_for_retries_and_holds_up_no_other_key(flow_control, quorate_cluster):
-    @task("import_orders")
+    @task("import_orders", context=False)
     def fail(_file: str) -> None:
         raise quorate.Retry(after=3600)
 

@@ -16,7 +16,7 @@ from tests.upgrade import signature_calls
 from tests.upgrade.released import REPOSITORY, NotInHistory, program, unpack
 from tests.upgrade.signature_calls import called, function_with, handler_with, run, sent
 
-pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore:.*may be meant for data")]
+pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore:.*gets the context, but")]
 
 SIGNATURES = 600
 OBJECTS = ["{}", "{'a': 1}", "{'b': 2}", "{'a': 1, 'b': 2}", "{'other': {'a': 3}}"]
@@ -174,7 +174,9 @@ def test_a_task_gets_the_arguments_of_a_direct_call_or_its_caller_is_warned(call
         expected, case = each.direct(call), f"def f({each.text}); f({call})"
         seen[len(expected)] += 1
         is_warned = any("may be meant for data" in str(one.message) for one in warned)
-        assert is_warned == (len(expected) == 2), case
+        gets_context = each.role == "open" and bool(expected) and expected[0]["a"] == "context"
+        is_surprise = gets_context and "Context" not in each.parts[0].hint
+        assert is_warned == (len(expected) == 2 or is_surprise), case
         if not (expected and each.is_mistyped(expected[0])):  # For those, 0.5.0 is the judge.
             assert ([run(each.text, text)] if text else []) == expected[:1], case
     assert min(seen[0], seen[1], seen[2]) > 20

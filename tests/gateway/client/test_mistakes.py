@@ -7,6 +7,7 @@ import re
 import pytest
 
 from quorate import BlockingClient, Client, Context, Queue, Submission, configure, schedule, task
+from quorate.gateway.client.submissions import submission_of
 
 
 @task("resize")
@@ -76,3 +77,19 @@ def test_a_handle_takes_its_timeout_by_position():
     for wait in (handle.result, handle.ended):
         with pytest.raises(TimeoutError, match="after 0 seconds"):
             wait(0)
+
+
+def test_the_options_of_other_queues_name_ours():
+    with pytest.raises(TypeError, match=r"but GiveUp .* For max_retries, write max_attempts"):
+        task(max_retries=3, autoretry_for=(OSError,))
+    with pytest.warns(UserWarning, match="For countdown, write delay"):
+        resize.using(countdown=1)
+    with pytest.raises(TypeError, match="For eta, write run_at"):
+        resize.submission(eta=1)
+
+
+def test_arguments_after_the_name_of_a_type_are_explained():
+    with pytest.raises(TypeError, match="pass the arguments as one dict"):
+        submission_of("add", (1, 2), {})
+    with pytest.warns(UserWarning, match="pass the arguments as one dict"):
+        submission_of("add", (), {"x": 1})

@@ -16,6 +16,7 @@ from quorate.node.commands.checked_tasks import Application
 from quorate.node.commands.records import Unreadable, rows_or_json_records
 from quorate.node.commands.rows import Rows
 from quorate.node.testing.cluster import MemoryCluster
+from tests.encryption.judge import KEY, VARIABLE
 from tests.gateway.conversion.generated_types import Colour, Level
 from tests.node.commands import invoicing
 
@@ -183,3 +184,15 @@ def test_columns_reach_a_first_parameter_without_a_type_and_further_keywords(fun
     data = Rows(handler, Notation()).data_of({"X": "a", "y": "b"})
 
     assert handler.call(Context(), handler.bind(data, "*")) == ("a", "b")
+
+
+@pytest.mark.slow
+def test_the_command_does_not_warn_of_a_clear_value_that_it_encrypts(command_line):
+    source = "from quorate import Encrypted, task\n@task\ndef pay(iban: Encrypted[str]): ..."
+    (command_line.directory / "shop.py").write_text(source)
+
+    with MemoryCluster() as cluster:
+        variables = {"QUORATE_URL": cluster.url, VARIABLE: KEY}
+        done = command_line.run("submit", "shop.pay", '"DE02"', "--app", "shop", **variables)
+
+    assert (done.returncode, done.stderr) == (0, "")

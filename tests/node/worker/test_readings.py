@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import decimal
+import functools
 import inspect
 from dataclasses import dataclass
 from datetime import date
-from typing import Annotated, Any, Literal, TypedDict, Unpack
+from typing import Annotated, Any, Literal, Protocol, TypedDict, Unpack
 
 import pytest
 
@@ -28,6 +30,13 @@ class EmailContext:
 
 class Options(TypedDict):
     day: date
+
+
+class HasAttempt(Protocol):
+    attempt: int
+
+
+Run, Precision = Context, decimal.Context
 
 
 def handler_with(parameters, **options):
@@ -70,7 +79,7 @@ def test_a_task_gets_the_arguments_of_a_direct_call(parameters, args, kwargs):
     ("parameters", "data", "expected"),
     [
         ("x, y", {"x": 1, "y": 2}, {"x": 1, "y": 2}),
-        ("run, y", 2, {"run": CONTEXT, "y": 2}),
+        ("job_ctx, y", 2, {"job_ctx": CONTEXT, "y": 2}),
         ("x", 1, {"x": 1}),
         ("x", {"x": 1}, {"x": 1}),
         ("it: str", {"it": "a"}, {"it": "a"}),
@@ -126,6 +135,85 @@ def test_the_worker_warns_of_data_that_may_be_for_the_first_parameter(parameters
     run(handler_with(parameters), data)
 
     assert "@task(context=False)" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("parameters", "value"),
+    [
+        ("to, text", "ann"),
+        ("pk, *, notify=True", 1),
+        ("mail: EmailContext, urgent: bool = False", EmailContext("ann")),
+    ],
+)
+def test_a_value_that_the_context_displaces_causes_one_warning_on_each_side(
+    parameters, value, caplog
+):
+    handler = handler_with(parameters)
+
+    with pytest.warns(UserWarning, match="may be meant for data") as warned:
+        results = [submit(handler, value) for _ in range(2)]
+
+    assert CONTEXT in results[0].values()
+    assert len(warned) == len(caplog.messages) == 1
+
+
+@pytest.mark.parametrize(
+    ("parameters", "message"),
+    [
+        ("context: str, question: str = 'x'", "'context' gets the context, but is annotated str"),
+        ("_id: int | None, reason='none'", "'_id' gets the context"),
+        ("ctx: dict[str, Any]", "annotate it with quorate.Context"),
+        ("context: EmailContext", "is annotated EmailContext"),
+        ("n: int, context: Context = None", "'context' does not get the context: make it the"),
+        ("*, run: Context", "'run' does not get the context"),
+    ],
+)
+def test_an_annotation_that_contradicts_the_rule_warns_unless_the_option_decides(
+    parameters, message
+):
+    with pytest.warns(UserWarning, match=message):
+        handler_with(parameters)
+    handler_with(parameters, context=False)
+
+
+@pytest.mark.parametrize(
+    "parameters",
+    [
+        "ctx: Run | None",
+        "ctx: HasAttempt",
+        "_: object",
+        "ctx: Unknown",
+        "task_context",
+        "n: int = 0, context: decimal.Context = None",
+    ],
+)
+def test_an_annotation_that_agrees_with_the_rule_causes_no_warning(parameters, recwarn, caplog):
+    submit(handler_with(parameters))
+
+    assert not [*recwarn, *caplog.records]
+
+
+def test_a_context_that_is_used_as_a_dict_names_its_attributes():
+    with pytest.raises(TypeError, match=r"no key 'job_try'.*`attempt`"):
+        CONTEXT["job_try"]
+
+
+def decorated(parameters):
+    wraps = functools.wraps(handler_with(parameters).function)
+    return task("any")(wraps(lambda *args, **kwargs: (args, kwargs)))
+
+
+def test_a_decorator_gets_only_positional_only_arguments_by_position():
+    assert submit(decorated("pk: int, /, region: str"), 1, "eu") == ((1,), {"region": "eu"})
+
+
+@pytest.mark.parametrize(
+    ("parameters", "kwargs"),
+    [("session, pk: int", {}), ("pk: int, session", {}), ("pk: int", {"schema": "acme"})],
+)
+def test_a_decorator_that_changes_the_parameters_is_explained(parameters, kwargs):
+    with pytest.raises((TypeError, UserWarning), match="put @task on a new function"):
+        decorated(parameters).submission(1, **kwargs)
 
 
 def test_tasks_that_wait_still_run_after_the_doubt_has_been_ended():

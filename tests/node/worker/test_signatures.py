@@ -117,7 +117,7 @@ def logged(function):
 
 @pytest.mark.parametrize("name", [None, "a"])
 def test_a_decorator_that_hides_the_parameters_is_explained(name):
-    with pytest.raises(TypeError, match=r"give it @functools\.wraps"):
+    with pytest.raises(TypeError, match=r"wraps: give it @functools\.wraps"):
         task(name)(logged(welcome.function))
 
 
