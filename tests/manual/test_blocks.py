@@ -4,12 +4,14 @@ import json
 import re
 import shlex
 import tomllib
+from decimal import Decimal
 
 import click
 import pytest
 import yaml
 
 import quorate
+from quorate import task
 from quorate.gateway.access import tokens
 from quorate.gateway.conversion.reports import UNDECLARED
 from quorate.gateway.resources.catalogue import CALLS
@@ -102,6 +104,14 @@ def check_typescript(text):
     assert quoted in (ROOT / first.removeprefix("// ")).read_text()
 
 
+def check_warning(text):
+    @task("shop.bill")
+    def bill(line: dict): ...
+
+    with pytest.warns(UserWarning, match=re.escape(text.strip().removeprefix("UserWarning: "))):
+        bill.submission({"price": Decimal("9.90")})
+
+
 def checked_on_a_node(_text):
     """`test_running.py` and `test_prometheus.py` compare these samples with real responses."""
 
@@ -129,6 +139,7 @@ CHECKS = {
     ("dockerfile", ""): lambda text: check_first_words(text, "Dockerfile"),
     ("mermaid", "flowchart"): check_flowchart,
     ("mermaid", "sequenceDiagram"): check_sequence,
+    ("text", "UserWarning: "): check_warning,
     ("", "quorate/"): check_folders,
     ("", "QuorateError"): check_errors,
     ("", "→"): check_frames,
