@@ -55,7 +55,8 @@ UPWARD = {
 # The same for `node/worker/`. A module belongs to its closest entry.
 WORKER_LAYERS = {
     "what handlers import": (
-        "steps.errors", "steps.blocks", "steps.compensation", "steps.step", "resources", "retry",
+        "steps.errors", "steps.interpreter.blocks", "steps.interpreter.compensation", "steps.step",
+        "resources", "retry",
         "batch_item", "context", "signatures", "progress", "renames", "kept_values", "inbox",
         "readings", "other_verbs", "handler", "tasks", "schedules", "middleware",
         "webhooks", "builtin_tasks",
@@ -69,6 +70,7 @@ WORKER_LAYERS = {
 # The only imports in the other direction, all for type checking alone.
 WORKER_UPWARD = {
     ("context", "steps.workflow"): "a context passes its steps to the run's workflow",
+    ("context", "steps.running.engine"): "its progress and output pass the run's engine",
     ("steps.step", "steps.workflow"): "a step belongs to a workflow",
     ("handler", "schedules"): "a handler holds its schedules",
 }
@@ -347,6 +349,25 @@ def test_the_worker_has_layers() -> None:
     }
 
     assert upward == set(WORKER_UPWARD)
+
+
+@pytest.mark.parametrize(
+    ("folder", "allowed"),
+    [
+        ("node/worker/steps/core", "core matching errors kinds step versions"),
+        ("node/worker/steps/matching", "core matching kinds patches versions"),
+        (
+            "node/worker/steps/running",
+            "core matching running interpreter errors kinds patches step versions",
+        ),
+        ("quorate", "adapters errors step"),
+    ],
+)
+def test_the_parts_of_the_step_engine_keep_to_their_interfaces(folder: str, allowed: str) -> None:
+    names = (name for path in paths_in(folder) for name, _line in read(path).imports)
+    used = {name.split(".")[3] for name in names if name.startswith("node.worker.steps.")}
+
+    assert used <= set(allowed.split())
 
 
 @pytest.mark.parametrize(("library", "allowed"), SEAMS.items())

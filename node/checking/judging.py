@@ -27,9 +27,9 @@ from quorate.node.worker.context import NotStarted
 from quorate.node.worker.outcomes import CANCELLED, Failed, Suspended
 from quorate.node.worker.progress import Progress
 from quorate.node.worker.session.actions import Object
+from quorate.node.worker.steps.core.journal import is_asked_for
 from quorate.node.worker.steps.errors import INVALID_PREFIX, is_saved
-from quorate.node.worker.steps.journal import is_asked_for
-from quorate.node.worker.steps.matching import base_of
+from quorate.node.worker.steps.matching.matching import base_of
 
 RUN_SECONDS_MAX = 30.0
 _NAMES_MAX = 3
@@ -139,8 +139,8 @@ class _Comparison:
         if isinstance(outcome, Failed) and outcome != CANCELLED:
             yield from self._failure(outcome)
             return
-        if self._run.objection is not None:  # The run only waits for its compensating children.
-            yield Finding("stops", f"would stop: {self._run.objection}")
+        if self._run.conflict is not None:  # The run only waits for its compensating children.
+            yield Finding("stops", f"would stop: {self._run.conflict}")
             return
         starts = [each for each in map(self._misplaced, self._new) if each is not None]
         only_waits = all(each.step.name.startswith(_TIMEOUT_PREFIX) for each in self._new)
@@ -174,8 +174,8 @@ class _Comparison:
     def _failure(self, failed: Failed) -> Iterator[Finding]:
         run = self._run
         has_passed = self._was_at_rest or self._ahead_of(run.shown) is not None
-        is_objection = run.objection is not None and str(run.objection) == str(run.error)
-        if has_passed or is_objection or not failed.started:
+        is_conflict = run.conflict is not None and str(run.conflict) == str(run.error)
+        if has_passed or is_conflict or not failed.started:
             yield Finding("stops", f"would stop: {failed.error}")
         elif not (failed.is_snooze or (run.error is not None and is_saved(run.error))):
             yield Finding("fails", f"would fail after its saved steps: {failed.error}")

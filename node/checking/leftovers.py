@@ -12,7 +12,7 @@ from quorate.node.checking.local_run import LocalRun
 from quorate.node.checking.saved_tasks import SavedTask
 from quorate.node.worker.handler import Handler
 from quorate.node.worker.session.actions import Object
-from quorate.node.worker.steps.matching import base_of
+from quorate.node.worker.steps.matching.matching import base_of
 
 Means = Literal["former_name", "renamed_step", "patch"]
 

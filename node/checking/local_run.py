@@ -28,13 +28,13 @@ from quorate.node.worker.outcomes import Outcome
 from quorate.node.worker.processes.process_pool import Processes
 from quorate.node.worker.resources import Resource
 from quorate.node.worker.session.actions import Object, OnAnswer
-from quorate.node.worker.steps import compensation
-from quorate.node.worker.steps.journal import Journal
+from quorate.node.worker.steps.core.journal import Journal
+from quorate.node.worker.steps.core.replay import Replay
+from quorate.node.worker.steps.interpreter import compensation
 from quorate.node.worker.steps.kinds import Single, Wait
-from quorate.node.worker.steps.link import WorkerSteps
 from quorate.node.worker.steps.patches import OtherPath
-from quorate.node.worker.steps.replay import Replay
-from quorate.node.worker.steps.saving import Pending, Shared
+from quorate.node.worker.steps.running.link import WorkerSteps
+from quorate.node.worker.steps.running.saving import Pending, Shared
 
 _PATHS_MAX = 16  # As many refused starts as the cluster allows.
 
@@ -65,7 +65,7 @@ class LocalRun:
         self.made: dict[str, Single] = {}  # The steps that the handler has made, by name.
         self.results: dict[str, ResultType] = {}  # The types to which saved results were converted.
         self.shown = 0  # The last position whose outcome the handler has got.
-        self.objection: GiveUp | None = None  # Why the replay would not let the run go on.
+        self.conflict: GiveUp | None = None  # Why the replay would not let the run go on.
         self.missing_resources: list[str] = []
         self.refused_calls: list[str] = []
         self.runs_functions = runs_functions
@@ -148,8 +148,8 @@ class _LocalReplay(Replay):
 
     ends_at_errors = True  # A compensation here would undo what the live task still relies on.
 
-    def __init__(self, run: LocalRun, journal: Journal, **options: Any) -> None:
-        super().__init__(journal, **options)
+    def __init__(self, run: LocalRun, journal: Journal, lease: Object, *, is_loaded: bool) -> None:
+        super().__init__(journal, lease, is_loaded=is_loaded)
         self._run = run
         self._shown_before: dict[Wait, int] = {}
 
@@ -165,7 +165,7 @@ class _LocalReplay(Replay):
     def release(self) -> None:
         run = self._run
         run.made, run.shown = dict(self.matching.asked), self.shown
-        run.objection = self.matching.objection()
+        run.conflict = self.matching.conflict()
         super().release()
 
     def _start_step(self, step: Single, wait: Wait) -> None:

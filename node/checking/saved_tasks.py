@@ -16,7 +16,7 @@ from quorate.cluster.state_machine.step_values import (
 from quorate.gateway import types
 from quorate.gateway.client.client import Client
 from quorate.node.worker.session.actions import Object
-from quorate.node.worker.steps.journal import is_asked_for
+from quorate.node.worker.steps.core.journal import is_asked_for
 
 
 class SavedTask(NamedTuple):

@@ -35,12 +35,13 @@ from quorate.gateway.conversion.reports import UNDECLARED, Report, ReportTypes
 from quorate.gateway.conversion.scrubbing import RunSecrets
 from quorate.node.worker.batch_item import BatchItem
 from quorate.node.worker.resources import Resource
-from quorate.node.worker.steps import compensation
 from quorate.node.worker.steps.errors import is_saved
+from quorate.node.worker.steps.interpreter import compensation
 from quorate.node.worker.steps.step import Step
 
 if TYPE_CHECKING:
     from quorate.gateway.client.submissions import Submission, Submittable
+    from quorate.node.worker.steps.running.engine import Engine
     from quorate.node.worker.steps.workflow import Workflow
 
 T = TypeVar("T")
@@ -234,7 +235,7 @@ class Context:
     _source: WorkflowSource | None = field(default=None, repr=False, compare=False)
     _workflow: Workflow | None = field(default=None, repr=False, compare=False)
     _secrets: RunSecrets | None = field(default=None, repr=False, compare=False)
-    # See `Around` in steps/functions.py.
+    # See `Around` in steps/running/functions.py.
     _around_step: Callable[..., Any] | None = field(default=None, repr=False, compare=False)
     _reports: ReportTypes = field(default=UNDECLARED, repr=False, compare=False)
     _returns: Annotation | None = field(default=None, repr=False, compare=False)
@@ -283,7 +284,7 @@ class Context:
 
         Between steps, it leaves a request to cancel the task to the next step, as a replay does.
         """
-        if self._workflow is not None and self._workflow.defers_cancel:
+        if (engine := self._engine) and engine.defers_cancel:
             return
         if self.is_cancelled:
             raise asyncio.CancelledError
@@ -298,8 +299,8 @@ class Context:
     @property
     def is_replaying(self) -> bool:
         """Whether an earlier run has run the caller's code. Use it only for logs and metrics."""
-        if self._workflow is not None:
-            return self._workflow.is_replaying
+        if engine := self._engine:
+            return engine.is_replaying
         return self._source is not None and self._source.is_resumed
 
     def get(self, resource: Resource[T]) -> T:
@@ -334,8 +335,8 @@ class Context:
             TypeError, ValueError, OverflowError: the value cannot be serialized, or exceeds 1 MiB.
         """
         value = self._reported("progress", value)
-        if self._workflow is not None:
-            self._workflow.progress(value)
+        if engine := self._engine:
+            engine.progress(value)
         elif not self.is_replaying:
             self.on_progress(value)
 
@@ -354,7 +355,7 @@ class Context:
             TypeError, ValueError, OverflowError: the value cannot be serialized, or exceeds 1 MiB.
         """
         value = self._reported("output", value)
-        (self.on_emit if self._workflow is None else self._workflow.emit)(value)
+        (engine.emit if (engine := self._engine) else self.on_emit)(value)
 
     def checkpoint(self, value: Any) -> None:
         """Save *value* for the task's next attempt, in case this one does not finish.
@@ -392,8 +393,8 @@ class Context:
         if text not in secrets.warnings:
             secrets.warnings += (text,)
             self.log.warning(text)
-            if self._workflow is not None:
-                self._workflow.warn(text)
+            if engine := self._engine:
+                engine.warn(text)
 
     # Steps. Each starts when it is first waited for: `await step`, or `step.result()`.
 
@@ -571,19 +572,26 @@ class Context:
         Args:
             checkpoint: what the workflow needs to go on, as in `checkpoint`.
         """
-        self._open_workflow().restart(self._reported("checkpoint", checkpoint))
+        self._open_workflow().shell.restart(self._reported("checkpoint", checkpoint))
 
     @property
     def step_key(self) -> str:
         """Inside a step's function: an idempotency key that is equal for each run of that step."""
         return self._open_workflow().step_key()
 
+    @property
+    def _engine(self) -> Engine | None:
+        """That of a run in a worker, once it has used a step."""
+        workflow = self._workflow
+        return None if workflow is None else workflow.engine
+
     def _open_workflow(self) -> Workflow:
         with _WORKFLOW_LOCK:
             if self._workflow is None and self._source is not None:
                 self._workflow = self._source.open_workflow(self)
-                for text in () if self._secrets is None else self._secrets.warnings:
-                    self._workflow.warn(text)
+                if self._secrets is not None and (engine := self._engine):
+                    for text in self._secrets.warnings:
+                        engine.warn(text)
             elif self._workflow is None:
                 self._workflow = _bare_workflow(self, ())
             return self._workflow
@@ -626,6 +634,6 @@ _show_public_arguments()
 
 def _bare_workflow(context: Context, dependencies: Sequence[Any]) -> Workflow:
     # Only tests need this module, which builds on this one.
-    bare = importlib.import_module("quorate.node.worker.steps.bare")
-    workflow: Workflow = bare.BareWorkflow(context, dependencies)
+    bare = importlib.import_module("quorate.node.worker.steps.shells.bare")
+    workflow: Workflow = bare.BareShell(context, dependencies).workflow
     return workflow

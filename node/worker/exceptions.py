@@ -33,8 +33,8 @@ _CALLERS = frozenset(
     f"quorate.node.worker.{name}"
     for name in (
         "executor", "handler", "middleware", "processes.handler_process", "processes.process_pool",
-        "runs.calling", "runs.handler_threads", "runs.open_resources", "steps.functions",
-        "steps.leased", "batches",
+        "runs.calling", "runs.handler_threads", "runs.open_resources", "steps.running.functions",
+        "steps.running.engine", "batches",
     )
 ) | {
     "contextlib", "quorate.django.handlers", "quorate.django.runs",

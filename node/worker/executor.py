@@ -17,7 +17,6 @@ from types import MappingProxyType
 from typing import Any, NoReturn
 
 from quorate.cluster.constants import PAYLOAD_BYTES_MAX
-from quorate.cluster.state_machine.step_values import FIRST_REPLAY
 from quorate.gateway.client.current_run import current_run
 from quorate.gateway.client.middleware import Middleware, entered
 from quorate.gateway.conversion.scrubbing import RunSecrets, run_secrets
@@ -50,12 +49,14 @@ from quorate.node.worker.runs.large_values import LargeValues
 from quorate.node.worker.runs.run_logs import log_with_traceback
 from quorate.node.worker.runs.run_variables import restored
 from quorate.node.worker.session.output import RunOutput
-from quorate.node.worker.steps.activity import Activity
-from quorate.node.worker.steps.journal import is_resumed
-from quorate.node.worker.steps.leased import LeasedWorkflow
-from quorate.node.worker.steps.link import RunLink, WorkerSteps
-from quorate.node.worker.steps.ordered import OrderedWorkflow
+from quorate.node.worker.steps.core.journal import is_resumed
+from quorate.node.worker.steps.interpreter.activity import Activity
+from quorate.node.worker.steps.running.engine import Engine
+from quorate.node.worker.steps.running.link import RunLink, WorkerSteps
+from quorate.node.worker.steps.shells.event_loop import AsyncioShell
+from quorate.node.worker.steps.shells.threads import ThreadShell
 from quorate.node.worker.steps.versions import rules_of
+from quorate.node.worker.steps.workflow import Shell, Workflow
 
 END_SECONDS = 3.0  # How long an async handler may clean up when its worker stops.
 KILL_SECONDS = 3.0  # How long a cancelled workflow in a process may take to react.
@@ -196,21 +197,17 @@ class HandlerRun:
 
     def _watch(self, *, expects_steps: bool) -> None:
         """Watch an async handler from its start, because it may use steps."""
-        if not self._is_first_replay:
+        if rules_of(self._lease).orders_branches:
             self._activity = self._new_activity(is_late=False)
             self._activity.expects_steps = expects_steps
 
     def _new_activity(self, *, is_late: bool) -> Activity:
-        return Activity(self._loop, self.context, rules_of(self._lease["replay"]), is_late=is_late)
-
-    @property
-    def _is_first_replay(self) -> bool:
-        return bool(self._lease.get("replay", FIRST_REPLAY) == FIRST_REPLAY)
+        return Activity(self._loop, self.context, rules_of(self._lease), is_late=is_late)
 
     @property
     def sorts_sets(self) -> bool:
         """Whether the sets in the task's data must iterate in sorted order."""
-        return not self._is_first_replay
+        return rules_of(self._lease).sorts_sets
 
     @property
     def is_resumed(self) -> bool:
@@ -239,7 +236,7 @@ class HandlerRun:
             return
         self._linked().cancel()
         is_news = self._killing is None and not self._lease.get("cancel_requested")
-        if self._handler.in_process and is_news and not self._is_first_replay:
+        if self._handler.in_process and is_news and rules_of(self._lease).protects_compensations:
             self._killing = self._loop.call_later(KILL_SECONDS, self._kill_unless_spared)
 
     def _kill_unless_spared(self) -> None:
@@ -252,21 +249,21 @@ class HandlerRun:
         """Let a workflow save its running steps, and leave the others to another worker."""
         self._linked().notify("drain")
 
-    def open_workflow(self, context: Context) -> LeasedWorkflow:
+    def open_workflow(self, context: Context) -> Workflow:
         """Create the steps of the run, on any thread."""
         link = self._linked()
         root = self._work if isinstance(self._work, asyncio.Task) else self._thread
-        if isinstance(root, asyncio.Task) and not self._is_first_replay:
+        engine = Engine(context, link.lease, root, link, link.shared)
+        if isinstance(root, asyncio.Task) and engine.replay.rules.orders_branches:
             link.shared.uses_steps[self._handler.name] = True
             activity = self._activity = self._activity or self._new_activity(is_late=True)
-            workflow: LeasedWorkflow = OrderedWorkflow(
-                context, link.lease, root, link, link.shared, activity
-            )
+            shell: Shell = AsyncioShell(engine, root, activity, self._lease)
         else:
-            workflow = LeasedWorkflow(context, link.lease, root, link, link.shared)
-        link.listen(workflow.notify)
+            shell = ThreadShell(engine)
+        workflow = Workflow(context, shell, engine, self._lease.get("depends_on") or ())
+        link.listen(engine.notify)
         if self._is_stopped:
-            workflow.notify("stop")
+            engine.notify("stop")
         return workflow
 
     def _linked(self) -> RunLink:
@@ -417,7 +414,7 @@ class HandlerRun:
         variables, advises = self.variables_for_logs(), self.context.parent is None
         failed = judge_start(self._lease, variables.run(failure, error, advises=advises))
         variables.run(self._log, failed, error)
-        if self._link is None or self._is_first_replay or not failed.started:
+        if self._link is None or not (failed.started and rules_of(self._lease).has_step_attempts):
             return failed
         if isinstance(error, ProcessFailedError) and failed.exception is None:
             return replace(failed, cause={"crashed": True}) if self._link.is_used else failed

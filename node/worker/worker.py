@@ -51,9 +51,9 @@ from quorate.node.worker.runs.waits import Waiting
 from quorate.node.worker.session.description import Description
 from quorate.node.worker.session.output import OutputSender, RunOutput
 from quorate.node.worker.session.session_driver import SessionDriver
-from quorate.node.worker.steps import compensation
-from quorate.node.worker.steps.link import WorkerSteps
-from quorate.node.worker.steps.saving import Shared
+from quorate.node.worker.steps.interpreter import compensation
+from quorate.node.worker.steps.running.link import WorkerSteps
+from quorate.node.worker.steps.running.saving import Shared
 from quorate.node.worker.tasks import options_of, queues_of
 
 # If a signal ends a handler's process, the worker waits this long before it reports the task as

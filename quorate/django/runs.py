@@ -33,6 +33,7 @@ from quorate.gateway.client.errors import Forbidden
 from quorate.node.worker.context import Context, GiveUp, NotStarted
 from quorate.node.worker.kept_values import kept
 from quorate.node.worker.retry import Retry
+from quorate.node.worker.steps import adapters
 
 # The clients whose tokens may not read tasks. The role `work` does not include that.
 _without_reading: weakref.WeakSet[BlockingClient] = weakref.WeakSet()
@@ -142,12 +143,12 @@ class Run:
         return self._context.cancelled.reason not in {None, "cancelled"}
 
     def _fail(self, error: BaseException | None) -> None:
-        reason, workflow = self._context.cancelled.reason, self._context._workflow
+        reason, of_steps = self._context.cancelled.reason, adapters.failure(self._context)
         if reason == "suspended":  # The attempt goes on in a later run.
             return
-        if workflow is not None and reason == "failed" and workflow.replay.failure is not None:
-            error, reason = workflow.replay.failure, None  # The task itself never sees it.
-        elif workflow is not None and workflow.replay.has_shown_cancel:
+        if reason == "failed" and of_steps is not None:
+            error, reason = of_steps, None  # The task itself never sees it.
+        elif adapters.has_shown_cancel(self._context):
             reason = reason or "cancelled"
         if isinstance(error, Retry) and not error.counts and reason is None:  # It is no failure.
             results.change(self._result, status=TaskResultStatus.READY)

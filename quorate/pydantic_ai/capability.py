@@ -6,12 +6,10 @@ Outside a task, and inside the function of a step, it changes nothing.
 from __future__ import annotations
 
 import uuid
-from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterable, Iterator, Mapping
 from contextlib import ExitStack, aclosing, contextmanager
 from dataclasses import replace
 from typing import Any, TypeVar
-from weakref import WeakKeyDictionary
 
 from pydantic_ai import (
     AgentRunResult,
@@ -42,18 +40,14 @@ from pydantic_ai.tool_manager import ToolManager
 from quorate.gateway.conversion.annotations import Annotation
 from quorate.gateway.conversion.reports import ReportTypes
 from quorate.node.worker.context import Context, GiveUp, SleepTime
-from quorate.node.worker.steps.ordered import OrderedWorkflow
+from quorate.node.worker.steps.adapters import Steps, checked_options, sleep_fields
 from quorate.node.worker.steps.step import StepOptions
-from quorate.node.worker.steps.workflow import checked_options, sleep_fields
 from quorate.pydantic_ai import approvals, errors
 from quorate.pydantic_ai.backend import METADATA_KEY, Backend, legal
 from quorate.pydantic_ai.steps import encrypted, running_context, workflow_context
 from quorate.pydantic_ai.tools import refuse_clear_task
 
 Deps = TypeVar("Deps")
-
-# For the steps of each run: how often an agent was called, by its name in the caller's scope.
-_uses: WeakKeyDictionary[object, Counter[str]] = WeakKeyDictionary()
 
 
 class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
@@ -136,9 +130,9 @@ class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
     def get_default_run_id(self) -> str | None:
         if (context := workflow_context()) is None:
             return None
-        workflow, name = context._open_workflow(), f"id of {self.name}"
-        place = (context.task_id, workflow.replay.journal.restarts, workflow.scoped(name))
-        return str(uuid.uuid5(uuid.NAMESPACE_URL, f"{place} {_count_use(context, name)}"))
+        steps, name = Steps(context), f"id of {self.name}"
+        place = (context.task_id, steps.restarts, steps.scoped(name))
+        return str(uuid.uuid5(uuid.NAMESPACE_URL, f"{place} {steps.count_use(name)}"))
 
     def get_default_conversation_id(self, run_id: str) -> str | None:
         return durable.conversation_id_from_run_id(run_id) if self.in_durable_context else None
@@ -149,18 +143,18 @@ class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
         if (context := workflow_context()) is None:
             return await handler()
         with ExitStack() as stack:
-            name = legal(self.name)
-            stack.enter_context(context.scope(f"{name} {_count_use(context, name)}"))
+            steps, name = Steps(context), legal(self.name)
+            stack.enter_context(context.scope(f"{name} {steps.count_use(name)}"))
             stack.enter_context(durable.replay_scope())
             if self._backend.encrypt:
                 stack.enter_context(_encrypting(context))
             elif context._secrets is not None and context._secrets.has_values:
-                context._open_workflow().warn(
+                steps.warn(
                     f"the task has encrypted values, but the agent {self.name!r} saves its"
                     " conversation in clear: use QuorateDurability(encrypt=True)"
                 )
             # Only on the worker's event loop do branches replay in a fixed order.
-            if not isinstance(context._open_workflow(), OrderedWorkflow):
+            if not steps.orders_branches:
                 stack.enter_context(ToolManager.parallel_execution_mode("sequential"))
             return await super().wrap_run(ctx, handler=handler)
 
@@ -223,21 +217,13 @@ class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
         await running_context().sleep("wait", seconds)
 
 
-def _count_use(context: Context, name: str) -> int:
-    """Branches come here in the same order in each run, as they come to their steps."""
-    workflow = context._open_workflow()
-    uses, key = _uses.setdefault(workflow, Counter()), workflow.scoped(name)
-    uses[key] += 1
-    return uses[key]
-
-
 def _scope_of(call: ToolCallPart, ctx: RunContext[Any]) -> str:
     """Name a call by its place in the model's response, because its id may be any text."""
     responses = (each for each in reversed(ctx.messages) if isinstance(each, ModelResponse))
     ids = [each.tool_call_id for each in next(responses, ModelResponse([])).tool_calls]
     if call.tool_call_id in ids:
         return f"tool {ctx.run_step}.{ids.index(call.tool_call_id) + 1}"
-    return f"tool {_count_use(running_context(), 'tool')}"  # Another tool has made the call.
+    return f"tool {Steps(running_context()).count_use('tool')}"  # Another tool has made the call.
 
 
 @contextmanager

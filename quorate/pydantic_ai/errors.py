@@ -21,8 +21,7 @@ from quorate.gateway.conversion.scrubbing import remember
 from quorate.node.worker.context import Context, GiveUp
 from quorate.node.worker.exceptions import ATTRIBUTE_CHARACTERS_MAX
 from quorate.node.worker.retry import SECONDS_MAX, Retry
-from quorate.node.worker.steps.errors import StepFailed
-from quorate.node.worker.steps.uncertainty import related
+from quorate.node.worker.steps.errors import StepFailed, related
 
 _RESTORED = (exceptions.AgentRunError, exceptions.UserError)
 _ABOUT_THE_PROGRAM = (exceptions.UserError, exceptions.UsageLimitExceeded)  # They are not masked.

@@ -13,6 +13,7 @@ from typing_extensions import TypedDict
 
 from quorate.gateway.conversion.encryption.annotation import Encrypted
 from quorate.node.worker.context import Context
+from quorate.node.worker.steps.adapters import is_in_step
 from quorate.node.worker.steps.errors import StepFailed
 from quorate.node.worker.steps.step import StepOptions
 from quorate.pydantic_ai import errors
@@ -45,10 +46,7 @@ def encrypted(hint: Any) -> Any:
 def workflow_context() -> Context | None:
     """The current context, if the caller can make steps."""
     context = Context.current()
-    if context is None or context.items:
-        return None
-    is_in_step = context._workflow is not None and context._workflow.calling_step is not None
-    return None if is_in_step else context
+    return None if context is None or context.items or is_in_step(context) else context
 
 
 def running_context() -> Context:

@@ -54,7 +54,7 @@ from quorate.node.worker.runs.sentry_scopes import in_own_scopes
 from quorate.node.worker.runs.thread_pools import pass_origin_to_pools
 from quorate.node.worker.runs.traces import continued
 from quorate.node.worker.session.output import emitted, step_and_value
-from quorate.node.worker.steps.process_link import Answers, ProcessLink
+from quorate.node.worker.steps.shells.process_link import Answers, ProcessLink
 
 MESSAGE_BYTES_MAX = 256 << 20  # The largest JSON grows to 144 MiB as msgpack.
 _CHUNK_BYTES = 256 * 1024

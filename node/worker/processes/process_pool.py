@@ -31,8 +31,8 @@ from quorate.node.worker.outcomes import ProcessFailedError, ProcessNotReady, Su
 from quorate.node.worker.retry import Retry
 from quorate.node.worker.runs.run_variables import adopt
 from quorate.node.worker.session.output import OfStep, RunOutput
-from quorate.node.worker.steps.link import RunLink
-from quorate.node.worker.steps.process_link import Relay
+from quorate.node.worker.steps.running.link import RunLink
+from quorate.node.worker.steps.shells.process_link import Relay
 
 MESSAGE_BYTES_MAX = 256 << 20  # The largest JSON grows to 144 MiB as msgpack.
 END_SECONDS = 2.0  # How long an idle process may take to exit, including its modules' cleanup.

@@ -24,7 +24,7 @@ from quorate.node.worker.outcomes import (
     UnreportableError,
     exited,
 )
-from quorate.node.worker.steps.leased import LeasedWorkflow
+from quorate.node.worker.steps.running.engine import Engine
 
 Enter = Callable[[], AbstractContextManager[Any, None]]  # Enters the middleware of a run.
 Returned = Completed | Suspended
@@ -71,10 +71,10 @@ async def on_loop(enter: Enter, call: Callable[[], Awaitable[Any]], context: Con
                     raised = error
                 if context._workflow is not None:
                     _forget_cancels()
-                    workflow = cast("LeasedWorkflow", context._workflow)
-                    if (finishing := workflow.close(raised)) is not None:
+                    engine = cast("Engine", context._engine)
+                    if (finishing := engine.close(raised)) is not None:
                         await asyncio.wrap_future(finishing)
-                    result = workflow.outcome(result, raised)
+                    result = engine.outcome(result, raised)
             except (SystemExit, KeyboardInterrupt) as error:  # Both would stop the event loop.
                 raise exited(error) from error
             except asyncio.CancelledError as error:
@@ -117,10 +117,10 @@ def with_steps(call: Callable[[], Any], context: Context) -> Any:
         raised = error
     if context._workflow is None or isinstance(result, CoroutineType):
         return result
-    workflow = cast("LeasedWorkflow", context._workflow)
-    if (finishing := workflow.close(raised)) is not None:
+    engine = cast("Engine", context._engine)
+    if (finishing := engine.close(raised)) is not None:
         finishing.result()
-    return workflow.outcome(result, raised)
+    return engine.outcome(result, raised)
 
 
 def _forget_cancels() -> None:

@@ -17,7 +17,7 @@ from quorate.gateway.client.rotation import Rotation
 from quorate.gateway.wire.encoding import pack
 from quorate.node.worker.outcomes import Completed, UnreportableError
 from quorate.node.worker.session.actions import Object, OnAnswer
-from quorate.node.worker.steps.saving import Answer, Pending, StartCall, answer_to
+from quorate.node.worker.steps.running.saving import Answer, Pending, StartCall, answer_to
 
 _AGAIN = 429  # A run repeats a call about its steps after this status.
 

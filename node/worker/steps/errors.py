@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 from quorate.cluster.errors import QuorateError
@@ -74,3 +74,18 @@ def advice_for(error: BaseException | None) -> str:
         members = error.exceptions if isinstance(error, BaseExceptionGroup) else ()
         error = next(iter(members), error.__cause__ or error.__context__)
     return ""
+
+
+def related(error: BaseException) -> Iterator[BaseException]:
+    """*error*, and all exceptions that led to it."""
+    found, seen = [error], {id(error)}
+    for each in found:
+        if isinstance(each, SavedError):
+            continue  # The handler is compensating for it, so it says nothing about this function.
+        yield each
+        members = each.exceptions if isinstance(each, BaseExceptionGroup) else ()
+        # Libraries also pass the cause as an argument, and raise outside the `except` block.
+        for other in (each.__cause__, each.__context__, *members, *each.args):
+            if isinstance(other, BaseException) and id(other) not in seen:
+                seen.add(id(other))
+                found.append(other)

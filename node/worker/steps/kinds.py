@@ -17,6 +17,7 @@ from quorate.gateway.conversion.annotations import Misfit
 from quorate.gateway.conversion.results import ANYTHING, ResultType
 from quorate.node.worker.context import NotStarted
 from quorate.node.worker.session.actions import Object
+from quorate.node.worker.steps.core.journal import Saved
 from quorate.node.worker.steps.errors import (
     INVALID_PREFIX,
     REJECTED,
@@ -24,11 +25,10 @@ from quorate.node.worker.steps.errors import (
     SignalTimeout,
     StepFailed,
 )
-from quorate.node.worker.steps.journal import Saved
 from quorate.node.worker.steps.step import Step
 
 if TYPE_CHECKING:
-    from quorate.node.worker.steps.replay import Replay
+    from quorate.node.worker.steps.core.replay import Replay
     from quorate.node.worker.steps.workflow import Workflow
 
 Claims = dict[str, int]  # How many signals of each name the earlier parts of one wait would read.
@@ -78,10 +78,10 @@ class Part(Step[Any]):
 
     def result(self) -> Any:
         """Block until the step has ended."""
-        return self.workflow.block(self)
+        return self.workflow.shell.block(self)
 
     def __await__(self) -> Generator[Any, None, Any]:
-        return self.workflow.wait(self)
+        return self.workflow.shell.wait(self)
 
     @property
     def undoes(self) -> bool:
@@ -96,13 +96,13 @@ class Part(Step[Any]):
     def settle(self, replay: Replay) -> None:
         """Take the outcome of a step that has ended, and is not settled."""
 
-    @abstractmethod
     def unended(self) -> Iterator[Single | Signal]:
         """The steps that this unended one waits for."""
+        return self.singles()
 
-    @abstractmethod
     def singles(self) -> Iterator[Single]:
         """All steps of this one that the journal may have."""
+        yield from ()
 
     @abstractmethod
     def until(self) -> Until:
@@ -181,9 +181,6 @@ class Single(Part):
             replay.show_failure(self.error)
         self.is_settled = True
 
-    def unended(self) -> Iterator[Single]:
-        yield self
-
     def singles(self) -> Iterator[Single]:
         yield self
 
@@ -192,6 +189,13 @@ class Single(Part):
 
     def lose(self, replay: Replay) -> None:
         replay.cancel(self)
+
+
+class Note(Single):
+    """A step that the worker makes by itself, such as the answer of a patch."""
+
+    def __init__(self, name: str, kind: str = "function") -> None:
+        self.name, self.kind, self.returns = name, kind, ANYTHING
 
 
 class Signal(Part):
@@ -260,7 +264,7 @@ class Signal(Part):
         except Misfit as error:
             text = f"the data of the signal {self.signal!r} {error}"
             self.error = InvalidSignal(replay.secrets.scrub(text))
-            replay.reject(Single(self.workflow, self._rejection, "function"), self.error)
+            replay.reject(Note(self._rejection), self.error)
 
     def _is_skipped(self, replay: Replay) -> bool:
         if self._rejection not in replay.journal.discarded or self._rejection in replay.saved:
@@ -295,15 +299,8 @@ class Patch(Part):
         return 0
 
     def settle(self, replay: Replay) -> None:
-        note = Single(self.workflow, self.name, "function")
-        self.value = replay.answer_patch(note, self.workflow.unawaited())
+        self.value = replay.answers.answer(replay, Note(self.name))
         self.is_settled, self.position = True, 0
-
-    def unended(self) -> Iterator[Single]:
-        yield from ()
-
-    def singles(self) -> Iterator[Single]:
-        yield from ()
 
     def until(self) -> Until:
         return [[]]

@@ -1,23 +1,116 @@
-"""The answers of `context.patched`, and the objections that keep a workflow on one path.
+"""The answers of `context.patched`, and the checks that keep a workflow on one path.
 
 Code that does not ask for a saved patch is older than it, or has had it removed. It may go on only
-if it makes all the steps that followed the patch. The answer is then *in doubt*, until code that
-asks has found the one with which it makes all saved steps. This module does no I/O.
+if it makes all the steps that followed the patch. The answer is then *unconfirmed*, until code
+that asks has found the one with which it makes all saved steps. This module does no I/O.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cached_property
+from typing import TYPE_CHECKING
 
-from quorate.cluster.state_machine.step_values import BEGUN_PREFIX, PATCH_PREFIX, TIMER_PREFIX
-from quorate.node.worker.steps.journal import Journal, Saved, is_asked_for
-from quorate.node.worker.steps.kinds import Single, StepsChanged
+from quorate.cluster.state_machine.step_values import BEGUN_PREFIX, PATCH_PREFIX
+from quorate.node.worker.session.actions import Object
+from quorate.node.worker.steps.core.journal import Journal, Saved, is_asked_for, is_of_code
+from quorate.node.worker.steps.core.unsaved import Backlog
+from quorate.node.worker.steps.kinds import Note, Part, Single, StepsChanged
+from quorate.node.worker.steps.versions import rules_of
+
+if TYPE_CHECKING:
+    from quorate.node.worker.steps.core.replay import Replay
+
+# Code without a patch may be older or newer than it. If such a run was cut off at the patch, code
+# that has it refuses this many starts, in 15 s, so that the other code can go on if it still runs.
+CUT_OFF_STARTS_MAX = 4
 
 
 class OtherPath(StepsChanged):
-    """A patch is in doubt, and the answer of this run does not lead to the saved steps."""
+    """A patch is unconfirmed, and the answer of this run does not lead to the saved steps."""
+
+
+class Answers:
+    """The answers of one run. *asked* has the steps that it has made."""
+
+    is_used = False  # Whether this run or an earlier one has asked for a patch.
+    saved: Patches | None = None  # Set if earlier runs have saved any.
+    guesses: Guesses | None = None  # Set while this run has answers that may be wrong.
+    unsaved: str | None = None  # No step may start before this answer is saved.
+
+    def __init__(self, journal: Journal, asked: dict[str, Single], lease: Object) -> None:
+        self._journal, self._asked, self._lease = journal, asked, lease
+        self._failed_starts: int = lease.get("failed_starts", 0)
+
+    def load(self) -> None:
+        """Read the answers of a complete journal that has some."""
+        kind = Patches if rules_of(self._lease).keeps_one_path else FormerPatches
+        self.saved, self.is_used = kind(self._journal, self._asked, self._failed_starts), True
+
+    def answer(self, replay: Replay, note: Single) -> bool:
+        """The saved answer, or else a new one: False if an earlier run has come further."""
+        self._asked[note.name], self.is_used = note, True
+        if self.saved is not None and note.name in self.saved.by_name:
+            note.value = self.saved.by_name[note.name].answer
+        elif (has_steps := self._has_later_steps(replay)) and replay.rules.keeps_one_path:
+            tries = self._failed_starts >> (len(self.saved.unconfirmed) if self.saved else 0)
+            self.guesses = self.guesses or Guesses(self._journal, self._asked, replay.shown, tries)
+            self.guesses.notes.append(note)
+            note.value = self.guesses.answer
+        else:
+            note.value = not (has_steps or self._may_have_passed(replay, note.name))
+            if replay.failure is None:
+                self._save(note, replay.backlog)
+        return bool(note.value)
+
+    def conflict(self) -> StepsChanged | None:
+        """Why the run may be on another path of a patch than earlier runs."""
+        conflict = self.saved.conflict() if self.saved else None
+        return conflict or (self.guesses.conflict() if self.guesses else None)
+
+    def save_guesses(self, backlog: Backlog) -> None:
+        """Save the answers with which the run has come to the end of the saved steps."""
+        guesses, self.guesses = self.guesses, None
+        assert guesses is not None, "the caller has checked that"
+        if step := guesses.unmade():
+            backlog.warn(
+                f"neither answer of the patch {guesses.notes[0].name.removeprefix(PATCH_PREFIX)!r}"
+                f" leads to the saved step {step!r}, so it is false. That is right if the code has"
+                " dropped that step"
+            )
+        for note in guesses.notes:
+            self._save(note, backlog)
+
+    def _save(self, note: Single, backlog: Backlog) -> None:
+        backlog.add(note, {"result": note.value})
+        self.unsaved = note.name
+
+    def _has_later_steps(self, replay: Replay) -> bool:
+        """Whether the handler has yet to wait for a saved step that follows its last outcome."""
+        parts = (each for each in replay.unawaited if isinstance(each, Part))
+        unawaited = {single.name for each in parts for single in each.singles()}
+        later = self._journal.after(replay.shown)
+        own = (name for name in later if is_asked_for(name.removeprefix(BEGUN_PREFIX)))
+        return any(name not in self._asked or name in unawaited for name in own)
+
+    def _may_have_passed(self, replay: Replay, patch: str) -> bool:
+        seen, was_cut_off = self._journal.seen, self._lease.get("other_code_was_cut_off")
+        if seen is not None and replay.shown <= seen:
+            return True
+        if "live" in replay.phases or not (was_cut_off and replay.rules.keeps_one_path):
+            return False
+        if self._failed_starts < CUT_OFF_STARTS_MAX:
+            how = "has no answer yet, and a run that may have had other code was cut off there"
+            replay.fail(OtherPath(patch, how))
+            replay.phases.take("freeze")
+        else:
+            replay.backlog.warn(
+                f"the patch {patch.removeprefix(PATCH_PREFIX)!r} is false, because a run with other"
+                " code, or without a --code-version, was cut off there, and may have begun the old"
+                " path"
+            )
+        return True
 
 
 @dataclass(slots=True)
@@ -28,56 +121,49 @@ class _Patch:
     since: int  # The steps that were added after this depend on it.
     noted: bool | None  # The newest note. None says that code has gone on without asking.
     notes: int = 1
-    is_in_doubt: bool = False
+    is_unconfirmed: bool = False
 
 
 class Patches:
     """The patches that earlier runs have saved. *asked* has the steps that this run has made."""
 
     def __init__(self, journal: Journal, asked: Mapping[str, Single], failed_starts: int) -> None:
-        self._saved = journal.steps
         self._asked = asked
         self._steps = sorted(journal.steps.items(), key=lambda item: item[1].added)
-        self._by_name: dict[str, _Patch] = {}
+        self.by_name: dict[str, _Patch] = {}
         for name, saved in self._steps:
             if name.startswith(PATCH_PREFIX):
                 self._read(name, saved)
         # Each run that is refused for its answers tries the next combination of them.
-        doubted = (each for each in self._by_name.values() if each.is_in_doubt)
-        for place, patch in enumerate(doubted):
+        self.unconfirmed = [each for each in self.by_name.values() if each.is_unconfirmed]
+        for place, patch in enumerate(self.unconfirmed):
             patch.answer ^= bool(failed_starts >> place & 1)
-        self.doubts = sum(each.is_in_doubt for each in self._by_name.values())
 
-    def answer(self, name: str) -> bool | None:
-        """The answer for the step *name*, if an earlier run has saved one."""
-        patch = self._by_name.get(name)
-        return None if patch is None else patch.answer
-
-    def objection(self) -> StepsChanged | None:
+    def conflict(self) -> StepsChanged | None:
         """Why the run may be on another path than earlier ones, unless it makes further steps."""
-        for name, patch in self._by_name.items():
+        for name, patch in self.by_name.items():
             is_asked = name in self._asked
-            if (patch.is_in_doubt or not is_asked) and (step := self._unmade(after=patch.since)):
+            if (patch.is_unconfirmed or not is_asked) and (step := self._unmade(after=patch.since)):
                 return (_other_path if is_asked else _lacking)(step, name, patch.answer)
         return None
 
-    def take_notes(self) -> list[tuple[str, bool | None]]:
+    def take_notes(self) -> list[tuple[Note, bool | None]]:
         """The steps to save, with their results, before the run starts a step."""
         notes = []
-        for name, patch in self._by_name.items():
+        for name, patch in self.by_name.items():
             answer = patch.answer if name in self._asked else None
             if answer is not patch.noted:
                 patch.noted, patch.notes = answer, patch.notes + 1
-                notes.append((f"{name}:{patch.notes}", answer))
+                notes.append((Note(f"{name}:{patch.notes}"), answer))
         return notes
 
     def _read(self, name: str, saved: Saved) -> None:
         noted, first = saved.result(), PATCH_PREFIX + name.split(":")[1]
-        patch = self._by_name.get(first)
+        patch = self.by_name.get(first)
         if patch is None:  # A patch is false because of steps that were saved before it.
-            self._by_name[first] = _Patch(noted is True, saved.added if noted else 0, noted)
+            self.by_name[first] = _Patch(noted is True, saved.added if noted else 0, noted)
             return
-        patch.noted, patch.notes, patch.is_in_doubt = noted, patch.notes + 1, noted is None
+        patch.noted, patch.notes, patch.is_unconfirmed = noted, patch.notes + 1, noted is None
         patch.answer = patch.answer if noted is None else noted
 
     def _unmade(self, *, after: int) -> str | None:
@@ -87,7 +173,7 @@ class Patches:
             step = self._asked.get(name)
             # Both paths may have a step of this name, each with another function.
             is_made = step is not None and step.inputs in (None, saved.inputs or step.inputs)
-            if _is_of_code(name) and not is_made:
+            if is_of_code(name) and not is_made:
                 return name
             self._steps.pop()
         return None
@@ -96,21 +182,21 @@ class Patches:
 class FormerPatches(Patches):
     """Before the third version of replays, only the step that followed a true patch counts."""
 
-    def objection(self) -> StepsChanged | None:
+    def conflict(self) -> StepsChanged | None:
         for name, step in self._first_steps:
             if name not in self._asked and step not in self._asked:
                 return _lacking(step, name, answer=True)
         return None
 
-    def take_notes(self) -> list[tuple[str, bool | None]]:
+    def take_notes(self) -> list[tuple[Note, bool | None]]:
         return []
 
     @cached_property
     def _first_steps(self) -> list[tuple[str, str]]:
         found = []
-        for name, patch in self._by_name.items():
+        for name, patch in self.by_name.items():
             later = (each for each, saved in self._steps if saved.added > patch.since)
-            if patch.answer and (step := next(filter(_is_of_code, later), None)):
+            if patch.answer and (step := next(filter(is_of_code, later), None)):
                 found.append((name, step))
         return found
 
@@ -126,38 +212,22 @@ class Guesses:
     def __init__(
         self, journal: Journal, asked: Mapping[str, Single], position: int, tries: int
     ) -> None:
-        self.notes: list[Single] = []  # They are saved when nothing objects any more.
+        self.notes: list[Single] = []  # They are saved when no conflict is left.
         self.answer, self._is_last = tries % 3 == 1, tries % 3 == 2
         self._asked = asked
-        later = (
-            name.removeprefix(BEGUN_PREFIX)
-            for name, saved in journal.steps.items()
-            if saved.position is None or saved.position > position
-        )
-        self._later = [*filter(_is_of_code, later)]
+        later = (name.removeprefix(BEGUN_PREFIX) for name in journal.after(position))
+        self._later = [*filter(is_of_code, later)]
 
-    def objection(self) -> StepsChanged | None:
+    def conflict(self) -> StepsChanged | None:
         """Why the answer may be wrong, unless the run makes further steps."""
-        step = None if self._is_last else self._unmade()
+        step = None if self._is_last else self.unmade()
         return None if step is None else _other_path(step, self.notes[0].name, self.answer)
 
-    def warn_of_unmade(self, warn: Callable[[str], None]) -> None:
-        """Say so if the run goes on although it has not made all saved steps."""
-        if step := self._unmade():
-            warn(
-                f"neither answer of the patch {self.notes[0].name.removeprefix(PATCH_PREFIX)!r}"
-                f" leads to the saved step {step!r}, so it is false. That is right if the code has"
-                " dropped that step"
-            )
-
-    def _unmade(self) -> str | None:
+    def unmade(self) -> str | None:
+        """A later saved step that the run has not made."""
         while self._later and self._later[-1] in self._asked:
             self._later.pop()
         return self._later[-1] if self._later else None
-
-
-def _is_of_code(name: str) -> bool:
-    return is_asked_for(name) and not name.startswith(TIMER_PREFIX)
 
 
 def _lacking(step: str, patch: str, answer: bool) -> StepsChanged:

@@ -78,7 +78,7 @@ class Step(Coroutine[Any, Any, R_co]):
 
     def throw(self, *error: Any) -> Any:
         """Raise an exception in the wait of the current asyncio task."""
-        self.workflow.note_wait(self)  # The task may be cancelled before its first turn.
+        self.workflow.replay.unawaited.pop(self, None)  # Its task may not have had a turn yet.
         return self._resume("throw", *error)
 
     def close(self) -> None:

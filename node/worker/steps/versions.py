@@ -1,29 +1,43 @@
-"""What the third version of replays does differently. A workflow in flight keeps its version."""
+"""What the versions of replays do differently. No other module of the worker compares versions.
+
+A workflow in flight keeps its version, so a released one never changes.
+"""
 
 from __future__ import annotations
 
-from typing import NamedTuple
-
-from quorate.cluster.state_machine.step_values import THIRD_REPLAY
-
-
-class Rules(NamedTuple):
-    """Each of these holds from the third version on."""
-
-    protects_cleanup: bool  # Steps in `finally` and `__exit__` finish (`compensation.py`).
-    closes_generators: bool  # Abandoned ones are closed before further steps (`generators.py`).
-    cancels_branches: bool  # A handler that fails for good cancels them (`ordered.py`).
-    awaits_children: bool  # A compensation waits for the cancelled ones to stop (`replay.py`).
-    keeps_cancel: bool  # No timeout turns a cancel into `TimeoutError` (`cancels.py`).
-    saves_past_timeouts: bool  # Also one that is over when its block begins (`activity.py`).
-    passes_alerts: bool  # A retry discards a failure that only `compensating(False)` has followed.
-    keeps_one_path: bool  # Of a patch, whichever code gets the workflow (`patches.py`).
+from quorate.cluster.state_machine.step_values import FIRST_REPLAY, NEWEST_REPLAY
+from quorate.node.worker.session.actions import Object
 
 
-_THIRD = Rules._make([True] * len(Rules._fields))
-_EARLIER = Rules._make([False] * len(Rules._fields))
+class Rules:
+    """The rules of one *version*. Search for a rule's name to find the code that follows it."""
+
+    def __init__(self, version: int) -> None:
+        self.version = version
+        second, third = version >= 2, version >= 3
+        self.orders_branches = second  # Otherwise each wait ends as soon as it can.
+        self.sorts_sets = second  # Those in the task's data and in results.
+        self.compares_inputs = second  # Otherwise steps match only by their numbers.
+        self.protects_compensations = second  # A cancel waits for them.
+        self.has_step_attempts = second  # Otherwise functions use up those of the task.
+        self.fails_invalid_step = second  # Otherwise an invalid child fails the whole task.
+        self.is_versioned = second  # The cluster takes the version, warnings and `seen`.
+        self.protects_cleanup = third  # Steps in `finally` and `__exit__` finish too.
+        self.closes_generators = third  # Abandoned ones are closed before further steps.
+        self.cancels_branches = third  # A handler that fails for good cancels them.
+        self.awaits_children = third  # A compensation waits for the cancelled ones to stop.
+        self.keeps_cancel = third  # No timeout turns a cancel into `TimeoutError`.
+        self.saves_past_timeouts = third  # Also one that is over when its block begins.
+        self.passes_alerts = third  # A step in `compensating(False)` makes no retry keep a failure.
+        self.keeps_one_path = third  # Of a patch, whichever code gets the workflow.
+        self.marks_uncertain = third  # A function that may have had its effect keeps its key.
+        self.saves_large_results = third  # Only then is the cluster sure to take the upload.
 
 
-def rules_of(version: int) -> Rules:
-    """The rules of this *version* of replays."""
-    return _THIRD if version >= THIRD_REPLAY else _EARLIER
+_RULES = {version: Rules(version) for version in range(FIRST_REPLAY, NEWEST_REPLAY + 1)}
+NEWEST = _RULES[NEWEST_REPLAY]
+
+
+def rules_of(lease: Object) -> Rules:
+    """The rules for the run of this *lease*. Older nodes send no version."""
+    return _RULES.get(lease.get("replay", FIRST_REPLAY), NEWEST)

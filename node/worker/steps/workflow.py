@@ -1,11 +1,10 @@
-"""Creates the steps of one run, for the methods of `Context`. Subclasses wait for them."""
+"""Creates the steps of one run, for the methods of `Context`. A shell waits for them."""
 
 from __future__ import annotations
 
 import asyncio
 import hashlib
 import threading
-from abc import ABC, abstractmethod
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -13,7 +12,7 @@ from copy import copy
 from datetime import datetime
 from functools import cached_property
 from types import FunctionType
-from typing import Any, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Any, NoReturn, Protocol, TypeVar
 
 from quorate.cluster.constants import LARGE_BYTES_MAX
 from quorate.cluster.errors import EncryptionError
@@ -26,12 +25,7 @@ from quorate.cluster.state_machine.step_values import (
     RETRIES_FROM,
 )
 from quorate.gateway.client.before_submit import prepared
-from quorate.gateway.client.submissions import (
-    Submission,
-    Submittable,
-    check_data,
-    requested,
-)
+from quorate.gateway.client.submissions import Submission, Submittable, check_data, requested
 from quorate.gateway.conversion import results
 from quorate.gateway.conversion.annotations import shown
 from quorate.gateway.conversion.encryption.places import is_in_use
@@ -46,13 +40,18 @@ from quorate.node.worker.kept_values import kept_with_size
 from quorate.node.worker.renames import check_step_name
 from quorate.node.worker.retry import SECONDS_MAX
 from quorate.node.worker.session.actions import Object
-from quorate.node.worker.steps import compensation, keyed_digests
-from quorate.node.worker.steps.branches import Branches, Owner
+from quorate.node.worker.steps.core.replay import Replay
 from quorate.node.worker.steps.errors import is_saved
-from quorate.node.worker.steps.functions import running_step
+from quorate.node.worker.steps.interpreter import compensation
 from quorate.node.worker.steps.kinds import All, First, Part, Patch, Signal, Single
-from quorate.node.worker.steps.replay import Replay
+from quorate.node.worker.steps.matching import inputs
+from quorate.node.worker.steps.matching.branches import Branches
+from quorate.node.worker.steps.matching.hash_order import mistake_in
+from quorate.node.worker.steps.running.functions import StepContext, calling_step, check_caller
 from quorate.node.worker.steps.step import Step, StepOptions
+
+if TYPE_CHECKING:
+    from quorate.node.worker.steps.running.engine import Engine
 
 G = TypeVar("G", All, First)
 
@@ -66,36 +65,43 @@ _OPTIONS_WARNING = (
 _scope: ContextVar[tuple[Workflow | None, str]] = ContextVar("quorate.scope", default=(None, ""))
 
 
-class Workflow(ABC):
-    """The steps of one run. Any thread may use it."""
+class Shell(Protocol):
+    """How one kind of handler waits for its steps: see `shells/`."""
 
-    def __init__(
-        self, context: Context, replay: Replay, root: Owner | None, depends_on: Sequence[str] = ()
-    ) -> None:
-        self.context = context
-        self.replay = replay
-        replay.secrets = context._secrets or NO_RUN
-        self.waits_of_tasks: dict[object, Generator[Any, None, Any]] = {}
-        self._lock = threading.RLock()
-        self._branches = Branches(root)
-        self._depends_on = depends_on
-        self._unwaited: dict[Step[Any], None] = {}
+    replay: Replay
 
-    @abstractmethod
     def wait(self, step: Part) -> Generator[Any, None, Any]:
         """Await *step*."""
 
-    @abstractmethod
     def block(self, step: Part) -> Any:
         """Wait for *step* on this thread."""
 
-    @abstractmethod
     def restart(self, checkpoint: Any) -> NoReturn:
         """End the run, and discard its steps."""
 
-    @abstractmethod
-    def _reject(self, mistake: GiveUp) -> NoReturn:
+
+class Workflow:
+    """The steps of one run. Any thread may use it. A test's own `Context` has no *engine*."""
+
+    def __init__(
+        self, context: Context, shell: Shell, engine: Engine | None, depends_on: Sequence[str]
+    ) -> None:
+        self.context, self.shell, self.engine, self.replay = context, shell, engine, shell.replay
+        self.replay.secrets = context._secrets or NO_RUN
+        self.waits_of_tasks: dict[object, Generator[Any, None, Any]] = {}
+        self.uses_by_adapters: dict[str, int] = {}
+        self.lock = threading.RLock() if engine is None else engine.lock
+        self._branches = Branches(None) if engine is None else engine.branches
+        self._depends_on = depends_on
+        self._patches: dict[str, Patch] = {}
+        if engine is not None:
+            context.__class__ = StepContext
+
+    def reject(self, mistake: GiveUp) -> NoReturn:
         """Fail the task because of a mistake in the handler's code."""
+        if self.engine is None:
+            raise mistake
+        self.engine.unwind(mistake)
 
     def step(self, name: str, work: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Part:
         """Create the step of a function or a child."""
@@ -118,13 +124,13 @@ class Workflow(ABC):
                 f"step {name!r} needs a function, a @task handler or a Submission, not"
                 f" {shown(work)}: {advice}"
             )
-        self._unwaited[step] = None
+        self.replay.unawaited[step] = None
         return step
 
     def sleep(self, name: str, duration: object) -> Part:
         """Create a sleep."""
         step = self._sleep(self._number(self.scoped(name)), duration)
-        self._unwaited[step] = None
+        self.replay.unawaited[step] = None
         return step
 
     def signal(self, name: str, annotation: Any, timeout: object) -> Part:
@@ -134,18 +140,20 @@ class Workflow(ABC):
         timeout_name = self._number(name, "timeout:")
         sleep = None if timeout is None else self._sleep(timeout_name, timeout)
         step = Signal(self, name, results.of_hint(annotation), sleep)
-        step.compensates = self._compensation(step)
-        self._unwaited[step] = None
+        step.compensates = self.compensation_for(step)
+        self.replay.unawaited[step] = None
         return step
 
     def patched(self, name: str) -> Part:
         """Return the answer for a patch. Each call with this *name* gets the same step."""
         check_step_name(name, "a patch's name")
-        self._check_caller(PATCH_PREFIX + name)
-        with self._lock:
+        check_caller(self.replay, PATCH_PREFIX + name)
+        with self.lock:
             patch = self._patches.setdefault(name, Patch(self, PATCH_PREFIX + name))
-            if self.replay.is_loaded and not patch.is_settled:
+            if "loading" not in self.replay.phases and not patch.is_settled:
                 patch.settle(self.replay)  # Waiting for it would let other branches overtake.
+            if self.engine is not None:
+                self.engine.on_patch()
         return patch
 
     @contextmanager
@@ -188,61 +196,19 @@ class Workflow(ABC):
         plain = checked_options(f"step {step.name!r}", options)
         if step.kind == "function":
             step.options = {**step.options, **plain}
-            if self.replay.is_first_version:
+            if not self.replay.rules.has_step_attempts:
                 self.replay.backlog.warn(_OPTIONS_WARNING)
         elif hasattr(step, "request"):
             step.request["task"].update(plain)
-
-    def note_wait(self, step: Step[Any]) -> None:
-        """Note that the handler has not forgotten *step*."""
-        self._unwaited.pop(step, None)
-
-    def unawaited(self) -> set[str]:
-        """The names of the steps that the handler has made, and has not waited for yet."""
-        parts = (each for each in self._unwaited if isinstance(each, Part))
-        return {single.name for each in parts for single in each.singles()}
-
-    @cached_property
-    def _patches(self) -> dict[str, Patch]:
-        return {}
 
     @cached_property
     def dependencies(self) -> Sequence[Part]:
         """The steps of the task's dependencies."""
         return tuple(Single(self, DEPENDENCY_PREFIX + each, "task") for each in self._depends_on)
 
-    @property
-    def calling_step(self) -> Single | None:
-        """The step of this run whose function is calling, if any."""
-        step = running_step.get()
-        return step if step is not None and step.workflow is self else None
-
-    @property
-    def defers_cancel(self) -> bool:
-        """Whether the caller's next wait will raise the task's cancellation."""
-        return False
-
-    @property
-    def is_replaying(self) -> bool:
-        """Whether an earlier run has run the caller's code."""
-        return False
-
-    def warn(self, text: str) -> None:
-        """Give the task a warning."""
-        with self._lock:
-            self.replay.backlog.warn(text)
-
-    def progress(self, value: Any) -> None:
-        """Report the task's progress."""
-        self.context.on_progress(value)
-
-    def emit(self, value: Any) -> None:
-        """Append *value* to the task's output."""
-        self.context.on_emit(value)
-
     def step_key(self) -> str:
         """The key of the step whose function is calling."""
-        if (step := self.calling_step) is None:
+        if (step := calling_step(self.replay)) is None:
             raise RuntimeError("context.step_key exists only inside the function of a step")
         journal = self.replay.journal
         discarded = journal.discarded.get(step.name, 0)
@@ -253,59 +219,52 @@ class Workflow(ABC):
         return hashlib.sha256(text.encode()).hexdigest()[:32]
 
     def _number(self, name: str, prefix: str = "") -> str:
-        if running_step.get() is not None:
-            self._check_caller(name)
-        with self._lock:
-            if self.replay.unhandled and not prefix and not self._is_harmless():
+        check_caller(self.replay, name)
+        with self.lock:
+            if self.replay.unhandled and not prefix and not self.is_harmless():
                 self.replay.keep_failures()
             try:
                 numbered = self._branches.number(name, self._branches.current(), prefix)
             except GiveUp as mistake:
-                self._reject(mistake)
+                self.reject(mistake)
             if not prefix and (new := self.replay.matching.renamed.get(name)):
                 advice = f"renamed_steps says that it is now {new!r}: give this step another name"
-                self._reject(GiveUp(f"the handler uses the step name {name!r}, but {advice}"))
+                self.reject(GiveUp(f"the handler uses the step name {name!r}, but {advice}"))
             return numbered
 
     def _add(self, step: Single) -> None:
         """Note a new function, child or sleep."""
-        if compensates := self._compensation(step):
+        if compensates := self.compensation_for(step):
             step.compensates, step.is_protected = compensates, step.kind != "sleep"
-        with self._lock:
+        with self.lock:
             try:
                 if step.kind != "sleep" and (is_in_use() or self.replay.secrets.key_id):
-                    keyed_digests.prepare(step, self.replay.secrets)
+                    inputs.choose_key(step, self.replay.secrets)
             except EncryptionError as error:
                 self.replay.refuse(step, error)
             self.replay.matching.add(step)
+        shared = None if self.engine is None else self.engine.shared
+        if shared and shared.replays and (mistake := mistake_in(step, shared.searched_loops)):
+            self.reject(mistake)
 
-    def _compensation(self, step: Part) -> str | None:
+    def compensation_for(self, step: Part) -> str | None:
         """What the caller compensates for with *step*, or `CLEANUP`, or None."""
         replay = self.replay
         saved = replay.saved.get(step.name)  # Reading the stack would double a replay's time.
         may_clean = replay.rules.protects_cleanup and (saved is None or bool(saved.compensates))
         scope = compensation.current(with_cleanup=may_clean)
-        if not scope.compensates or replay.is_first_version:
+        if not (scope.compensates and replay.rules.protects_compensations):
             return CLEANUP if scope.cleanup else None
-        if isinstance(scope.error, asyncio.CancelledError) and replay.has_shown_cancel:
-            return AFTER_EXCEPTION if replay.has_failed else AFTER_FAILURE
-        return (
-            AFTER_FAILURE if scope.error is not None and is_saved(scope.error) else AFTER_EXCEPTION
-        )
+        if isinstance(scope.error, asyncio.CancelledError) and replay.phases.has_shown_cancel:
+            return AFTER_EXCEPTION if "failed" in replay.phases else AFTER_FAILURE
+        is_repeatable = scope.error is not None and is_saved(scope.error)
+        return AFTER_FAILURE if is_repeatable else AFTER_EXCEPTION
 
-    def _is_harmless(self) -> bool:
+    def is_harmless(self) -> bool:
         """Whether the caller handles an exception inside `compensating(False)`."""
         scope = compensation.current()
         is_declared = scope.error is not None and not scope.compensates
         return is_declared and self.replay.rules.passes_alerts
-
-    def _check_caller(self, name: str) -> None:
-        if (outer := self.calling_step) is not None:
-            mistake = (
-                f"the function of step {outer.name!r} uses the step {name!r}, which a replay would"
-                " skip: call the function directly, or make it a @task handler"
-            )
-            self._reject(GiveUp(mistake))
 
     def _sleep(self, name: str, duration: object) -> Single:
         step = Single(self, name, "sleep")
@@ -332,7 +291,7 @@ class Workflow(ABC):
             try:
                 return self._child(name, work.submission(*args, **kwargs), (), {})
             except EncryptionError as error:
-                self._reject(NotStarted(f"step {name!r}: {error}"))
+                self.reject(NotStarted(f"step {name!r}: {error}"))
         elif args or kwargs:
             raise TypeError(f"step {name!r} has a Submission, which takes no further arguments")
         else:
@@ -340,7 +299,7 @@ class Workflow(ABC):
         step = Single(self, self._number(name), "task", returns)
         step.call = (work, args, kwargs)
         self._add(step)
-        if step.name not in self.replay.saved or not self.replay.is_loaded:
+        if step.name not in self.replay.saved or "loading" in self.replay.phases:
             try:
                 submission = work.submission(*args, **kwargs) if isinstance(work, Handler) else work
                 self._check_forwarding(step.name, submission)
@@ -367,11 +326,11 @@ class Workflow(ABC):
                 raise TypeError(f"{call} takes steps of this context, not {shown(each)}")
             if kind is First and each.has_lost:
                 mistake = f"step {each.name!r} has lost a race, which cancels it: create a new step"
-                self._reject(GiveUp(mistake))
-            self._unwaited.pop(each, None)
+                self.reject(GiveUp(mistake))
+            self.replay.unawaited.pop(each, None)
             members.append(each)
         group = kind(self, members)
-        self._unwaited[group] = None
+        self.replay.unawaited[group] = None
         return group
 
 
@@ -379,20 +338,16 @@ def checked_options(what: str, options: Object) -> Object:
     """The options of `Step.using` as they are sent. Errors name *what* has them."""
     plain = requested(options)
     for name, value in plain.items():
-        _check_option(what, name, value)
+        if name not in StepOptions.__annotations__:
+            known = ", ".join(StepOptions.__annotations__)
+            meant = suggestion([name], StepOptions.__annotations__)
+            raise TypeError(f"{what} has the unknown option {name!r}: it takes {known}{meant}")
+        try:
+            OPTIONS[name].check.read(value)
+        except Invalid as invalid:
+            path, message = invalid.errors[0]
+            raise ValueError(f"{what}, option {name}{path}: {message}") from None
     return plain
-
-
-def _check_option(what: str, name: str, value: object) -> None:
-    if name not in StepOptions.__annotations__:
-        known = ", ".join(StepOptions.__annotations__)
-        meant = suggestion([name], StepOptions.__annotations__)
-        raise TypeError(f"{what} has the unknown option {name!r}: it takes {known}{meant}")
-    try:
-        OPTIONS[name].check.read(value)
-    except Invalid as invalid:
-        path, message = invalid.errors[0]
-        raise ValueError(f"{what}, option {name}{path}: {message}") from None
 
 
 def sleep_fields(what: str, duration: object) -> Object:

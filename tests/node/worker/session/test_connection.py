@@ -11,7 +11,7 @@ from quorate.gateway.wire.frames import Pushed
 from quorate.node.testing.cluster import MemoryCluster
 from quorate.node.worker.session.actions import Ask
 from quorate.node.worker.session.connection import PAUSE_SECONDS, WorkerConnection
-from quorate.node.worker.steps.saving import answer_to
+from quorate.node.worker.steps.running.saving import answer_to
 
 NOBODY = "http://127.0.0.1:1"
 END_SECONDS = 15.0

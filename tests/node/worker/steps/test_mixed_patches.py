@@ -245,7 +245,7 @@ def test_code_that_has_lost_its_patch_can_go_on_after_its_crash(quorate_cluster)
 async def test_a_crash_makes_a_patch_false_unless_the_code_is_the_same(
     quorate_cluster, version, monkeypatch
 ):
-    monkeypatch.setattr("quorate.node.worker.steps.replay.CUT_OFF_STARTS_MAX", 1)
+    monkeypatch.setattr("quorate.node.worker.steps.patches.CUT_OFF_STARTS_MAX", 1)
 
     @task("flow", backoff={"initial": 0.01})
     def flow(context):

@@ -7,15 +7,17 @@ import pytest
 from quorate.cluster.state_machine.operations import ancestors
 from quorate.cluster.state_machine.workflows import resuming
 from quorate.node.worker import handler
-from quorate.node.worker.steps import attempts, replay, versions
-from quorate.node.worker.steps.attempts import Attempts
-from quorate.node.worker.steps.cancels import Cancels
-from quorate.node.worker.steps.generators import Generators
-from quorate.node.worker.steps.matching import Matching
-from quorate.node.worker.steps.ordered import OrderedWorkflow
+from quorate.node.worker.steps import versions
+from quorate.node.worker.steps.core import replay
+from quorate.node.worker.steps.core.replay import Replay
+from quorate.node.worker.steps.core.wait_order import Order
+from quorate.node.worker.steps.interpreter.generators import Generators
+from quorate.node.worker.steps.matching.matching import Matching
 from quorate.node.worker.steps.patches import Guesses, Patches
-from quorate.node.worker.steps.replay import Replay
-from quorate.node.worker.steps.wait_order import Order
+from quorate.node.worker.steps.running import attempts
+from quorate.node.worker.steps.running.attempts import Attempts
+from quorate.node.worker.steps.running.cancels import Cancels
+from quorate.node.worker.steps.shells.event_loop import AsyncioShell
 from tests.node.worker.steps.generated.trials import Settings, run_trials
 from tests.seeds import SEED
 
@@ -33,11 +35,11 @@ def take_by_name(real, order):
     return real(order)
 
 
-def start_early(real, workflow):
-    workflow._order.next_position()
-    workflow.replay.start_all()
-    workflow._attempts.start_due()
-    return real(workflow)
+def start_early(real, shell):
+    shell._order.next_position()
+    shell.replay.start_all()
+    shell._engine.attempts.start_due()
+    return real(shell)
 
 
 def cancel_compensations_too(real, replay):
@@ -51,8 +53,8 @@ def use_attempt_of_task(_real, own, _step):
     return own._context.attempt
 
 
-def fire_unsaved(_real, workflow, timer):
-    workflow._timeouts.forget(timer)
+def fire_unsaved(_real, shell, timer):
+    shell._timeouts.forget(timer)
     timer.fire()
 
 
@@ -66,7 +68,7 @@ def cancel_each_match(_real, line, *_others):
 
 def without(rule):
     """The patch that switches one of the `Rules` of the third version off."""
-    return versions, "_THIRD", versions._THIRD._replace(**{rule: False})
+    return versions.NEWEST, rule, False
 
 
 # For each rule: the patch that switches it off, the statements that need it, and what goes wrong.
@@ -75,7 +77,7 @@ RULES = {
         (Order, "take", take_by_name), "gather as_completed sleep", "diverged",
     ),
     "no start before all is delivered": (
-        (OrderedWorkflow, "_end_next", start_early), "background wait sleep", "revived",
+        (AsyncioShell, "_end_next", start_early), "background wait sleep", "revived",
     ),
     "fixed sets in results": (
         (replay, "with_sorted_sets", leave_unsorted), "set sleep", "wrong result",
@@ -103,7 +105,7 @@ RULES = {
         (Attempts, "_must_be_announced", returning(False)), "saga", "not compensated",
     ),
     "saved timeouts": (
-        (OrderedWorkflow, "on_timer", fire_unsaved), "timeout wait_for", "diverged",
+        (AsyncioShell, "on_timer", fire_unsaved), "timeout wait_for", "diverged",
     ),
     "a cleanup finishes": (
         without("protects_cleanup"), "cleanup manager", "half compensated",
@@ -130,10 +132,10 @@ RULES = {
         (Patches, "take_notes", returning([])), "patch signal sleep", "both paths",
     ),
     "a second answer after a removed patch": (
-        (Guesses, "objection", returning(None)), "patch sleep", "both paths",
+        (Guesses, "conflict", returning(None)), "patch sleep", "both paths",
     ),
     "no timer is named after a patch": (
-        (OrderedWorkflow, "_end_early_patch", returning(False)), "patch timeout flaky sleep",
+        (AsyncioShell, "_end_early_patch", returning(False)), "patch timeout flaky sleep",
         "stopped",
     ),
     "children resume in place": (

@@ -8,14 +8,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import contextvars
-import opcode
 import sys
 from collections.abc import Iterator
 from contextvars import ContextVar
-from types import FrameType
 from typing import Any, NamedTuple
 
-from quorate.node.worker.steps import blocks
+from quorate.node.worker.steps.interpreter import blocks
 
 
 class Scope(NamedTuple):
@@ -33,8 +31,6 @@ class Scope(NamedTuple):
 
 
 OUTSIDE = Scope(False, None, None)
-_CATCHES = opcode.opmap["PUSH_EXC_INFO"]  # Each `try` and each `with` compiles to this.
-_OWN = "quorate.node.worker."
 _scope: ContextVar[Scope] = ContextVar("quorate.compensation", default=OUTSIDE)
 # A program may run its whole worker in an `except` block.
 of_program: ContextVar[BaseException | None] = ContextVar("quorate.of_program", default=None)
@@ -61,19 +57,6 @@ def declared(compensates: bool) -> Iterator[None]:
         yield
     finally:
         _scope.set(before)
-
-
-def is_possible() -> bool:
-    """Whether any code between the start of the handler and the caller can see an exception."""
-    frame: FrameType | None = sys._getframe(1)
-    while frame is not None:
-        module = frame.f_globals.get("__name__") or ""
-        if module == blocks.CALLER:
-            return False
-        if not module.startswith(_OWN) and _CATCHES in frame.f_code.co_code[::2]:
-            return True
-        frame = frame.f_back
-    return True  # The caller is not the handler's own asyncio task or thread.
 
 
 def pass_on(variables: contextvars.Context, *, with_cleanup: bool) -> None:

@@ -17,6 +17,7 @@ from quorate.cluster.state_machine.step_values import (
     CLEANUP,
     PATCH_PREFIX,
     SIGNAL_PREFIX,
+    TIMER_PREFIX,
 )
 from quorate.node.worker.session.actions import Object
 from quorate.node.worker.steps.errors import INVALID_PREFIX, StepFailed
@@ -32,6 +33,11 @@ def is_asked_for(name: str) -> bool:
     return "#" in name and not name.startswith((SIGNAL_PREFIX, INVALID_PREFIX, BEGUN_PREFIX))
 
 
+def is_of_code(name: str) -> bool:
+    """Like `is_asked_for`, but without the sleeps that stand for asyncio's timeouts."""
+    return is_asked_for(name) and not name.startswith(TIMER_PREFIX)
+
+
 def is_resumed(page: Object | None) -> bool:
     """Whether the *page* of a lease shows that an earlier run has come to a step."""
     if page is None:
@@ -44,19 +50,9 @@ class Saved:
     """A step as the cluster has it. `position` is None while it is open."""
 
     __slots__ = (
-        "_is_packed",
-        "_outcome",
-        "added",
-        "compensates",
-        "failed_attempts",
-        "inputs",
-        "is_backing_off",
-        "kind",
-        "position",
-        "size",
-        "starts_in",
-        "status",
-    )
+        "_is_packed", "_outcome", "added", "compensates", "failed_attempts", "inputs",
+        "is_backing_off", "kind", "position", "size", "starts_in", "status",
+    )  # fmt: skip
 
     def __init__(self, step: Object) -> None:
         self.kind: str = step["kind"]
@@ -143,6 +139,10 @@ class Journal:
                 self.newest = name
         else:
             self.has_patches |= name.startswith(PATCH_PREFIX)
+
+    def after(self, position: int) -> list[str]:
+        """The steps that had not ended at *position*."""
+        return [name for name, e in self.steps.items() if not e.position or e.position > position]
 
     def cancelled_children(self) -> list[str]:
         """The steps of the children that the request to cancel has reached, and that still run."""

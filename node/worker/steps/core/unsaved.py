@@ -10,8 +10,8 @@ from quorate.cluster.state_machine.step_values import (
     WARNINGS_MAX,
 )
 from quorate.node.worker.session.actions import Object
+from quorate.node.worker.steps.core.journal import Journal
 from quorate.node.worker.steps.errors import INVALID_PREFIX
-from quorate.node.worker.steps.journal import Journal
 from quorate.node.worker.steps.kinds import Single, Wait
 
 BATCH_BYTES_MAX = 1 << 20  # A larger step is sent alone.

@@ -13,15 +13,18 @@ from typing import Any
 from uuid import UUID
 
 from quorate.node.worker.context import GiveUp
-from quorate.node.worker.steps.inputs import values_of
 from quorate.node.worker.steps.kinds import Single
-from quorate.node.worker.steps.matching import REMEDIES, base_of
+from quorate.node.worker.steps.matching.inputs import values_of
+from quorate.node.worker.steps.matching.matching import REMEDIES, base_of
 
 _ITERATOR: type = type(iter({0}))
 
 
-def mistake_in(step: Single) -> GiveUp | None:
-    """The error if the caller makes *step* for an item of a set that is being iterated."""
+def mistake_in(step: Single, searched: set[tuple[str, str]]) -> GiveUp | None:
+    """The error if the caller makes *step* for the second item of a set, in a new loop."""
+    loop = step.workflow.context.type, step.name
+    if not (step.inputs and step.name.endswith("#2")) or loop in searched:
+        return None
     frames = (frame for frame, _line in traceback.walk_stack(sys._getframe()))
     values = [*values_of(step.call), *(e for frame in frames for e in frame.f_locals.values())]
     # A step that is named after its item may come in any order.
@@ -30,10 +33,9 @@ def mistake_in(step: Single) -> GiveUp | None:
     iterators = [each for each in gc.get_objects() if type(each) is _ITERATOR] if given else []
     for items in gc.get_referents(*iterators):
         if type(items) in (set, frozenset) and not given.isdisjoint(map(id, items)):
-            return GiveUp(
-                f"the step {base_of(step.name)!r} is made in a loop over a set, which has another"
-                f" order in each process. {REMEDIES}"
-            )
+            how = "is made in a loop over a set, which has another order in each process"
+            return GiveUp(f"the step {base_of(step.name)!r} {how}. {REMEDIES}")
+    searched.add(loop)
     return None
 
 

@@ -1,7 +1,8 @@
 """Decides what the cancellation of an asyncio task does to its steps, in an async handler.
 
-A compensation is spared, and its asyncio task is cancelled again afterwards. `ordered.py` calls
-this module when the handler's code is at rest, and when a wait begins.
+1. A `TaskGroup` or a timeout cancels an asyncio task. Its wait only notes that, in `asked`.
+2. At the next rest, `take_asked` cancels the wait, unless it is part of a compensation.
+3. A spared task is `owed` its cancellation: `repeat_owed` repeats it after the compensation.
 """
 
 from __future__ import annotations
@@ -12,12 +13,12 @@ from types import FrameType
 from typing import cast
 
 from quorate.cluster.state_machine.step_values import CLEANUP
-from quorate.node.worker.steps import blocks, compensation
-from quorate.node.worker.steps.activity import Activity, Task
+from quorate.node.worker.steps.core.replay import Replay
+from quorate.node.worker.steps.interpreter import blocks, compensation
+from quorate.node.worker.steps.interpreter.activity import Activity, Task
 from quorate.node.worker.steps.kinds import Part, Single, Wait
-from quorate.node.worker.steps.matching import base_of
-from quorate.node.worker.steps.replay import Replay
-from quorate.node.worker.steps.waiters import OrderedWaiter, Waiter
+from quorate.node.worker.steps.matching.matching import base_of
+from quorate.node.worker.steps.running.waiters import OrderedWaiter, Waiter
 
 
 class Cancels:

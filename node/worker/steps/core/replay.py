@@ -1,40 +1,33 @@
 """Decides what a run with steps does next: which waits end, what starts, and what is saved.
 
-It has no I/O, clock or lock. Its owner calls a method for each event, and then empties the lists
-of things to do.
+It has no I/O, clock or lock. `Engine` calls a method for each event, and then empties the lists of
+things to do. `phases.py` has the phases.
 """
 
 from __future__ import annotations
 
 import math
 from collections import deque
-from collections.abc import Iterable, Mapping, Set
+from collections.abc import Iterable
 from typing import Any
 
 from quorate.cluster.errors import EncryptionError
-from quorate.cluster.state_machine.step_values import (
-    CANCEL,
-    FIRST_REPLAY,
-    NEWEST_REPLAY,
-    PATCH_PREFIX,
-)
+from quorate.cluster.state_machine.step_values import CANCEL
 from quorate.gateway.conversion.results import ResultType
 from quorate.gateway.conversion.scrubbing import NO_RUN
 from quorate.gateway.conversion.sorted_sets import with_sorted_sets
 from quorate.node.worker.context import GiveUp, NotStarted
 from quorate.node.worker.session.actions import Object
+from quorate.node.worker.steps.core.journal import Journal
+from quorate.node.worker.steps.core.phases import Event, Phases
+from quorate.node.worker.steps.core.unsaved import Backlog, Unsaved
 from quorate.node.worker.steps.errors import SavedError
-from quorate.node.worker.steps.journal import Journal
 from quorate.node.worker.steps.kinds import Part, Patch, Signal, Single, StepsChanged, Until, Wait
-from quorate.node.worker.steps.matching import Matching, base_of
-from quorate.node.worker.steps.patches import OtherPath
-from quorate.node.worker.steps.unsaved import Backlog, Unsaved
+from quorate.node.worker.steps.matching.matching import Matching, base_of
+from quorate.node.worker.steps.step import Step
 from quorate.node.worker.steps.versions import rules_of
 
 AT_ONCE: Until = [[]]
-# Code without a patch may be older or newer than it. If such a run was cut off at the patch, code
-# that has it refuses this many starts, in 15 s, so that the other code can go on if it still runs.
-CUT_OFF_STARTS_MAX = 4
 
 
 class Replay:
@@ -43,17 +36,8 @@ class Replay:
     # Defaults of the class, because most runs change few of them.
     failure: BaseException | None = None  # It fails the attempt once nothing runs.
     ends_at_errors = False  # Whether a function's error ends the run, and is not saved.
-    has_shown_failure = False
-    has_shown_cancel = False
+    has_shown_failure = False  # Whether the handler's further steps may be a reaction to one.
     has_news = False  # Whether any wait may have ended since they were all looked at.
-    is_leaving = False  # Whether further steps are left to the next run.
-    _lacks_key = False  # Whether the run cannot tell which saved step is which.
-    is_frozen = False  # Whether the results of steps are left to it too.
-    has_failed = False  # Whether the handler has failed for good, and so cancelled its branches.
-    uses_patches = False
-    is_closing = False  # Whether the handler has ended, so that only what it owes goes on.
-    _is_live = False  # Whether the run has come to a step that has not ended.
-    _unsaved_patch: str | None = None  # No step may start before this answer is saved.
     shown = 0  # The highest position whose outcome the handler has got.
     latest = ""  # The name of the step whose outcome it got last.
     # These three describe the latest `look`.
@@ -61,35 +45,21 @@ class Replay:
     _is_protected = False
     next_race: float = math.inf  # The position of the first race that the limit has left open.
 
-    def __init__(
-        self,
-        journal: Journal,
-        *,
-        is_loaded: bool = True,
-        version: int = NEWEST_REPLAY,
-        salt: str = "",
-        match: str | None = "number",
-        renamed: Mapping[str, str] | None = None,
-        failed_starts: int = 0,
-        other_code_was_cut_off: bool = False,
-    ) -> None:
+    def __init__(self, journal: Journal, lease: Object, *, is_loaded: bool = True) -> None:
+        """*is_loaded* says that the *journal* has all steps of earlier runs."""
+        self.phases = Phases()
         self.journal = journal
         self.secrets = NO_RUN  # The workflow sets those of its run.
         self.saved = journal.steps
-        self.is_loaded = is_loaded  # Whether the journal has all steps of earlier runs.
-        self.version = version
-        self.rules = rules_of(version)
-        self._failed_starts = failed_starts
-        self._other_code_was_cut_off = other_code_was_cut_off
-        self.is_first_version = version == FIRST_REPLAY
+        self.rules = rules_of(lease)
         self.backlog = Backlog(journal)
-        mode = "number" if self.is_first_version else match
-        self.matching = Matching(journal, salt, mode, renamed or {}, self.backlog.warn)
+        self.matching = Matching(journal, lease, self.rules, self.backlog.warn)
+        self.answers = self.matching.answers
+        self.unawaited: dict[Step[Any], None] = {}  # Made by the handler, but not waited for yet.
         self.read: dict[str, int] = {}  # How many signals of each name the handler has read.
         self.waits: dict[Wait, None] = {}
         self.running: dict[Single, Wait] = {}  # The functions whose outcome matters.
         self.unhandled: list[SavedError] = []  # The failures shown since the last new step.
-        self.is_cancelling = CANCEL in self.saved  # Whether the handler has yet to learn of it.
         # The things to do.
         self.to_run: deque[tuple[Single, Wait]] = deque()
         self.to_interrupt: list[Single] = []
@@ -97,23 +67,25 @@ class Replay:
         self._held: list[Unsaved] = []  # Final failures, until the functions beside them end.
         self._backing_off: dict[str, Single] = {}
         self._stopping: list[str] = []  # The children that this run has cancelled.
+        if CANCEL in self.saved:
+            self.phases.take("request cancel")
         if is_loaded:
             self._load()
 
     def _load(self) -> None:
+        self.phases.take("load")
         try:
-            self.uses_patches = self.journal.has_patches
-            self.matching.load(self.rules, self._failed_starts)
+            self.matching.load()
         except EncryptionError as error:
-            self._lacks_key = self.is_frozen = True
+            self.phases.take("freeze")
             self.fail(NotStarted(f"the saved steps cannot be matched: {error}"))
 
     @property
     def is_replaying(self) -> bool:
         """Whether an earlier run has come further than this one has so far."""
         journal = self.journal
-        if self._is_live or not self.is_loaded:
-            return not self._is_live
+        if "replaying" not in self.phases:
+            return "loading" in self.phases
         if journal.seen is not None and self.shown <= journal.seen:
             return True
         if journal.newest is None or journal.newest in self.matching.asked:
@@ -133,7 +105,7 @@ class Replay:
         """
         self._limit, self._is_protected, self.next_race = limit, step.is_protected, math.inf
         try:
-            position = None if self._lacks_key else step.look(self, {})
+            position = None if self.matching.lacks_key else step.look(self, {})
         except StepsChanged as error:
             self.fail(error)
             return None
@@ -144,7 +116,7 @@ class Replay:
 
     def may_show(self, position: int) -> bool:
         """Whether no cancellation comes before *position*, for the step that is looked at."""
-        if not self.is_cancelling or self._is_protected:
+        if "cancelling" not in self.phases or self._is_protected:
             return True
         request = self.saved.get(CANCEL)
         return request is None or position < (request.position or 0)
@@ -159,10 +131,10 @@ class Replay:
 
     def settle(self, step: Part, limit: float = math.inf) -> bool:
         """Give *step* its outcome, if the handler may have it now."""
-        if step.is_settled or not self.is_loaded:
+        if step.is_settled or "loading" in self.phases:
             return step.is_settled
         position = self.look(step, limit)
-        if position is None or position > limit or self.is_frozen:
+        if position is None or position > limit or "frozen" in self.phases:
             return False
         try:
             step.settle(self)
@@ -183,7 +155,7 @@ class Replay:
             value = self.secrets.run(returns.read, result)
         else:
             value = returns.read(result)
-        return with_sorted_sets(value) if returns.has_sets and not self.is_first_version else value
+        return with_sorted_sets(value) if returns.has_sets and self.rules.sorts_sets else value
 
     def review(self) -> list[Wait]:
         """Remove and return all waits that have ended, and start the others."""
@@ -196,56 +168,6 @@ class Replay:
                     ended.append(wait)
         self.start_all()
         return ended
-
-    def answer_patch(self, note: Single, unawaited: Set[str]) -> bool:
-        """The saved answer of a patch, or else a new one, which is saved as *note*.
-
-        A new answer is False if an earlier run has come further than this one. The handler has made
-        the steps in *unawaited*, but has not come to their waits.
-        """
-        self.matching.asked[note.name], self.uses_patches = note, True
-        patches = self.matching.patches
-        note.value = None if patches is None else patches.answer(note.name)
-        if note.value is not None:
-            return bool(note.value)
-        has_steps = self.matching.has_steps_after(self.shown, unawaited)
-        if has_steps and self.rules.keeps_one_path:
-            note.value = self.matching.guess(note, self.shown, self._failed_starts)
-        else:
-            note.value = not (has_steps or self._may_have_passed(note.name))
-            if self.failure is None:
-                self._save_answer(note)
-        return bool(note.value)
-
-    def save_guesses(self) -> None:
-        """Save the answers with which the run has come to the end of the saved steps."""
-        guesses, self.matching.guesses = self.matching.guesses, None
-        if guesses is not None:
-            guesses.warn_of_unmade(self.backlog.warn)
-            for note in guesses.notes:
-                self._save_answer(note)
-
-    def _save_answer(self, note: Single) -> None:
-        self.backlog.add(note, {"result": note.value})
-        self._unsaved_patch = note.name
-
-    def _may_have_passed(self, patch: str) -> bool:
-        seen = self.journal.seen
-        if seen is not None and self.shown <= seen:
-            return True
-        if self._is_live or not (self._other_code_was_cut_off and self.rules.keeps_one_path):
-            return False
-        change = patch.removeprefix(PATCH_PREFIX)
-        if self._failed_starts < CUT_OFF_STARTS_MAX:
-            how = "has no answer yet, and a run that may have had other code was cut off there"
-            self.fail(OtherPath(patch, how))
-            self.is_frozen = True
-        else:
-            self.backlog.warn(
-                f"the patch {change!r} is false, because a run with other code, or without a"
-                " --code-version, was cut off there, and may have begun the old path"
-            )
-        return True
 
     # Waits.
 
@@ -268,18 +190,19 @@ class Replay:
 
     def start(self, wait: Wait) -> None:
         """Start the steps of a wait that the latest `look` has left open, if they may start."""
-        if not self._may_start or self.matching.objection():
+        if not self._may_start or self.matching.conflict():
             return
-        if self.matching.guesses is not None:
-            self.save_guesses()
+        if self.answers.guesses is not None:
+            self.answers.save_guesses(self.backlog)
             return
-        if (self.is_cancelling or self.is_closing) and not self._owes(wait):
+        if ("cancelling" in self.phases or "closing" in self.phases) and not self._owes(wait):
             return
         if wait.step.is_protected and any(each not in self.waits for each in self.running.values()):
             return  # A compensation must not overtake the function of a cancelled branch.
         if wait.is_held or (self._stopping and self._awaits_children(wait)):
             return
-        wait.is_started = self._is_live = True
+        wait.is_started = True
+        self.phases.take("start")
         if not wait.continues:  # An earlier run may have saved a part of these steps.
             own = (each for each in wait.step.singles() if not (each.is_settled or each.is_started))
             wait.continues = any(each.name in self.saved for each in own)
@@ -291,12 +214,13 @@ class Replay:
     def until(self) -> Until:
         """What the task must wait for, now that the run can do nothing more."""
         # A task without steps gets the step `cancel` when it is suspended.
-        if self.is_leaving or (self.is_cancelling and CANCEL not in self.saved):
+        is_cancelling = "cancelling" in self.phases
+        if "working" not in self.phases or (is_cancelling and CANCEL not in self.saved):
             return AT_ONCE
         until = [list(self._stopping)] if any(map(self._awaits_children, self.waits)) else []
-        if not (self.is_cancelling or self.is_closing):
+        if not (is_cancelling or "closing" in self.phases):
             return until + [names for wait in self.waits for names in self._until_of(wait)]
-        children = self.journal.cancelled_children() if self.is_cancelling else []
+        children = self.journal.cancelled_children() if is_cancelling else []
         until += [children] if children else []
         for wait in filter(self._owes, self.waits):
             if wait.step.is_protected:
@@ -308,10 +232,10 @@ class Replay:
     @property
     def has_work_left(self) -> bool:
         """Whether another run would go on, even if no step changed."""
-        if self.is_cancelling and CANCEL not in self.saved:
+        if "cancelling" in self.phases and CANCEL not in self.saved:
             return True
         has_unstarted = bool(self.to_run) or not all(each.is_started for each in self.waits)
-        return self.is_frozen or (self.is_leaving and has_unstarted)
+        return "frozen" in self.phases or ("leaving" in self.phases and has_unstarted)
 
     @property
     def owes_steps(self) -> bool:
@@ -327,8 +251,8 @@ class Replay:
 
     @property
     def _may_start(self) -> bool:
-        is_held = self.is_leaving or self._held or self._unsaved_patch
-        return self.is_loaded and self.failure is None and not is_held
+        is_held = self._held or self.answers.unsaved or "loading" in self.phases
+        return "working" in self.phases and not is_held
 
     def _until_of(self, wait: Wait) -> Until:
         return [] if wait.is_held or self._awaits_children(wait) else wait.step.until()
@@ -347,7 +271,7 @@ class Replay:
         return name in self.saved and self.saved[name].position is not None
 
     def _owes(self, wait: Wait) -> bool:
-        finishes = wait.must_finish and not self.is_cancelling
+        finishes = wait.must_finish and "cancelling" not in self.phases
         return wait.step.is_protected or any(
             each.is_protected or (finishes and each.kind == "function")
             for each in wait.step.unended()
@@ -358,14 +282,13 @@ class Replay:
         return isinstance(step, Signal) or (step.name in self.saved and self._is_wanted(step, wait))
 
     def _is_wanted(self, step: Single, wait: Wait) -> bool:
-        if step.compensates:
-            return True
-        return not self.is_cancelling and (wait.must_finish or not self.is_closing)
+        is_owed = wait.must_finish or "closing" not in self.phases
+        return bool(step.compensates) or (is_owed and "cancelling" not in self.phases)
 
     def _start_step(self, step: Single, wait: Wait) -> None:
-        saved, patches = self.saved.get(step.name), self.matching.patches
-        for name, answer in patches.take_notes() if patches and saved is None else ():
-            self.backlog.add(Single(step.workflow, name, "function"), {"result": answer})
+        saved, patches = self.saved.get(step.name), self.answers.saved
+        for note, answer in patches.take_notes() if patches and saved is None else ():
+            self.backlog.add(note, {"result": answer})
         if step.kind != "function":
             if saved is None:
                 step.is_started = True
@@ -403,6 +326,7 @@ class Replay:
         """Fail the attempt when the running functions are saved. The first error counts."""
         if self.failure is None:
             self.failure = error
+            self.phases.take("leave")
 
     # Functions.
 
@@ -460,7 +384,7 @@ class Replay:
     def interrupted(self, step: Single) -> None:
         """A running function has stopped, because it was told to."""
         del self.running[step]
-        if self.is_cancelling and not step.compensates:
+        if "cancelling" in self.phases and not step.compensates:
             self.backlog.add(step, {"cancel": True})
         else:
             self._start_again([step])
@@ -476,14 +400,13 @@ class Replay:
 
     def cancel(self, step: Single) -> None:
         """Cancel a step that is no longer needed, unless it has ended."""
-        saved = self.saved.get(step.name)
-        if step.is_settled or (saved is not None and saved.position is not None):
+        if step.is_settled or self._has_ended(step.name):
             return
         step.is_needless = True
         self._backing_off.pop(step.name, None)
         if self.running.pop(step, None) is not None:
             self.to_interrupt.append(step)
-        elif saved is None and (not step.is_started or self._withdraw(step)):
+        elif step.name not in self.saved and (not step.is_started or self._withdraw(step)):
             step.drop()
             self.has_news = True
             return
@@ -497,9 +420,9 @@ class Replay:
 
     def request_cancel(self) -> bool:
         """Note that the task is cancelled. Returns False if that was known."""
-        if self.is_cancelling or self.has_shown_cancel:
+        if not self.phases.take("request cancel"):
             return False
-        self.is_cancelling = self.has_news = True
+        self.has_news = True
         self.to_interrupt += [each for each in self.running if not each.compensates]
         for step, _fields, _size, wait in list(self.backlog.steps.values()):
             if step.kind != "function" and wait is not None and not step.compensates:
@@ -509,22 +432,21 @@ class Replay:
 
     def show_cancel(self) -> bool:
         """Let the cancellation hit the open waits, if its time has come. Later steps run."""
-        if not self.is_cancelling or CANCEL not in self.saved or self.is_frozen:
+        if "cancelling" not in self.phases or CANCEL not in self.saved or "frozen" in self.phases:
             return False
         if self.journal.cancelled_children() or self.owes_steps:
             return False
         self.shown = max(self.shown, self.saved[CANCEL].position or 0)
-        self._cancel_waits("a request to cancel")
+        self._cancel_waits("show cancel", "a request to cancel")
         return True
 
     def show_own_failure(self) -> None:
         """Let the handler's failure hit the open waits as a cancellation does."""
-        self.has_failed, self.is_closing = True, False
-        self._cancel_waits("the failure of the handler")
+        self._cancel_waits("show failure", "the failure of the handler")
 
-    def _cancel_waits(self, cause: str) -> None:
-        self.is_cancelling = False
-        self.has_shown_cancel = self.has_shown_failure = self.has_news = True
+    def _cancel_waits(self, event: Event, cause: str) -> None:
+        self.phases.take(event)
+        self.has_shown_failure = self.has_news = True
         self.warn_of_cut_compensations(cause, self.waits)
         for wait in self.waits:
             wait.is_cancelled = True
@@ -556,7 +478,7 @@ class Replay:
         )
         if has_others:
             self.backlog.put_back(batch, continues=continues)
-        if self.is_first_version or not (has_others and isinstance(error, GiveUp)):
+        if not (self.rules.fails_invalid_step and has_others and isinstance(error, GiveUp)):
             self.fail(error)
             queued = (*batch, *self.backlog.steps.values())
             self.to_interrupt += [each.step for each in queued if each.is_beginning]
@@ -573,9 +495,10 @@ class Replay:
                 due = [self._backing_off.pop(name) for name in names if name in self._backing_off]
                 if due:
                     self._start_again(due)
-        if self._unsaved_patch in self.saved:
-            self._unsaved_patch = None
-        if not self.is_loaded:
-            self.is_cancelling |= CANCEL in self.saved
+        if self.answers.unsaved in self.saved:
+            self.answers.unsaved = None
+        if "loading" in self.phases:
+            if CANCEL in self.saved:
+                self.phases.take("request cancel")
             self._load()
-        self.is_loaded = self.has_news = True
+        self.has_news = True

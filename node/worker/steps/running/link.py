@@ -13,8 +13,8 @@ from quorate.cluster.state_machine.step_values import CANCEL
 from quorate.node.worker.context import StopReason
 from quorate.node.worker.session.actions import Object, OnAnswer
 from quorate.node.worker.session.output import RunOutput
-from quorate.node.worker.steps.leased import Notice
-from quorate.node.worker.steps.saving import News, Pending, Shared, StartCall, answer_to
+from quorate.node.worker.steps.running.engine import Notice
+from quorate.node.worker.steps.running.saving import News, Pending, Shared, StartCall, answer_to
 
 _LEASE_OVER = frozenset({"lease_lost", "task_unknown"})
 

@@ -13,11 +13,11 @@ from functools import partial
 from typing import Any, Protocol
 
 from quorate.cluster.constants import LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
-from quorate.cluster.state_machine.step_values import THIRD_REPLAY
-from quorate.node.worker.context import Cancellation, StopReason
+from quorate.node.worker.context import Cancellation, Context, GiveUp, StopReason
 from quorate.node.worker.kept_values import kept_result
 from quorate.node.worker.outcomes import Completed, UnreportableError, exited, failure
 from quorate.node.worker.session.actions import Object
+from quorate.node.worker.steps.core.replay import Replay
 from quorate.node.worker.steps.kinds import Single
 
 # The step whose function is calling, also on its thread and in a handler's process.
@@ -43,6 +43,31 @@ class Attempt:
         self.context = context
         self.attempt = self.max_attempts = 1
         self.cancelled = Cancellation()
+
+
+def _of_function(name: str) -> Any:
+    slot = vars(Context)[name]
+
+    def read(context: Context) -> Any:
+        function = running_function.get()
+        if function is None or function.context is not context:
+            return slot.__get__(context)
+        return getattr(function, name)
+
+    return property(read, slot.__set__)
+
+
+class StepContext(Context):
+    """Shows each function its own `Attempt`.
+
+    A context gets this class with its first step, so that other tasks keep plain, fast attributes.
+    """
+
+    __slots__ = ()
+
+    attempt = _of_function("attempt")
+    max_attempts = _of_function("max_attempts")
+    cancelled = _of_function("cancelled")
 
 
 class FunctionRun:
@@ -121,6 +146,22 @@ class FunctionRun:
         self._on_end(self, asyncio.CancelledError() if task.cancelled() else task.result())
 
 
+def calling_step(replay: Replay) -> Single | None:
+    """The step of this run whose function is calling, if any."""
+    step = running_step.get()
+    return step if step is not None and step.workflow.replay is replay else None
+
+
+def check_caller(replay: Replay, name: str) -> None:
+    """Fail the task if the function of a step uses the step *name*."""
+    if running_step.get() is not None and (outer := calling_step(replay)) is not None:
+        mistake = (
+            f"the function of step {outer.name!r} uses the step {name!r}, which a replay would"
+            " skip: call the function directly, or make it a @task handler"
+        )
+        outer.workflow.reject(GiveUp(mistake))
+
+
 def call_on(loop: asyncio.AbstractEventLoop, function: Callable[..., object], *args: Any) -> None:
     """Call *function* on *loop*: now if that is the caller's, and otherwise soon."""
     if asyncio._get_running_loop() is loop:
@@ -187,8 +228,7 @@ def _completed(step: Single, result: Any) -> Ended:
     try:
         if step.returns.annotation.is_encrypted and step.kind == "function":
             result = step.returns.annotation.encrypted(result)
-        # Only a workflow of the third version is sure to be in a cluster that takes the upload.
-        may_be_large = step.kind == "task" or step.workflow.replay.version >= THIRD_REPLAY
+        may_be_large = step.kind == "task" or step.workflow.replay.rules.saves_large_results
         bytes_max = LARGE_BYTES_MAX if may_be_large else PAYLOAD_BYTES_MAX
         copy, size = kept_result(result, step.returns.annotation, bytes_max, _owner(step))
         step.returns.read(copy)  # Once it is saved, no replay could get past it.

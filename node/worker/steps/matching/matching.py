@@ -1,33 +1,28 @@
-"""Matches the steps that a run makes with the saved ones, and objects if the run must not go on.
+"""Matches the steps that a run makes with the saved ones, and finds *conflicts* between them.
 
-It never guesses, and does no I/O. Until the run has asked for all saved steps, an objection may
-still go away. So it only keeps new steps from starting, and ends the run if nothing else can.
+It does no I/O. Until the run has asked for all saved steps, a conflict may still go away. So it
+only keeps new steps from starting, and ends the run if nothing else can.
 """
 
 from __future__ import annotations
 
-import math
 import re
-from collections import Counter, defaultdict
-from collections.abc import Callable, Mapping, Set
+from collections import defaultdict
+from collections.abc import Callable, Mapping
 from copy import copy
 from functools import cached_property
 from itertools import chain
 
-from quorate.cluster.state_machine.step_values import (
-    AFTER_EXCEPTION,
-    BEGUN_PREFIX,
-    CLEANUP,
-    TIMER_PREFIX,
-)
+from quorate.cluster.state_machine.step_values import AFTER_EXCEPTION, BEGUN_PREFIX, CLEANUP
 from quorate.gateway.conversion.encryption.keys import Key, key_of
 from quorate.node.worker.context import GiveUp
 from quorate.node.worker.handler import Handler
-from quorate.node.worker.steps import inputs
-from quorate.node.worker.steps.journal import Journal, is_asked_for
-from quorate.node.worker.steps.keyed_digests import keyed
+from quorate.node.worker.session.actions import Object
+from quorate.node.worker.steps.core.journal import Journal, is_asked_for, is_of_code
 from quorate.node.worker.steps.kinds import Call, Single, StepsChanged
-from quorate.node.worker.steps.patches import FormerPatches, Guesses, Patches
+from quorate.node.worker.steps.matching import inputs
+from quorate.node.worker.steps.matching.inputs import keyed
+from quorate.node.worker.steps.patches import Answers
 from quorate.node.worker.steps.versions import Rules
 
 REMEDIES = (
@@ -42,27 +37,22 @@ _DIGITS = re.compile(r"\d+")
 
 
 class Matching:
-    """The steps of one run. *mode* and *renamed* are the handler's options for its steps."""
+    """The steps of one run."""
 
     _has_loaded = False
     _has_differences = False
-    patches: Patches | None = None  # Set if earlier runs have saved any.
-    guesses: Guesses | None = None  # Set while this run has answers that are not saved yet.
+    lacks_key = False  # Whether the run cannot tell which saved step is which.
 
     def __init__(
-        self,
-        journal: Journal,
-        salt: str,
-        mode: str | None,
-        renamed: Mapping[str, str],
-        warn: Callable[[str], None],
+        self, journal: Journal, lease: Object, rules: Rules, warn: Callable[[str], None]
     ) -> None:
         self.asked: dict[str, Single] = {}
-        self.mode = mode
-        self.renamed = renamed  # From the former names of steps to today's.
+        self.answers = Answers(journal, self.asked, lease)
+        self.mode: str | None = lease.get("match_steps") if rules.compares_inputs else "number"
+        self.renamed: Mapping[str, str] = lease.get("renamed_steps") or {}  # To today's names.
         self._journal = journal
         self._saved = journal.steps
-        self._salt = salt
+        self._salt = lease["id"]
         self._warn = warn
         self._early: list[Single] = []  # Made before the journal was complete.
         self._unreached: dict[str, None] = {}  # Compensations of earlier runs.
@@ -70,21 +60,24 @@ class Matching:
         self._keys: list[Key] = []  # Those of the saved digests.
         self._forms: dict[str, str] = {}  # Equal calls must keep one form of their digest.
         self._odd: list[tuple[Single, bool]] = []  # Unsaved steps, and saved ones that differ.
+        self._unexplained: set[str] = set()  # Steps whose inputs no added field has explained.
+        self._uses: dict[tuple[str, str], int] = defaultdict(int)  # By name and exact digest.
 
-    def load(self, rules: Rules, failed_starts: int) -> None:
+    def load(self) -> None:
         """Note that the journal has all steps of earlier runs. It may raise `EncryptionError`."""
+        self.lacks_key = True
         self._keys = [key_of(each) for each in self._journal.key_ids]
         self._has_loaded = True
         if self._journal.has_compensations:
             self._unreached = self._compensations()
         if self._journal.has_patches:
-            kind = Patches if rules.keeps_one_path else FormerPatches
-            self.patches = kind(self._journal, self.asked, failed_starts)
+            self.answers.load()
         if self._journal.is_by_inputs:  # Matching by number would run its steps again.
             self.mode = "inputs"
         for step in self._early:
             self._match(step)
         self._early.clear()
+        self.lacks_key = False
 
     def add(self, step: Single) -> None:
         """Note a step that the handler has made. This gives it the name under which it is saved."""
@@ -104,11 +97,11 @@ class Matching:
             if step.compensates or is_same:
                 del self._unreached[step.name]
 
-    def objection(self) -> GiveUp | None:
+    def conflict(self) -> GiveUp | None:
         """Why the run must have no new effect, unless it asks for further saved steps first."""
         if self._has_differences and (mixed := self.mix_up()):
             return mixed
-        if (self.patches or self.guesses) and (other_path := self.other_path()):
+        if self.answers.is_used and (other_path := self.answers.conflict()):
             return other_path
         if not self._unreached:
             return None
@@ -123,19 +116,6 @@ class Matching:
             " `with context.compensating(False):`"
         )
 
-    def other_path(self) -> StepsChanged | None:
-        """Why the run may be on another path of a patch than earlier runs."""
-        objection = None if self.patches is None else self.patches.objection()
-        return objection or (None if self.guesses is None else self.guesses.objection())
-
-    def guess(self, note: Single, position: int, failed_starts: int) -> bool:
-        """Answer a patch that has saved steps after it. Each refused run tries another answer."""
-        if self.guesses is None:
-            tries = failed_starts >> (0 if self.patches is None else self.patches.doubts)
-            self.guesses = Guesses(self._journal, self.asked, position, tries)
-        self.guesses.notes.append(note)
-        return self.guesses.answer
-
     @property
     def misses_compensation(self) -> bool:
         """Whether an earlier run began to compensate for an exception, and this one has not."""
@@ -144,8 +124,8 @@ class Matching:
 
     def is_behind(self, position: int) -> bool:
         """Whether an earlier run went on to an ordinary step that had not ended at *position*."""
-        unasked = (each for name, each in self._saved.items() if _is_left(name, self.asked))
-        return any(not e.compensates and (e.position or math.inf) > position for e in unasked)
+        later = filter(is_of_code, self._journal.after(position))
+        return any(name not in self.asked and not self._saved[name].compensates for name in later)
 
     def compensating_children(self) -> list[str]:
         """The unfinished children of compensations that this run has not reached."""
@@ -167,15 +147,6 @@ class Matching:
         """A saved step that this run has not made."""
         names = (name for name in self._saved if name not in self.asked and is_asked_for(name))
         return next(names, None)
-
-    def has_steps_after(self, position: int, unawaited: Set[str]) -> bool:
-        """Whether the run has yet to come to a saved step that had not ended at *position*."""
-        return any(
-            name not in self.asked or name in unawaited
-            for name, saved in self._saved.items()
-            if saved.position is None or saved.position > position
-            if is_asked_for(name.removeprefix(BEGUN_PREFIX))
-        )
 
     def name_for_key(self, name: str) -> str:
         """The name from which a step's key is made. Earlier code must get the same key."""
@@ -342,15 +313,6 @@ class Matching:
         return [name for name, each in self._saved.items() if each.inputs is not None]
 
     @cached_property
-    def _unexplained(self) -> set[str]:
-        """The names of steps whose inputs no added field has explained."""
-        return set()
-
-    @cached_property
-    def _uses(self) -> Counter[tuple[str, str]]:
-        return Counter()
-
-    @cached_property
     def _by_inputs(self) -> dict[tuple[str, str | None], list[str]]:
         """The numbered steps, in the order of their numbers."""
         numbered = [name for name in self._saved if name.rpartition("#")[2].isdecimal()]
@@ -389,10 +351,6 @@ class Matching:
 def base_of(name: str) -> str:
     """The name of a step without its number."""
     return name.rpartition("#")[0] or name
-
-
-def _is_left(name: str, asked: Mapping[str, Single]) -> bool:
-    return name not in asked and is_asked_for(name) and not name.startswith(TIMER_PREFIX)
 
 
 def _family_of(name: str) -> str:

@@ -1,7 +1,7 @@
 """Ends the waits of a run one at a time, in the order in which their steps ended in the cluster.
 
 A first run knows only the beginning of that order, so it chooses as each replay does. This module
-has no I/O or clock: `ordered.py` calls it whenever the handler's code is at rest.
+has no I/O or clock: `AsyncioShell` calls it whenever the handler's code is at rest.
 """
 
 from __future__ import annotations
@@ -11,9 +11,9 @@ import math
 from functools import cached_property
 
 from quorate.cluster.state_machine.step_values import CANCEL
-from quorate.node.worker.steps.journal import SKIPPED_PREFIX, is_asked_for
+from quorate.node.worker.steps.core.journal import SKIPPED_PREFIX, is_asked_for
+from quorate.node.worker.steps.core.replay import Replay
 from quorate.node.worker.steps.kinds import Wait
-from quorate.node.worker.steps.replay import Replay
 
 
 class Order:
@@ -29,12 +29,14 @@ class Order:
     def may_time_out(self) -> bool:
         """After a request to cancel, timeouts go on only while that waits for a compensation."""
         replay = self._replay
-        return not replay.is_cancelling or any(each.step.is_protected for each in replay.waits)
+        return "cancelling" not in replay.phases or any(
+            each.step.is_protected for each in replay.waits
+        )
 
     def next_position(self) -> float:
         """Where the next wait ends, or has a race to decide. Infinite if none does."""
         replay = self._replay
-        if replay.is_cancelling and self.timeouts:
+        if "cancelling" in replay.phases and self.timeouts:
             may_time_out = self.may_time_out
             for each in self.timeouts:
                 replay.has_news |= each.step.is_protected != may_time_out
@@ -62,7 +64,7 @@ class Order:
         replay, unasked = self._replay, self._unasked
         while unasked and unasked[-1][1] in replay.matching.asked:
             unasked.pop()
-        if replay.is_cancelling and CANCEL in replay.saved:  # Later steps may be a reaction to it.
+        if "cancelling" in replay.phases and CANCEL in replay.saved:  # Later steps may react to it.
             position = min(position, replay.saved[CANCEL].position or 0)
         return unasked[-1][1] if unasked and unasked[-1][0] < position else None
 

@@ -8,20 +8,22 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import threading
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, Literal, Protocol
+from typing import TYPE_CHECKING, Any, Literal, Protocol
 
 from quorate.gateway.tracing.active import carried
-from quorate.node.worker.context import Context, GiveUp
+from quorate.node.worker.context import GiveUp
 from quorate.node.worker.retry import Retry
 from quorate.node.worker.session.actions import Object, OnAnswer
+from quorate.node.worker.steps.core.journal import JournalCache
+from quorate.node.worker.steps.core.replay import Replay
+from quorate.node.worker.steps.core.unsaved import Unsaved
 from quorate.node.worker.steps.errors import REJECTED
-from quorate.node.worker.steps.journal import JournalCache
-from quorate.node.worker.steps.replay import Replay
-from quorate.node.worker.steps.unsaved import Unsaved
+
+if TYPE_CHECKING:
+    from quorate.node.worker.steps.running.engine import Engine
 
 POLL_SECONDS = 20
 AGAIN_SECONDS = 0.5  # The pause after the cluster had no room for a request.
@@ -34,7 +36,7 @@ Answer = tuple[int, Object]
 # end with the run. `blame`: the run fails because of a function; the value has fields for `fail`.
 News = Literal["use", "spare", "retire", "blame", "read"]
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("quorate.node.worker.steps.saving")
 
 
 class Pending(Protocol):
@@ -144,28 +146,15 @@ def _failure(status: int, problem: Object) -> Exception:
 
 
 class Saver:
-    """Sends the requests that *replay* needs. Call its methods on the loop, holding *lock*."""
+    """Sends the requests of one run. Call its methods on the loop, holding the engine's lock."""
 
-    def __init__(
-        self,
-        context: Context,
-        replay: Replay,
-        link: Link,
-        shared: Shared,
-        lock: threading.RLock,
-        on_answer: Callable[[], None],
-        untimed_seconds: Callable[[], float],
-    ) -> None:
-        self.must_read = not replay.is_loaded
+    def __init__(self, engine: Engine) -> None:
+        self.must_read = "loading" in engine.phases
         self.has_added = False  # Then the cluster counts the attempts anew.
-        self._context = context
-        self._replay = replay
-        self._backlog = replay.backlog
-        self._untimed_seconds = untimed_seconds
-        self._link = link
-        self._shared = shared
-        self._lock = lock
-        self._on_answer: Callable[[], None] | None = on_answer
+        self._context, self._link, self._shared = engine.context, engine.link, engine.shared
+        self._replay, self._backlog, self._lock = engine.replay, engine.replay.backlog, engine.lock
+        self._untimed_seconds = engine.attempts.untimed_seconds
+        self._on_answer = engine.advance
         self._trace = carried()  # Children appear under the span of this run.
         self._request: Pending | None = None
         self._poll: Pending | None = None
@@ -199,7 +188,7 @@ class Saver:
 
     def close(self) -> None:
         """Give up the requests in flight."""
-        self._on_answer = None
+        self._on_answer = lambda: None
         self._end_poll()
         if self._request is not None:
             self._request.cancel()
@@ -232,7 +221,7 @@ class Saver:
 
     def _newer_fields(self) -> Object:
         """Log the new warnings, and return the fields that the first version of replays lacks."""
-        fields: dict[str, Any] = {"replay": self._replay.version}
+        fields: dict[str, Any] = {"replay": self._replay.rules.version}
         if self._backlog.warnings:
             fields["warnings"], self._backlog.warnings = self._backlog.warnings, []
             for text in fields["warnings"]:
@@ -241,7 +230,7 @@ class Saver:
                 )
         if seconds := self._untimed_seconds():
             fields["untimed"] = round(seconds, 3)
-        return {} if self._replay.is_first_version else fields
+        return fields if self._replay.rules.is_versioned else {}
 
     def _on_exchanged(
         self, batch: list[Unsaved], continues: bool, read: list[Object] | Exception
@@ -259,9 +248,9 @@ class Saver:
                         self._replay.to_begin.append(each.step)
                 if self._shared.replays and self.has_added:
                     # A running function may end only when its branch learns of another step.
-                    self._replay.is_leaving, self._replay.is_frozen = True, not self._replay.running
+                    self._replay.phases.take("leave" if self._replay.running else "freeze")
             self._request = None
-            self._announce()
+            self._on_answer()
 
     def _on_polled(self, read: list[Object] | Exception) -> None:
         with self._lock:
@@ -270,8 +259,4 @@ class Saver:
                 return
             self._replay.load(read)
             self._poll = None
-            self._announce()
-
-    def _announce(self) -> None:
-        if self._on_answer is not None:
             self._on_answer()

@@ -15,9 +15,9 @@ from collections.abc import Callable
 from typing import Any, Protocol
 
 from quorate.gateway.client.current_run import current_run
-from quorate.node.worker.steps import compensation
-from quorate.node.worker.steps.functions import running_step
-from quorate.node.worker.steps.generators import Generators
+from quorate.node.worker.steps.interpreter import compensation
+from quorate.node.worker.steps.interpreter.generators import Generators
+from quorate.node.worker.steps.running.functions import running_step
 from quorate.node.worker.steps.versions import Rules
 
 Task = asyncio.Task[Any]

@@ -10,52 +10,39 @@ import asyncio
 import contextlib
 import contextvars
 import logging
-import threading
-from collections.abc import Callable
-from typing import Any, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
-from quorate.cluster.state_machine.step_values import THIRD_REPLAY
-from quorate.node.worker.context import Context, GiveUp
+from quorate.node.worker.context import GiveUp
 from quorate.node.worker.exceptions import frames_of_handler
 from quorate.node.worker.outcomes import Completed, HandlerCancelledError
 from quorate.node.worker.retry import Retry
 from quorate.node.worker.session.actions import Object
-from quorate.node.worker.steps import compensation
-from quorate.node.worker.steps.functions import Ended, FunctionRun, call_on, failure_fields
+from quorate.node.worker.steps.interpreter import blocks
 from quorate.node.worker.steps.kinds import Part, Single
-from quorate.node.worker.steps.matching import base_of
-from quorate.node.worker.steps.replay import Replay
-from quorate.node.worker.steps.saving import Link
-from quorate.node.worker.steps.uncertainty import is_uncertain
-from quorate.node.worker.steps.waiters import Waiter
+from quorate.node.worker.steps.matching.matching import base_of
+from quorate.node.worker.steps.running.functions import Ended, FunctionRun, call_on, failure_fields
+from quorate.node.worker.steps.running.uncertainty import is_uncertain
+from quorate.node.worker.steps.running.waiters import Waiter
+
+if TYPE_CHECKING:
+    from quorate.node.worker.steps.running.engine import Engine
 
 THREADS_MAX = 32  # How many plain functions of one run may run at the same time.
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("quorate.node.worker.steps.attempts")
 
 
 class Attempts:
-    """The functions of one run. Call its methods while holding *lock*."""
+    """The functions of one run. Call its methods while holding the engine's lock."""
 
-    def __init__(
-        self,
-        context: Context,
-        lease: Object,
-        replay: Replay,
-        link: Link,
-        loop: asyncio.AbstractEventLoop,
-        lock: threading.RLock,
-        on_change: Callable[[], None],
-    ) -> None:
-        self._context = context
+    def __init__(self, engine: Engine, lease: Object) -> None:
+        self._context = context = engine.context
         self._cancelled = context.cancelled
         self._attempts_max = context.max_attempts
-        self._replay = replay
-        self._link = link
-        self._loop = loop
-        self._lock = lock
-        self._on_change = on_change
+        self._replay, self._link = engine.replay, engine.link
+        self._loop, self._lock = engine.loop, engine.lock
+        self._on_change = engine.schedule
         self._in_process = lease.get("in_process", False)
         # Whether a function can end the whole run, and whether that may have happened before.
         self._may_be_cut_off = self._in_process or lease.get("timeout") is not None
@@ -87,7 +74,7 @@ class Attempts:
         while len(self._threads) < THREADS_MAX and (due := replay.next_function()):
             step, waiter = due[0], cast("Waiter", due[1])
             if step in self._raised and not self._may_repeat(step):
-                replay.is_leaving = True
+                replay.phases.take("leave")
                 return
             replay.run_next()
             function = FunctionRun(step, waiter.variables, waiter.loop, self._on_end)
@@ -157,17 +144,17 @@ class Attempts:
     def _must_be_announced(self, step: Single) -> bool:
         """Whether the cluster must know of an attempt even if it never ends. That takes a write."""
         replay = self._replay
-        if replay.is_first_version:
+        if not replay.rules.has_step_attempts:
             return False
         if step.undoes or self._has_lost_worker or "timeout" in step.options:
             return True
         if step.options.get("limits"):
             return True
-        if replay.uses_patches and replay.rules.keeps_one_path:
+        if replay.answers.is_used and replay.rules.keeps_one_path:
             return True  # Otherwise other code could take the other path after a crash.
         if not replay.journal.is_of_workflow:
             # After a crash, the task would be cancelled or expire as an ordinary one.
-            return self._may_be_cut_off or compensation.is_possible()
+            return self._may_be_cut_off or blocks.may_catch()
         return self._may_be_cut_off and (
             self._has_failed
             or step.name in replay.saved
@@ -175,7 +162,7 @@ class Attempts:
         )
 
     def _attempt_of(self, step: Single) -> int:
-        if self._replay.is_first_version:
+        if not self._replay.rules.has_step_attempts:
             return self._context.attempt
         saved = self._replay.saved.get(step.name)
         return 1 if saved is None else saved.failed_attempts + 1
@@ -215,7 +202,7 @@ class Attempts:
         function.has_started = True
         function.own.attempt = self._attempt_of(step)
         function.own.max_attempts = step.options.get("max_attempts", self._attempts_max)
-        if self._replay.is_first_version:
+        if not self._replay.rules.has_step_attempts:
             function.own.max_attempts = min(function.own.max_attempts, self._attempts_max)
         if "timeout" in step.options:
             call_on(self._loop, self._set_timer, function)
@@ -241,7 +228,7 @@ class Attempts:
             if function.is_on_thread:  # It cannot be stopped, except with its process.
                 if self._in_process:
                     self._link.tell("retire")
-                    self._replay.is_leaving = True
+                    self._replay.phases.take("leave")
                 else:
                     self._timed_out.append(function)
                 self._on_end(function, asyncio.CancelledError())
@@ -259,13 +246,13 @@ class Attempts:
             has_noticed = function.own.cancelled.was_noticed or (
                 self._cancelled.was_noticed and not step.compensates
             )
-            is_stopped = function.is_interrupted or (replay.is_cancelling and not step.compensates)
+            is_cancelled = "cancelling" in replay.phases and not step.compensates
             if isinstance(ended, Completed) and not has_noticed:
                 replay.returned(step, ended.result, ended.size)
             elif function.has_timed_out:
                 seconds = step.options["timeout"]
                 self._on_error(function, TimeoutError(f"the step took more than {seconds:g} s"))
-            elif isinstance(ended, Completed) or is_stopped:
+            elif isinstance(ended, Completed) or function.is_interrupted or is_cancelled:
                 replay.interrupted(step)
             else:
                 self._on_error(function, ended)
@@ -277,23 +264,22 @@ class Attempts:
         choice = error.choice if isinstance(error, Retry) else {}
         is_last = function.own.attempt >= function.own.max_attempts and "counts" not in choice
         fields = function.variables.copy().run(failure_fields, error)
-        doubt = (
-            {"uncertain": True} if replay.version >= THIRD_REPLAY and is_uncertain(error) else {}
-        )
+        mark = {"uncertain": True} if replay.rules.marks_uncertain and is_uncertain(error) else {}
         if (isinstance(error, GiveUp) or is_last) and not replay.ends_at_errors:
             if function.has_timed_out:  # Without an exception, it keeps its `step_key`.
                 fields = {"error": fields["error"]}
-            replay.gave_up(step, {**fields, **doubt}, len(str(fields)))
+            replay.gave_up(step, {**fields, **mark}, len(str(fields)))
             self._log(function, error, "failed")
             return
         with contextlib.suppress(Exception):  # The exception may be immutable.
             error.add_note(f"in step {step.name!r}")
-        if replay.is_first_version or replay.ends_at_errors:
+        if not replay.rules.has_step_attempts or replay.ends_at_errors:
             replay.raised(step, error)
             return
-        replay.is_leaving |= choice.pop("pause", None) is not None  # Only its end pauses a limit.
+        if choice.pop("pause", None) is not None:
+            replay.phases.take("leave")  # Only the end of the run pauses a limit.
         attempt = self._attempt_fields(step) | choice
-        failed = {"error": fields["error"][:EVENT_ERROR_MAX], "attempt": attempt, **doubt}
+        failed = {"error": fields["error"][:EVENT_ERROR_MAX], "attempt": attempt, **mark}
         replay.backs_off(step, failed)
         self._raised[step] = function, error
 

@@ -18,13 +18,15 @@ from typing import Any
 import msgpack
 
 from quorate.cluster.constants import LARGE_BYTES_MAX
-from quorate.cluster.state_machine.step_values import FIRST_REPLAY
 from quorate.node.worker.context import Context
 from quorate.node.worker.session.actions import Object, OnAnswer
-from quorate.node.worker.steps.journal import is_resumed
-from quorate.node.worker.steps.leased import LeasedWorkflow
-from quorate.node.worker.steps.link import RunLink
-from quorate.node.worker.steps.saving import Answer, News, Pending, Shared, answer_to
+from quorate.node.worker.steps.core.journal import is_resumed
+from quorate.node.worker.steps.running.engine import Engine
+from quorate.node.worker.steps.running.link import RunLink
+from quorate.node.worker.steps.running.saving import Answer, News, Pending, Shared, answer_to
+from quorate.node.worker.steps.shells.threads import ThreadShell
+from quorate.node.worker.steps.versions import rules_of
+from quorate.node.worker.steps.workflow import Workflow
 
 _CHUNK_BYTES = 256 * 1024
 
@@ -102,18 +104,19 @@ class ProcessLink:
         self._root = threading.current_thread()
         self._numbers = itertools.count()
         self._calls: dict[int, asyncio.Future[Answer]] = {}
-        self._workflow: LeasedWorkflow | None = None
+        self._engine: Engine | None = None
         self._told: set[News] = set()
         self.has_called = False  # Whether the handler itself has begun, and not only middleware.
-        self.sorts_sets: bool = lease.get("replay", FIRST_REPLAY) != FIRST_REPLAY
+        self.sorts_sets = rules_of(lease).sorts_sets
         answers.link = self
 
-    def open_workflow(self, context: Context) -> LeasedWorkflow:
+    def open_workflow(self, context: Context) -> Workflow:
         """Create the steps of the run."""
-        shared = self._answers.shared
-        self._workflow = LeasedWorkflow(context, self._lease, self._root, self, shared)
+        lease = {**self._lease, "id": context.task_id}
+        engine = self._engine = Engine(context, lease, self._root, self, self._answers.shared)
+        workflow = Workflow(context, ThreadShell(engine), engine, lease.get("depends_on") or ())
         self._send("listen")
-        return self._workflow
+        return workflow
 
     @property
     def is_resumed(self) -> bool:
@@ -149,9 +152,9 @@ class ProcessLink:
 
     def receive(self, token: int, number: int | None, content: Any) -> None:
         """Handle an answer or a notice, unless it is for an earlier run."""
-        if self._workflow is None or token != self._workflow.context.lease_token:
+        if self._engine is None or token != self._engine.context.lease_token:
             return
         if number is None:
-            self._workflow.notify(content)
+            self._engine.notify(content)
         elif (answer := self._calls.pop(number, None)) is not None and not answer.done():
             answer.set_result(content)

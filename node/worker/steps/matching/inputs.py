@@ -14,6 +14,7 @@ import dataclasses
 import math
 import zlib
 from collections.abc import Hashable, Iterable, Iterator
+from copy import copy
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
@@ -26,9 +27,15 @@ from typing import Any
 from uuid import UUID
 
 from quorate.gateway.client.submissions import Submission
+from quorate.gateway.conversion.annotations import signature_of
+from quorate.gateway.conversion.encryption.envelopes import decrypt, is_marked, unmarked
+from quorate.gateway.conversion.encryption.keys import Key, first_key
+from quorate.gateway.conversion.results import encrypted_parameters
+from quorate.gateway.conversion.scrubbing import RunSecrets, remember
 from quorate.node.worker.context import Context
 from quorate.node.worker.handler import Handler
-from quorate.node.worker.steps.kinds import Call
+from quorate.node.worker.steps.core.journal import KEY_SEPARATOR
+from quorate.node.worker.steps.kinds import Call, Single
 
 VALUES_MAX = 128  # For each argument.
 CHARACTERS_MAX = 16_384  # From each end of a text.
@@ -102,6 +109,42 @@ def share_argument(one: Call, other: Call) -> bool:
     }
     given = (*other[1], *other[2].values())
     return any(id(each) in changeable and not issubclass(type(each), Context) for each in given)
+
+
+def choose_key(step: Single, secrets: RunSecrets) -> None:
+    """Set the key of a new function or child, if it or the run has an encrypted value.
+
+    Raises:
+        EncryptionError: the step needs a key, and there is none.
+    """
+    work, args, kwargs = step.call
+    if type(work) is Submission:
+        if is_marked(data := work.data):  # Its ciphertext differs in each run.
+            clear = copy(work)
+            clear.data = unmarked(secrets.run(decrypt, data))[0]
+            step.call = (clear, args, kwargs)
+    elif isinstance(work, Handler):
+        if work.takes_encrypted:
+            step.key_id = first_key().id
+    elif step.returns.annotation.is_encrypted or encrypted_parameters(work):
+        step.key_id = first_key().id
+        secrets.run(_mask_arguments, step)
+    # The key of the task's own data stays the same through a rotation.
+    step.key_id = secrets.key_id or step.key_id
+
+
+def keyed(key: Key, digest: str) -> str:
+    """The keyed form of a *digest*, against which a reader cannot test guesses."""
+    return f"{key.id}{KEY_SEPARATOR}{key.digest(digest)[: len(digest)]}"
+
+
+def _mask_arguments(step: Single) -> None:
+    function, args, kwargs = step.call
+    remember(None)  # The function's local variables are secret in any case.
+    for name, annotation in encrypted_parameters(function).items():
+        # A function's arguments are not saved, so they need not have a plain form.
+        with contextlib.suppress(KeyError, TypeError, ValueError, OverflowError):
+            annotation.encrypted(signature_of(function).bind(*args, **kwargs).arguments[name])
 
 
 def _captured(function: Any) -> Iterator[Any]:

@@ -15,7 +15,8 @@ from collections.abc import Iterable, Iterator
 from types import CodeType, FrameType
 from typing import Any
 
-CALLER = "quorate.node.worker.runs.calling"  # The module that calls handlers.
+_CALLER = "quorate.node.worker.runs.calling"  # The module that calls handlers.
+_CATCHES = dis.opmap["PUSH_EXC_INFO"]  # Each `try` and each `with` compiles to this.
 _EXITS = ("__exit__", "__aexit__")
 _OWN = "quorate.node.worker."
 _CODES_MAX = 4_096
@@ -33,7 +34,7 @@ class _Blocks:
         self._entries = [(e.start, e.end, e.target) for e in bytecode.exception_entries]
         instructions = list(bytecode) if self._entries else []
         # Each handler begins with this instruction, and is itself covered by the code that ends it.
-        self._starts = {each.offset for each in instructions if each.opname == "PUSH_EXC_INFO"}
+        self._starts = {each.offset for each in instructions if each.opcode == _CATCHES}
         self._ends = {self._target_of(offset) for offset in self._starts}
         depths = defaultdict(set)
         for each in filter(_runs_other_code, instructions if self._ends else ()):
@@ -73,7 +74,7 @@ def of_stack(frame: FrameType | None, outermost: FrameType | None = None) -> lis
     frames = []
     while frame is not None:
         module = frame.f_globals.get("__name__") or ""
-        if module == CALLER:
+        if module == _CALLER:
             break
         if not module.startswith(_OWN):
             frames.append(frame)
@@ -100,6 +101,19 @@ def cleaning(frames: Iterable[FrameType]) -> FrameType | None:
 def handling(frames: Iterable[FrameType]) -> FrameType | None:
     """The first of *frames* that is handling an exception."""
     return next((each for each in frames if _blocks_of(each).depth_at(each.f_lasti)), None)
+
+
+def may_catch() -> bool:
+    """Whether any code between the start of the handler and the caller can see an exception."""
+    frame: FrameType | None = sys._getframe(1)
+    while frame is not None:
+        module = frame.f_globals.get("__name__") or ""
+        if module == _CALLER:
+            return False
+        if not module.startswith(_OWN) and _CATCHES in frame.f_code.co_code[::2]:
+            return True
+        frame = frame.f_back
+    return True  # The caller is not the handler's own asyncio task or thread.
 
 
 def _blocks_of(frame: FrameType) -> _Blocks:

@@ -13,11 +13,14 @@ from typing import Any, NoReturn
 
 from quorate.cluster.state_machine.step_values import signal_step
 from quorate.gateway.client.signals import as_sent
-from quorate.node.worker.context import Context, GiveUp, as_current
+from quorate.node.worker.context import Context, as_current
 from quorate.node.worker.handler import Handler
 from quorate.node.worker.kept_values import kept
 from quorate.node.worker.outcomes import Completed
-from quorate.node.worker.steps.functions import (
+from quorate.node.worker.steps.core.journal import Journal, Saved
+from quorate.node.worker.steps.core.replay import Replay
+from quorate.node.worker.steps.kinds import Part, Signal, Single
+from quorate.node.worker.steps.running.functions import (
     Ended,
     awaited,
     called,
@@ -25,13 +28,11 @@ from quorate.node.worker.steps.functions import (
     moved,
     running_step,
 )
-from quorate.node.worker.steps.journal import Journal, Saved
-from quorate.node.worker.steps.kinds import Part, Signal, Single
-from quorate.node.worker.steps.replay import Replay
+from quorate.node.worker.steps.versions import NEWEST
 from quorate.node.worker.steps.workflow import Workflow
 
 
-class BareWorkflow(Workflow):
+class BareShell:
     """Calls functions and children once. In a race, signals win, and sleeps come last."""
 
     def __init__(self, context: Context, results: Sequence[Any]) -> None:
@@ -39,9 +40,11 @@ class BareWorkflow(Workflow):
         if not isinstance(results, list | tuple):
             raise TypeError(f"dependencies must be a list of results, not {results!r}")
         ids = [str(number + 1) for number in range(len(results))]
-        super().__init__(context, Replay(Journal()), None, ids)
+        lease = {"id": context.task_id, "replay": NEWEST.version, "match_steps": "number"}
+        self.context, self.replay = context, Replay(Journal(), lease)
+        self.workflow = Workflow(context, self, None, ids)
         self._results = results
-        for step, result in zip(self.dependencies, results, strict=True):
+        for step, result in zip(self.workflow.dependencies, results, strict=True):
             ended = result if isinstance(result, Exception) else Completed(kept(result))
             self._save(step.name, "task", ended)
         self._signals = _by_name(context.signals)
@@ -73,12 +76,9 @@ class BareWorkflow(Workflow):
         written = kept(context._reports.write("checkpoint", checkpoint))
         context.last_checkpoint = context._reports.read("checkpoint", written)
         context.signals = {name: each[read.get(name, 0) :] for name, each in self._signals.items()}
-        context._workflow = BareWorkflow(context, self._results)
+        context._workflow = BareShell(context, self._results).workflow
         context._workflow.replay.journal.restarts = self.replay.journal.restarts + 1
         raise asyncio.CancelledError
-
-    def _reject(self, mistake: GiveUp) -> NoReturn:
-        raise mistake
 
     def _calls(self, step: Part) -> Iterator[Single]:
         """Yield what must be called until *step* has ended. Then raise its error, if it has one."""
@@ -129,7 +129,7 @@ class BareWorkflow(Workflow):
             outcome = {"status": "failed", **failure_fields(ended)}
         else:
             raise ended
-        with self._lock:
+        with self.workflow.lock:
             place = len(self.replay.saved) + 1
             step = {"kind": kind, "added": place, "position": place, **outcome}
             self.replay.saved[name] = Saved(step)

@@ -11,11 +11,11 @@ from typing import cast
 
 from quorate.cluster.state_machine.step_values import STEPS_MAX, TIMER_PREFIX
 from quorate.node.worker.retry import SECONDS_MAX
-from quorate.node.worker.steps.activity import Activity, Task, Timer
-from quorate.node.worker.steps.kinds import Single, Until, Wait
-from quorate.node.worker.steps.wait_order import Order
-from quorate.node.worker.steps.waiters import Waiter
-from quorate.node.worker.steps.workflow import Workflow
+from quorate.node.worker.steps.core.replay import Replay
+from quorate.node.worker.steps.core.wait_order import Order
+from quorate.node.worker.steps.interpreter.activity import Activity, Task, Timer
+from quorate.node.worker.steps.kinds import Note, Single, Until, Wait
+from quorate.node.worker.steps.running.waiters import Waiter
 
 FIRED_MAX = 1_000  # A loop that polls with a timeout must not use up the task's steps.
 _STEPS_MAX = STEPS_MAX // 2  # Neither must a timeout around each step.
@@ -44,10 +44,9 @@ class Timeout(Wait):
 class Timeouts:
     """The timers of one run."""
 
-    def __init__(self, workflow: Workflow, activity: Activity, order: Order) -> None:
-        self._workflow = workflow
-        self._replay = workflow.replay
-        self._activity = activity
+    def __init__(self, replay: Replay, activity: Activity, order: Order) -> None:
+        self._replay = replay
+        self.activity = activity
         self._order = order
         self._by_timer: dict[Timer, Timeout] = {}
         self._due: dict[Timer, None] = {}
@@ -58,7 +57,13 @@ class Timeouts:
     @property
     def needs_cluster(self) -> bool:
         """Whether the end of a sleep must reach this run, which cannot be suspended for it."""
-        return bool(self._due or (self._saved and self._replay.running))
+        return bool(self._due or (self._saved and self._replay.running)) and self._may_save()
+
+    def _may_save(self) -> bool:
+        """A run that may be on the wrong path of a patch must leave nothing behind."""
+        if not self._order.timeouts:
+            return False
+        return not (self._replay.rules.keeps_one_path and self._replay.answers.conflict())
 
     def name_new(self) -> None:
         """Give each new timeout a sleep. Its name must not depend on the order of the branches.
@@ -66,16 +71,16 @@ class Timeouts:
         So it is that of the first new wait of the timer's asyncio task and its descendants, or else
         that of the step that the handler got last.
         """
-        new = self._activity.new_timeouts
+        new = self.activity.new_timeouts
         if not new or self._fired >= FIRED_MAX:
             return
-        self._activity.new_timeouts = {}
+        self.activity.new_timeouts = {}
         anchors = self._anchors(self._order.fresh)
         for timer in new:
             anchor = anchors.get(timer.task, self._replay.latest).removeprefix(TIMER_PREFIX)
             anchor = anchor.replace("#", " ")[:_ANCHOR_CHARACTERS_MAX]
             self._uses[anchor] += 1
-            step = Single(self._workflow, f"{TIMER_PREFIX}{anchor}#{self._uses[anchor]}", "sleep")
+            step = Note(f"{TIMER_PREFIX}{anchor}#{self._uses[anchor]}", "sleep")
             self._replay.matching.add(step)
             timeout = self._by_timer[timer] = Timeout(step, timer)
             self._order.timeouts[timeout] = None
@@ -89,7 +94,7 @@ class Timeouts:
         """Whether a timer whose time has come must wait until its sleep is saved."""
         replay = self._replay
         if timer in self._by_timer:
-            is_deferred = bool(replay.waits) or not replay.is_cancelling
+            is_deferred = bool(replay.waits) or "cancelling" not in replay.phases
         else:
             is_deferred = bool(replay.waits) and not timer.is_sleep and self._fired < FIRED_MAX
             if replay.waits and not is_deferred:
@@ -100,15 +105,17 @@ class Timeouts:
 
     def save_due(self) -> None:
         """Queue the sleeps of the timers whose time has come."""
-        for timer in list(self._due):
+        for timer in list(self._due) if self._may_save() else ():
             if (timeout := self._by_timer.get(timer)) is not None:
                 self._save(timeout, 0)
 
     def save_all(self, now: float) -> Until:
         """Queue the sleeps of the timeouts around steps. Returns those that must wake the task."""
         replay = self._replay
+        if not (self.activity.timers and "working" in replay.phases and self._order.may_time_out):
+            return []
         waiting = self._anchors(replay.waits)
-        for timer in self._activity.timers:
+        for timer in self.activity.timers:
             timeout = self._by_timer.get(timer)
             if timer.is_sleep or timer.task not in waiting:
                 replay.backlog.warn(_TIMER_WARNING)
@@ -126,7 +133,7 @@ class Timeouts:
             self._replay.has_shown_failure = True
             timeout.timer.fire()
         else:
-            self._activity.new_timeouts[timeout.timer] = None
+            self.activity.new_timeouts[timeout.timer] = None
 
     def forget(self, timer: Timer) -> None:
         """Cancel the sleep of *timer*, if it has one."""
@@ -147,5 +154,5 @@ class Timeouts:
         for wait in sorted(waits, key=lambda each: each.rank):
             task = cast("Task", wait.owner) if isinstance(wait, Waiter) else None
             while task is not None and task not in anchors:
-                anchors[task], task = wait.rank[0], self._activity.tasks.get(task)
+                anchors[task], task = wait.rank[0], self.activity.tasks.get(task)
         return anchors

@@ -8,10 +8,9 @@ from __future__ import annotations
 
 import contextlib
 import re
-from collections.abc import Iterator
 from typing import Any
 
-from quorate.node.worker.steps.errors import SavedError
+from quorate.node.worker.steps.errors import related
 
 GATEWAY_STATUSES = (502, 503, 504)
 
@@ -36,21 +35,6 @@ def is_uncertain(error: BaseException) -> bool:
             if _has_class(each) or _has_grpc_code(each) or _has_status(each):
                 return True
     return False
-
-
-def related(error: BaseException) -> Iterator[BaseException]:
-    """*error*, and all exceptions that led to it."""
-    found, seen = [error], {id(error)}
-    for each in found:
-        if isinstance(each, SavedError):
-            continue  # The handler is compensating for it, so it says nothing about this function.
-        yield each
-        members = each.exceptions if isinstance(each, BaseExceptionGroup) else ()
-        # Libraries also pass the cause as an argument, and raise outside the `except` block.
-        for other in (each.__cause__, each.__context__, *members, *each.args):
-            if isinstance(other, BaseException) and id(other) not in seen:
-                seen.add(id(other))
-                found.append(other)
 
 
 def _has_class(error: BaseException) -> bool:

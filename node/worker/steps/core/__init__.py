@@ -1,0 +1,1 @@
+"""The state of a run, and its decisions. Nothing here has I/O, a clock or a lock."""

@@ -1,0 +1,1 @@
+"""What relies on the internals of CPython and asyncio."""

@@ -1,0 +1,576 @@
+"""Carries out what `Replay` decides for one lease: runs functions, saves steps, and ends the run.
+
+Its shell says in which order waits end. A step that has ended returns on the caller's thread. All
+else happens in `advance`, on the event loop. One lock guards the state.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import contextvars
+import threading
+from collections.abc import Callable, Generator, Sequence, Set
+from concurrent.futures import Future
+from functools import partial
+from typing import Any, Literal, NoReturn, Protocol, cast
+
+from quorate.cluster.state_machine.step_values import CANCEL, CLEANUP
+from quorate.node.worker.context import Context, GiveUp
+from quorate.node.worker.kept_values import kept
+from quorate.node.worker.outcomes import Suspended
+from quorate.node.worker.session.actions import Object
+from quorate.node.worker.session.output import OfStep
+from quorate.node.worker.steps.core.journal import Journal, is_resumed
+from quorate.node.worker.steps.core.replay import AT_ONCE
+from quorate.node.worker.steps.kinds import Part, StepsChanged
+from quorate.node.worker.steps.matching.branches import Branches, Owner
+from quorate.node.worker.steps.matching.matching import base_of
+from quorate.node.worker.steps.patches import OtherPath
+from quorate.node.worker.steps.running.attempts import Attempts
+from quorate.node.worker.steps.running.cancels import Cancels
+from quorate.node.worker.steps.running.functions import call_on, calling_step, check_caller
+from quorate.node.worker.steps.running.saving import Link, Saver, Shared
+from quorate.node.worker.steps.running.timeouts import Timeouts
+from quorate.node.worker.steps.running.waiters import TaskWaiter, ThreadWaiter, Waiter
+from quorate.node.worker.steps.step import Step
+from quorate.node.worker.steps.versions import rules_of
+
+# If a branch waits for something else than a step, such as `gather`, it gets this long to go on.
+QUIET_SECONDS = 0.05
+_LATE_TURNS = 10  # It also gets turns of the loop, because a busy loop makes few in that time.
+_QUIET_TURNS = 3  # Otherwise, new asyncio tasks get this many turns to reach a step.
+
+Notice = Literal["cancel", "drain", "stop"]
+
+
+class Ordering(Protocol):
+    """What the engine asks its shell, while it holds the lock."""
+
+    def is_alone(self) -> bool:
+        """Whether the caller may have an outcome without regard to other branches."""
+
+    def admit(self, waiter: Waiter) -> None:
+        """Add a wait that has not ended at once."""
+
+    def deliver(self) -> bool:
+        """End waits, and start steps. Returns whether more of that follows by itself."""
+
+    def close_branches(self, error: BaseException | None, /) -> bool:
+        """The handler has ended. Returns whether other branches may still start steps."""
+
+
+class Engine:
+    """The steps of one lease. When the handler has ended, call `close` and then `outcome`."""
+
+    # The shell sets these. Only that for asyncio has the last two.
+    shell: Ordering
+    cancels: Cancels | None = None
+    timeouts: Timeouts | None = None
+    # Defaults of the class, because most runs change few of them.
+    wakeup: asyncio.Handle | None = None  # The next `advance` cancels it.
+    _is_scheduled = False
+    _ending: Suspended | BaseException | None = None  # It replaces the handler's outcome.
+    _must_interrupt_root = True  # False once the handler learns of the ending in another way.
+    _suspended: Set[Owner] | None = None  # All known branches, if the run has not waited for more.
+    _finishing: Future[None] | None = None
+    _forgotten: Sequence[Step[Any]] = ()  # The steps without a wait when the handler ended.
+    _progress: tuple[Any] | None = None  # The latest one of code that has run before.
+
+    def __init__(
+        self, context: Context, lease: Object, root: Owner | None, link: Link, shared: Shared
+    ) -> None:
+        if (page := lease.get("steps")) is not None:
+            journal, is_loaded = shared.cache.take(context.task_id, page)
+        else:  # No function may run before it is certain that the cluster can save it.
+            journal, is_loaded = Journal(), shared.is_upgraded or rules_of(lease).is_versioned
+        self.replay = shared.new_replay(journal, lease, is_loaded=is_loaded)
+        self.phases = self.replay.phases
+        self.context, self.link, self.shared, self.loop = context, link, shared, shared.loop
+        self.lock = threading.RLock()
+        self.branches = Branches(root)
+        self.cancelled = context.cancelled  # That of the run, also if a function is calling.
+        self.attempts = Attempts(self, lease)
+        self.saver = Saver(self)
+        self.woken: set[Waiter] = set()  # Their branches have not continued yet.
+        self._may_replay = is_resumed(page) or (not is_loaded and context.deliveries > 1)
+        self._variables = contextvars.Context()  # What the worker does is no part of the run.
+
+    # The handler's side.
+
+    def wait(
+        self, step: Part, new_waiter: Callable[[Part, Owner], TaskWaiter] = TaskWaiter
+    ) -> Generator[Any, None, Any]:
+        """Await *step*."""
+        if new_waiter is TaskWaiter and self.branches.has_others and self._is_new_branch():
+            yield  # Let the others begin, so that a replay knows them as the first run did.
+        with self.lock:
+            waiter = None
+            if not self._settle(step):
+                waiter = new_waiter(step, self.branches.current().owner)
+                self._begin(waiter)
+        if waiter is not None:
+            try:
+                if waiter.woken.done():
+                    yield  # A loop that ignores `CancelledError` must not block the worker.
+                yield from waiter.woken
+            finally:
+                self._leave(waiter)
+            if waiter.is_cancelled:
+                raise asyncio.CancelledError
+        if step.error is not None:
+            raise step.error
+        return step.value
+
+    def block(self, step: Part) -> Any:
+        """Wait for *step* on this thread."""
+        with self.lock:
+            if not step.is_settled and asyncio._get_running_loop() is self.loop:
+                self.unwind(GiveUp(f"result() would block the event loop: await {step!r}"))
+            waiter = None
+            if not self._settle(step):
+                waiter = ThreadWaiter(step, self.branches.current().owner, self.loop)
+                self._begin(waiter)
+        if waiter is not None:
+            waiter.block()
+            self._leave(waiter)
+            if waiter.is_cancelled:
+                raise asyncio.CancelledError
+        if step.error is not None:
+            raise step.error
+        return step.value
+
+    def on_patch(self) -> None:
+        """Save the answer that the handler has just got. The caller holds the lock."""
+        if "ended" not in self.phases:
+            self.link.tell("use")
+            self.schedule()
+
+    def restart(self, checkpoint: Any) -> NoReturn:
+        """End the run, and discard its steps."""
+        check_caller(self.replay, "restart")
+        fields = {"checkpoint": kept(checkpoint), "read": dict(self.replay.read)}
+        self.unwind(self.replay.failure or self._conflict() or Suspended("restart", fields))
+
+    @property
+    def defers_cancel(self) -> bool:
+        """Whether the caller's next wait will raise the task's cancellation."""
+        is_pending = "cancelling" in self.phases and "ended" not in self.phases
+        return is_pending and calling_step(self.replay) is None
+
+    @property
+    def is_replaying(self) -> bool:
+        """Whether an earlier run has run the caller's code."""
+        if "running" not in self.phases or calling_step(self.replay) is not None:
+            return False
+        if self.cancelled.reason in ("suspended", "failed"):
+            return True  # A later run leaves through the same `finally` blocks.
+        return self._may_replay and self.replay.is_replaying
+
+    def warn(self, text: str) -> None:
+        def send() -> None:  # The run may end without another request.
+            with self.lock:
+                self.saver.send_last_warnings()
+
+        with self.lock:
+            self.replay.backlog.warn(text)
+        if asyncio._get_running_loop() is self.loop:
+            send()
+        else:
+            self._call_from_thread(send)
+
+    def progress(self, value: Any) -> None:
+        """Report progress. A replay reports only its last value, which may not have been stored."""
+        if not self.is_replaying:
+            self._progress = None
+            self.context.on_progress(value)
+        elif "ended" not in self.phases:
+            self._progress = (kept(value),)
+
+    def emit(self, value: Any) -> None:
+        """Append to the output, unless the run has ended: a replay would not repeat that value."""
+        step = calling_step(self.replay)
+        if "ended" not in self.phases and (step is None or step in self.replay.running):
+            self.context.on_emit(value if step is None else OfStep(step.name, value))
+            if step is not None:
+                step.has_emitted = True
+
+    def unwind(self, ending: Suspended | BaseException) -> NoReturn:
+        """End the run from the handler's own code."""
+        with self.lock:
+            self._must_interrupt_root &= self.branches.current().owner is not self.branches.root
+            self._end(ending)
+        raise asyncio.CancelledError
+
+    def _is_new_branch(self) -> bool:
+        with self.lock:
+            branch = self.branches.current()
+            is_new, branch.is_new = branch.is_new, False
+        return is_new
+
+    def _settle(self, step: Part) -> bool:
+        if not step.is_settled:
+            check_caller(self.replay, step.name)
+        if step in self.replay.unawaited:
+            self._on_first_wait(step)
+        if "ended" in self.phases or not (step.is_settled or self.shell.is_alone()):
+            return False
+        is_settled = self.replay.settle(step)
+        if self.replay.backlog.steps or self.replay.waits:  # Losers of a race, or other branches.
+            self.schedule()
+        return is_settled
+
+    def _on_first_wait(self, step: Part) -> None:
+        if "running" in self.phases:
+            del self.replay.unawaited[step]
+        if step.compensates in (None, CLEANUP) and (cause := step.workflow.compensation_for(step)):
+            step.mark(cause)
+        if self.replay.journal.has_compensations or "loading" in self.phases:
+            for each in step.singles():
+                self.replay.matching.reach(each)
+
+    def _begin(self, waiter: Waiter) -> None:
+        if "ended" not in self.phases:
+            if self.branches.uses:  # Reading its dependencies does not make a task a workflow.
+                self.link.tell("use")
+            if waiter.step.is_protected and waiter.step.undoes:
+                self.attempts.warn_of_overtaking(waiter.step)
+            if self.replay.has_shown_failure:
+                waiter.is_harmless = waiter.step.workflow.is_harmless() and not waiter.step.undoes
+            self.shell.admit(waiter)
+            if waiter.is_started:
+                self.attempts.start_due()
+            if waiter.step not in self.replay.running or self.saver.is_busy or self._progress:
+                self.schedule()
+            return
+        # 1. The handler starts a thread, and then waits for a step.
+        # 2. All known branches wait, so the run is suspended until that step ends.
+        # 3. Only now does the thread come to its first step, which must not wait for the other one.
+        if self._suspended is not None and waiter.owner not in self._suspended:
+            self.shared.branching_types.add(self.context.type)
+            self._ending = Suspended("suspend", {"until": AT_ONCE})
+        self._must_interrupt_root &= waiter.owner is not self.branches.root
+        waiter.is_cancelled = True
+        waiter.wake()
+
+    def _leave(self, waiter: Waiter) -> None:
+        with self.lock:
+            self.woken.discard(waiter)
+            is_abandoned = waiter in self.replay.waits
+            if is_abandoned:
+                self.replay.abandon(waiter)
+            if is_abandoned or self.replay.waits or "running" not in self.phases:
+                self.schedule()
+
+    # The worker's side.
+
+    def notify(self, notice: Notice) -> None:
+        """Handle a request to cancel the task, to leave it to another worker, or to stop now."""
+        with self.lock:
+            if notice == "stop":
+                self._must_interrupt_root, self._suspended = False, None
+                self._end(asyncio.CancelledError())
+            elif notice == "drain":
+                self.phases.take("leave")
+                if "ended" not in self.phases:
+                    self.attempts.announce_running()
+            elif "ended" not in self.phases and self._request_cancel():
+                self.saver.must_read = True
+            self.schedule()
+
+    def close(self, error: BaseException | None) -> Future[None] | None:
+        """Note that the handler has ended. If other branches must finish, wait for the result."""
+        with self.lock:
+            self.phases.take("finish")
+            self._must_interrupt_root = False
+            self._forgotten = list(self.replay.unawaited)
+            answers = self.replay.answers
+            if answers.guesses and not (self._ending or self.replay.matching.conflict()):
+                answers.save_guesses(self.replay.backlog)
+            has_branches = self.shell.close_branches(error)
+            if not has_branches:
+                self.phases.take("leave")
+            if error is None and "ended" not in self.phases:
+                self._warn_of_changed_inputs()
+            elif "ended" not in self.phases and not has_branches:
+                self._warn_of_forgotten_compensations()
+            is_busy = "ended" not in self.phases and (self.saver.is_busy or has_branches)
+            if is_busy or self.replay.running:
+                self._finishing = Future()
+                self._finishing.set_running_or_notify_cancel()
+                self.schedule()
+            return self._finishing
+
+    def _warn_of_forgotten_compensations(self) -> None:
+        for step in self._forgotten:
+            if isinstance(step, Part) and step.is_protected:
+                self.replay.backlog.warn(
+                    f"the compensation {step.name!r} never started, because the handler did not"
+                    " wait for it: await it, or call its result() in a plain handler"
+                )
+
+    def _warn_of_changed_inputs(self) -> None:
+        matching = self.replay.matching
+        if matching.mode == "inputs" and (name := matching.first_unasked()):
+            self.replay.backlog.warn(
+                f"the step {base_of(name)!r} was saved with inputs that the last run did not give"
+                ' it. With match_steps="inputs", a step runs again whenever its inputs change'
+            )
+
+    def outcome(self, result: Any, error: BaseException | None) -> Any:
+        """Return or raise how the run has ended, given what the handler has returned or raised."""
+        with self.lock:
+            ending = self._ending or self.replay.failure or self._own_ending(error)
+            self._suspended = None
+            self._interrupt_all(asyncio.CancelledError())
+            # Reference cycles would keep the steps' values until the next garbage collection.
+            self.attempts.release()
+            self.replay.release()
+            del self.shell
+        if type(ending) is GiveUp and (children := self.replay.matching.compensating_children()):
+            ending = Suspended("suspend", {"until": [children]})  # The end would cancel them.
+        if type(ending) is StepsChanged and self.shared.replays:
+            raise GiveUp(str(ending))  # A test must not pass because a later try is lucky.
+        if isinstance(ending, BaseException):
+            raise ending
+        if ending is None:
+            if self.replay.journal.has_messages:
+                self.link.tell("read", dict(self.replay.read))
+            return result
+        if ending.call != "suspend":
+            return ending
+        fields, journal = dict(ending.fields), self.replay.journal
+        if self.replay.rules.is_versioned:
+            fields |= {"replay": self.replay.rules.version, "seen": self.replay.shown}
+        if self.shared.cache.keep(self.context.task_id, journal):
+            fields["cursor"] = journal.cursor
+        return Suspended(ending.call, fields)
+
+    def _own_ending(self, error: BaseException | None) -> BaseException | None:
+        if mixed := self.replay.matching.mix_up():
+            return mixed
+        other = self.replay.answers.conflict()
+        is_final = self.replay.has_shown_failure and self.replay.rules.keeps_one_path
+        if other is not None and (is_final or isinstance(other, OtherPath)):
+            return other  # The wrong path may have caused *error*, or skipped a compensation.
+        if "cancelled" in self.phases:
+            if isinstance(error, asyncio.CancelledError):
+                self.cancelled.set()
+            elif error is not None:
+                return error
+            return self.replay.matching.conflict() or error
+        if error is not None:
+            return error
+        if self.cancelled.was_noticed:
+            return asyncio.CancelledError()
+        for step in self._forgotten:
+            if step in self.replay.unawaited and step.name not in self.replay.saved:
+                return GiveUp(
+                    f"the handler returned without waiting for step {step.name!r}, which never"
+                    " started: await it, or call its result() in a plain handler"
+                )
+        return self._conflict()
+
+    def _conflict(self) -> GiveUp | None:
+        """Why the run must not end well. In a test of replays, it must come to each saved step."""
+        matching, is_running = self.replay.matching, "running" in self.phases
+        conflict = matching.conflict()
+        is_strict = self.shared.replays and not (matching.mode == "inputs" and is_running)
+        if conflict is None and is_strict and (name := matching.first_unasked()):
+            return GiveUp(
+                f"a replay did not reach the saved step {name!r}: the code between steps must"
+                " depend only on the task's data and on the results of steps"
+            )
+        return conflict
+
+    # The event loop.
+
+    def schedule(self) -> None:
+        """Call `advance` soon, once for all that happens in this turn of the loop."""
+        if self._is_scheduled:
+            return
+        self._is_scheduled = True
+        if asyncio._get_running_loop() is self.loop:
+            self.loop.call_soon(self.advance, context=self._variables)
+        else:
+            self._call_from_thread(self.advance)
+
+    def _call_from_thread(self, function: Callable[[], None]) -> None:
+        with contextlib.suppress(RuntimeError):  # The event loop is closed.
+            self.loop.call_soon_threadsafe(function, context=self._variables)
+
+    def advance(self) -> None:
+        """Do all that has become possible. Every event leads here."""
+        with self.lock:
+            self._is_scheduled = False
+            if self.wakeup is not None:
+                self.wakeup.cancel()
+                self.wakeup = None
+            if "ended" not in self.phases:
+                self._carry_out()
+            if "ended" in self.phases and not self.replay.running:
+                self._finish()
+
+    def _carry_out(self) -> None:
+        replay = self.replay
+        if self.saver.has_added:
+            self.context.attempt = 1
+        if CANCEL in replay.saved:
+            self._request_cancel()
+        replay.release_held()
+        is_delivering = self.shell.deliver()
+        if self._progress is not None and not is_delivering:
+            self.context.on_progress(*self._progress)
+            self._progress = None
+        if replay.to_run or replay.to_begin or replay.to_interrupt:
+            self.attempts.carry_out()
+        if "cancelling" in self.phases and any(each.compensates for each in replay.running):
+            self.link.tell("spare")
+        self.saver.send(self._must_poll)
+        if replay.running or self.saver.is_busy or self.woken or is_delivering:
+            return
+        owes_steps = "closing" in self.phases and replay.owes_steps
+        if replay.failure is not None:
+            self._end(replay.failure)
+        elif "running" not in self.phases and not (self.phases.has_shown_cancel or owes_steps):
+            self._leave_branches()
+        elif replay.waits or "running" not in self.phases:
+            self._await_quiet(_QUIET_TURNS, self.branches.uses)
+
+    def _leave_branches(self) -> None:
+        """Finish a run whose handler has ended, once its warnings are saved."""
+        if self.cancels is not None:
+            for each in self.branches.alive() - {each.owner for each in self.waiters()}:
+                if isinstance(each, asyncio.Task) and each is not self.branches.root:
+                    self.cancels.warn_of_cut_except("the end of the handler", each)
+        self.replay.warn_of_cut_compensations("the end of the handler", self.replay.waits)
+        if self.replay.backlog.warnings:
+            self.schedule()
+        else:
+            self._finish()
+
+    def _must_poll(self) -> bool:
+        """Whether to wait for steps here, because a function or a timeout keeps the run alive."""
+        is_awaited = bool(self.replay.running) and self.replay.waits_for_cluster
+        return is_awaited or (self.timeouts is not None and self.timeouts.needs_cluster)
+
+    def _await_quiet(self, turns: int, uses: int, *, is_late: bool = False) -> None:
+        """Call `_on_quiet` once it is clear that no branch comes to another step by itself."""
+        with self.lock:
+            if self._is_scheduled or "ended" in self.phases or self.replay.running:
+                return
+            if uses != self.branches.uses:
+                self.schedule()
+            elif turns > 0:
+                again = partial(self._await_quiet, turns - 1, uses, is_late=is_late)
+                self.wakeup = self.loop.call_soon(again)
+            elif is_late:
+                self._on_quiet(None)
+            elif (branches := self._branches_if_all_wait()) is not None:
+                self._on_quiet(branches)
+            else:
+                again = partial(self._await_quiet, _LATE_TURNS, uses, is_late=True)
+                self.wakeup = self.loop.call_later(QUIET_SECONDS, again)
+
+    def _branches_if_all_wait(self) -> Set[Owner] | None:
+        if self.context.type in self.shared.branching_types:
+            return None
+        alive = self.branches.alive()
+        return alive if alive <= {each.owner for each in self.waiters()} else None
+
+    def _on_quiet(self, branches: Set[Owner] | None) -> None:
+        """Nothing goes on by itself: show a pending cancellation, or else end the run."""
+        replay = self.replay
+        if missed := [each for each in self.waiters() if each.is_cancelled]:
+            self.interrupt(missed)  # The root has not passed the cancellation on to these.
+        elif not replay.waits:
+            self._leave_branches()
+        elif replay.show_cancel():
+            self.cancelled.clear()
+            self.link.tell("spare")
+            self._show_cancel()
+        else:
+            conflict = self._conflict()
+            until = AT_ONCE if conflict else replay.until()
+            if self.timeouts is not None and not conflict:
+                until = until + self.timeouts.save_all(self.loop.time())
+            if replay.backlog.cancel_needless() or self.saver.is_busy:
+                self.saver.send(self._must_poll)
+                return
+            self._end(conflict or self._failed_attempt() or Suspended("suspend", {"until": until}))
+            self._suspended = branches if replay.failure is None else None
+
+    def _failed_attempt(self) -> BaseException | None:
+        """The exception of a function that waits for its next attempt. Middleware must see it."""
+        replay = self.replay
+        if (failed := self.attempts.take_failure()) is None:
+            return None
+        cursor = None if replay.has_work_left else replay.journal.cursor
+        self.link.tell("blame", {"step": failed[0].name, "cursor": cursor})
+        replay.fail(failed[1])
+        return failed[1]
+
+    def _request_cancel(self) -> bool:
+        is_new = self.replay.request_cancel()
+        if is_new and "loading" not in self.phases:
+            self.cancelled.set()
+        return is_new
+
+    def _show_cancel(self) -> None:
+        root = self.branches.root
+        if not isinstance(root, asyncio.Task):
+            self.interrupt(self.waiters())
+            return
+        if self.cancels is not None:
+            self.cancels.show(self.waiters(), root)
+        # `gather` and `TaskGroup` pass this on, once. A `TaskGroup` would ignore it in a branch.
+        root.cancel()
+        # A timeout that has fired must go on seeing that the cancel is not its own.
+        if root.cancelling() == 1 or not self.replay.rules.keeps_cancel:
+            self.loop.call_soon(root.uncancel)
+        self.schedule()
+
+    def _end(self, ending: Suspended | BaseException) -> None:
+        """End the run, whatever the handler does next. Only the first ending counts."""
+        if "ended" in self.phases:
+            return
+        if not isinstance(ending, asyncio.CancelledError):
+            self.cancelled.set("suspended" if isinstance(ending, Suspended) else "failed")
+        self._must_interrupt_root &= all(e.owner is not self.branches.root for e in self.waiters())
+        if self._must_interrupt_root:
+            call_on(self.loop, self._interrupt_root)
+        self._interrupt_all(ending)
+        if self._finishing is not None:
+            self.schedule()
+
+    def _interrupt_root(self) -> None:
+        if isinstance(self.branches.root, asyncio.Task) and self._must_interrupt_root:
+            self.branches.root.cancel()
+
+    def _interrupt_all(self, ending: Suspended | BaseException) -> None:
+        if self.phases.take("end"):
+            self._ending = ending
+            self.interrupt(self.waiters())
+            self.attempts.close()
+            call_on(self.loop, self.saver.close)
+        if self.timeouts is not None and self.timeouts.activity.timers:
+            self._call_from_thread(self.timeouts.activity.release_timers)
+
+    def _finish(self) -> None:
+        if self._finishing is not None and not self._finishing.done():
+            self._finishing.set_result(None)
+
+    def waiters(self) -> list[Waiter]:
+        return cast("list[Waiter]", list(self.replay.waits))
+
+    def interrupt(self, waiters: list[Waiter]) -> None:
+        """Raise `CancelledError` in these waits."""
+        for each in waiters:
+            each.is_cancelled = True
+            del self.replay.waits[each]
+        self.wake(waiters)
+
+    def wake(self, waiters: list[Any]) -> None:
+        self.woken.update(waiters)
+        for each in waiters:
+            each.wake()

@@ -1,0 +1,1 @@
+"""How each kind of handler waits for steps. No shell inherits from another."""
