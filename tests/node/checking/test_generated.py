@@ -79,6 +79,7 @@ class WatchedTrials(Trials):
     [pytest.param(8, marks=pytest.mark.slow), pytest.param(100, marks=pytest.mark.search)],
 )
 @pytest.mark.filterwarnings("ignore:coroutine 'as_completed.* was never awaited")
+@pytest.mark.filterwarnings("ignore:.* of 'child'.* tuple arrives as list")
 def test_unchanged_code_gives_no_finding(programs, caplog):
     caplog.set_level(logging.CRITICAL)
     settings = Settings(seed=SEED, programs=programs, points=2, kinds=REPEATABLE, at_once=4)
