@@ -197,9 +197,14 @@ class HandlerRun:
 
     def _watch(self, *, expects_steps: bool) -> None:
         """Watch an async handler from its start, because it may use steps."""
-        if rules_of(self._lease).orders_branches:
+        if self._orders_branches:
             self._activity = self._new_activity(is_late=False)
             self._activity.expects_steps = expects_steps
+
+    @property
+    def _orders_branches(self) -> bool:
+        may_watch = self._steps is not None and self._steps.shared.refusal is None
+        return may_watch and rules_of(self._lease).orders_branches
 
     def _new_activity(self, *, is_late: bool) -> Activity:
         return Activity(self._loop, self.context, rules_of(self._lease), is_late=is_late)
@@ -254,7 +259,7 @@ class HandlerRun:
         link = self._linked()
         root = self._work if isinstance(self._work, asyncio.Task) else self._thread
         engine = Engine(context, link.lease, root, link, link.shared)
-        if isinstance(root, asyncio.Task) and engine.replay.rules.orders_branches:
+        if isinstance(root, asyncio.Task) and self._orders_branches:
             link.shared.uses_steps[self._handler.name] = True
             activity = self._activity = self._activity or self._new_activity(is_late=True)
             shell: Shell = AsyncioShell(engine, root, activity, self._lease)
@@ -272,6 +277,8 @@ class HandlerRun:
         if handler.in_process or handler.match_steps or handler.renamed_steps:
             lease = {**lease, "in_process": handler.in_process, "match_steps": handler.match_steps}
             lease["renamed_steps"] = handler.renamed_steps
+        if refusal := self._steps.shared.refusal:
+            lease = {**lease, "refusal": refusal}
         with _LINK_LOCK:
             self._link = self._link or RunLink(self._steps, lease, self._output, self._stop)
         return self._link

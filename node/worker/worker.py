@@ -51,7 +51,7 @@ from quorate.node.worker.runs.waits import Waiting
 from quorate.node.worker.session.description import Description
 from quorate.node.worker.session.output import OutputSender, RunOutput
 from quorate.node.worker.session.session_driver import SessionDriver
-from quorate.node.worker.steps.interpreter import compensation
+from quorate.node.worker.steps.interpreter import compensation, self_check
 from quorate.node.worker.steps.running.link import WorkerSteps
 from quorate.node.worker.steps.running.saving import Shared
 from quorate.node.worker.tasks import options_of, queues_of
@@ -277,6 +277,9 @@ class _Runner(SessionDriver):
         self._variables = contextvars.copy_context()
         self._variables.run(Waiting(self._settings.slots).watch)
         self._variables.run(compensation.of_program.set, sys.exception())
+        self._shared = Shared(self._loop, self._settings.replay, await self_check.refusal())
+        if self._shared.refusal:
+            log.warning("%s", self._shared.refusal)
         with cluster_of_worker(self._urls, self._credentials):
             async with self._resources:
                 await unless_set(self._is_stopping, self._resources.open())
@@ -302,7 +305,7 @@ class _Runner(SessionDriver):
         keeps_logs = self._settings.keep_logs
         self._output = OutputSender(self._urls, self._credentials, keeps_logs=keeps_logs)
         self._large = LargeValues(self._urls, self._credentials, self._link.call)
-        self._steps = WorkerSteps(self._large.call, Shared(self._loop, self._settings.replay))
+        self._steps = WorkerSteps(self._large.call, self._shared)
         self._threads = HandlerThreads(self._slots, self._lock, self._on_completed_on_thread)
         await super()._work()
 

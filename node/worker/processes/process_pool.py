@@ -44,7 +44,7 @@ _CHUNK_BYTES = 256 * 1024
 # The fields of a lease that a run's steps need.
 _FOR_STEPS = (
     "steps", "depends_on", "replay", "other_code_was_cut_off", "failed_starts", "match_steps",
-    "renamed_steps", "in_process",
+    "renamed_steps", "in_process", "refusal",
 )  # fmt: skip
 # The new process runs this code, which gives it the worker's `sys.path`. Starting it with
 # `python -m` would put the working directory first in `sys.path`.

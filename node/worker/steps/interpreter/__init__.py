@@ -1,1 +1,1 @@
-"""What relies on the internals of CPython and asyncio."""
+"""What relies on the internals of CPython and asyncio. `self_check.py` tries them."""

@@ -16,7 +16,7 @@ from types import CodeType, FrameType
 from typing import Any
 
 _CALLER = "quorate.node.worker.runs.calling"  # The module that calls handlers.
-_CATCHES = dis.opmap["PUSH_EXC_INFO"]  # Each `try` and each `with` compiles to this.
+_CATCHES = dis.opmap.get("PUSH_EXC_INFO", 0)  # Each `try` and each `with` compiles to this.
 _EXITS = ("__exit__", "__aexit__")
 _OWN = "quorate.node.worker."
 _CODES_MAX = 4_096

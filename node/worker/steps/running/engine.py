@@ -16,7 +16,7 @@ from functools import partial
 from typing import Any, Literal, NoReturn, Protocol, cast
 
 from quorate.cluster.state_machine.step_values import CANCEL, CLEANUP
-from quorate.node.worker.context import Context, GiveUp
+from quorate.node.worker.context import Context, GiveUp, NotStarted
 from quorate.node.worker.kept_values import kept
 from quorate.node.worker.outcomes import Suspended
 from quorate.node.worker.session.actions import Object
@@ -95,6 +95,10 @@ class Engine:
         self.woken: set[Waiter] = set()  # Their branches have not continued yet.
         self._may_replay = is_resumed(page) or (not is_loaded and context.deliveries > 1)
         self._variables = contextvars.Context()  # What the worker does is no part of the run.
+        if refusal := lease.get("refusal"):
+            self.replay.fail(error := NotStarted(refusal))
+            self._must_interrupt_root = False
+            self._end(error)
 
     # The handler's side.
 

@@ -80,6 +80,7 @@ class Shared:
 
     loop: asyncio.AbstractEventLoop
     replays: bool = False  # Whether to replay after each step, as tests may ask.
+    refusal: str | None = None  # Why no workflow may run here: see `self_check.py`.
     cache: JournalCache = field(default_factory=JournalCache)
     is_upgraded: bool = False  # Whether the cluster is known to store steps.
     branching_types: set[str] = field(default_factory=set)  # Their branches may appear late.
