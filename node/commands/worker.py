@@ -50,7 +50,7 @@ from quorate.node.worker.processes.process_exit import (
     exit_now,
     limit_wait_for_threads,
 )
-from quorate.node.worker.runs.run_logs import log_thread, mark_records
+from quorate.node.worker.runs.run_logs import log_thread, mark_all_records
 from quorate.node.worker.worker import Worker, WorkerSettings, default_name
 
 RUNS_MAX = 1_000_000_000
@@ -164,7 +164,7 @@ def worker(
     """
     settings = settings_of(**options)
     configure_logging(settings.name, level=log_level)
-    mark_records(also_outside_runs=True)
+    mark_all_records()
     if wants_reload and not wants_check and (status := reloading_status(modules)) is not None:
         return status
     if not wants_check:
@@ -235,7 +235,7 @@ def serve(
     task_worker = Worker(
         handlers, settings, resources=resources, middleware=middleware, limits=limits
     )
-    mark_records(also_outside_runs=True)
+    mark_all_records()
     status = run(_work(task_worker, settings, Declarations(handlers, declared, apply_command)))
     if task_worker.wants_restart:
         _restart()

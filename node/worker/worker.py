@@ -24,6 +24,7 @@ from quorate.gateway.client.declarations import Limit
 from quorate.gateway.client.defaults import cluster_of_worker
 from quorate.gateway.client.middleware import Middleware
 from quorate.gateway.client.urls import parse_urls
+from quorate.gateway.conversion.encryption import places
 from quorate.node.logs import is_on_terminal
 from quorate.node.runtime import unless_set
 from quorate.node.signals import stop_signal
@@ -42,10 +43,10 @@ from quorate.node.worker.runs.contexts import RunListener
 from quorate.node.worker.runs.handler_threads import HandlerThreads
 from quorate.node.worker.runs.large_values import LargeValues, has_large_results, without_steps
 from quorate.node.worker.runs.open_resources import Resources, WorkerResources
-from quorate.node.worker.runs.run_logs import log_end, mark_records
+from quorate.node.worker.runs.run_logs import LOGGER_HANDLE, log_end
 from quorate.node.worker.runs.run_variables import has_decimal_context, own_decimal_context
 from quorate.node.worker.runs.sentry_scopes import in_own_scopes, modules_that_set_up
-from quorate.node.worker.runs.thread_pools import pass_origin_to_pools
+from quorate.node.worker.runs.thread_pools import POOL_SUBMIT
 from quorate.node.worker.runs.traces import traced
 from quorate.node.worker.runs.waits import Waiting
 from quorate.node.worker.session.description import Description
@@ -261,9 +262,11 @@ class _Runner(SessionDriver):
 
     async def run(self) -> None:
         """Open the resources, create the limits, and work until the session has drained."""
+        with LOGGER_HANDLE, POOL_SUBMIT:
+            await self._run()
+
+    async def _run(self) -> None:
         self._loop = asyncio.get_running_loop()
-        mark_records()
-        pass_origin_to_pools()
         self._log_contents()
         self._end_level = logging.INFO if is_on_terminal() else logging.DEBUG
         # This wraps the wait for a handler's process. The program's middleware runs in the process.
@@ -312,6 +315,8 @@ class _Runner(SessionDriver):
     async def _close_runs(self) -> None:
         self._threads.close()  # From now on, runs end only on the loop.
         runs: set[HandlerRun | BatchRun] = {*self._runs.values(), *self._batches.values()}
+        if runs or places.is_in_use():  # A thread that outlives the worker must not log a secret.
+            LOGGER_HANDLE.keep()
         await asyncio.gather(*(run.abandon() for run in runs))
         await self._large.close()
         await self._output.close()

@@ -48,10 +48,10 @@ from quorate.node.worker.resources import Resource
 from quorate.node.worker.runs.calling import Returned, completed, with_steps
 from quorate.node.worker.runs.kept_logs import keep_logs
 from quorate.node.worker.runs.open_resources import ProcessResources
-from quorate.node.worker.runs.run_logs import mark_records
+from quorate.node.worker.runs.run_logs import mark_all_records
 from quorate.node.worker.runs.run_variables import portable
 from quorate.node.worker.runs.sentry_scopes import in_own_scopes
-from quorate.node.worker.runs.thread_pools import pass_origin_to_pools
+from quorate.node.worker.runs.thread_pools import POOL_SUBMIT
 from quorate.node.worker.runs.traces import continued
 from quorate.node.worker.session.output import emitted, step_and_value
 from quorate.node.worker.steps.shells.process_link import Answers, ProcessLink
@@ -70,8 +70,8 @@ def main(descriptor: int, process_name: str, level: str) -> None:
     hold_on_to_parent()
     adopt_parent_cluster()
     configure_logging(f"{process_name}/{os.getpid()}", level=level)
-    mark_records(also_outside_runs=True)
-    pass_origin_to_pools()
+    mark_all_records()
+    POOL_SUBMIT.keep()
     with socket.socket(fileno=descriptor) as connection:
         # A handler's child process must not keep the socket open.
         connection.set_inheritable(False)

@@ -24,6 +24,7 @@ from quorate.node.terminal import echo_text
 from quorate.node.worker.context import SECRETS_FIELD, Context
 from quorate.node.worker.exceptions import RaisedInProcess
 from quorate.node.worker.outcomes import CANCELLED, STOPPED, Completed, Failed, Outcome, Suspended
+from quorate.node.worker.runs.wrapped_methods import Method, WrappedMethod
 
 BACKLOG_MAX = 1_000  # How many records may wait for the log thread.
 FLUSH_SECONDS = 5.0  # How long a worker that ends waits for the log thread.
@@ -35,24 +36,24 @@ _Job = Callable[[], None]
 
 @dataclass(slots=True)
 class _Wrapping:
-    handle: Callable[[logging.Logger, logging.LogRecord], None] | None = None  # The wrapped one.
     marks_all: bool = False
     backlog: queue.SimpleQueue[_Job | None] | None = None  # The jobs of the log thread.
 
 
+def _wrap(original: Method) -> Method:
+    return lambda logger, record: _handle(original, logger, record)
+
+
 _wrapping = _Wrapping()
+# It gives each record of a run the attributes `task_id`, `task_type` and `attempt`. What a log
+# handler raises for one of Quorate's own records is only printed.
+LOGGER_HANDLE = WrappedMethod(logging.Logger, "handle", _wrap)
 
 
-def mark_records(*, also_outside_runs: bool = False) -> None:
-    """Give each record of a run the attributes `task_id`, `task_type` and `attempt`.
-
-    With *also_outside_runs*, other records get them as None, so that any format may use them.
-    From now on, what a log handler raises for one of Quorate's own records is only printed.
-    """
-    _wrapping.marks_all |= also_outside_runs
-    if _wrapping.handle is None:
-        _wrapping.handle = logging.Logger.handle
-        logging.Logger.handle = _handle  # type: ignore[method-assign, assignment]
+def mark_all_records() -> None:
+    """In a worker's own process, let any format use those attributes: None outside runs."""
+    _wrapping.marks_all = True
+    LOGGER_HANDLE.keep()
 
 
 @contextlib.contextmanager
@@ -98,8 +99,7 @@ def log_with_traceback(logger: logging.Logger, message: str, error: RaisedInProc
         logger.handle(record)
 
 
-def _handle(logger: logging.Logger, record: logging.LogRecord) -> None:
-    assert _wrapping.handle is not None, "`mark_records` has set it"
+def _handle(original: Method, logger: logging.Logger, record: logging.LogRecord) -> None:
     if (secrets := vars(record).pop(SECRETS_FIELD, run_secrets.get())) is not NO_RUN:
         _scrub(record, secrets)
     if (run := current_run.get()) is not None:
@@ -111,9 +111,9 @@ def _handle(logger: logging.Logger, record: logging.LogRecord) -> None:
             vars(record).setdefault(name, None)
     # Handlers write to `quorate.task`, so they get its errors as they get those of their loggers.
     if not logger.name.startswith("quorate.") or logger.name == "quorate.task":
-        _wrapping.handle(logger, record)
+        original(logger, record)
         return
-    job = partial(_guarded, partial(_wrapping.handle, logger, record), record)
+    job = partial(_guarded, partial(original, logger, record), record)
     backlog = _wrapping.backlog
     if backlog is not None and backlog.qsize() < BACKLOG_MAX and may_block(logger):
         backlog.put(partial(contextvars.copy_context().run, job))

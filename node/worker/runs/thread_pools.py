@@ -12,13 +12,10 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any
 
 from quorate.gateway.client.current_run import origin_fields, pooled_origin
+from quorate.node.worker.runs.wrapped_methods import Method, WrappedMethod
 
 
-@functools.cache
-def pass_origin_to_pools() -> None:
-    """Wrap the method, once in a process. Outside runs, it works as before."""
-    original: Callable[..., Future[Any]] = ThreadPoolExecutor.submit
-
+def _wrap(original: Callable[..., Future[Any]]) -> Method:
     @functools.wraps(original)
     def submit(
         pool: ThreadPoolExecutor, work: Callable[..., Any], /, *args: Any, **kwargs: Any
@@ -28,7 +25,10 @@ def pass_origin_to_pools() -> None:
             work = functools.partial(_call, origin, work)
         return original(pool, work, *args, **kwargs)
 
-    ThreadPoolExecutor.submit = submit  # type: ignore[method-assign, assignment]
+    return submit
+
+
+POOL_SUBMIT = WrappedMethod(ThreadPoolExecutor, "submit", _wrap)  # It changes nothing outside runs.
 
 
 def _has_interpreters(pool: ThreadPoolExecutor) -> bool:
