@@ -45,15 +45,16 @@ class System(NamedTuple):
     option: str | None = None  # For Quorate, the option that names its virtual environment.
 
 
-FRAMEWORKS = (*report.COLUMNS, "start", "typed_processes")
+FRAMEWORKS = (*report.COLUMNS, "single", "typed_single", "typed_processes", "typed_drain")
+BROKERS = tuple(name for name in WORKLOADS if name not in ("result", "live_follower"))
 SYSTEMS = {
     "quorate": System("quorate", option="installed"),
     "released": System("quorate", option="released"),
     "floor": System("floor", ("single",)),
-    "rabbitmq": System("rabbitmq", WORKLOADS, "rabbitmq-server", ("pika", "aio_pika")),
+    "rabbitmq": System("rabbitmq", BROKERS, "rabbitmq-server", ("pika", "aio_pika")),
     "tuned": System("tuned", option="compiled"),
     "released-tuned": System("tuned", option="released"),
-    "nats": System("nats", WORKLOADS, "nats-server", ("nats",)),
+    "nats": System("nats", BROKERS, "nats-server", ("nats",)),
     "celery": System("celery", FRAMEWORKS, "redis-server", ("celery", "redis")),
     "dramatiq": System("dramatiq", FRAMEWORKS, "redis-server", ("dramatiq", "redis")),
     "procrastinate": System("procrastinate", FRAMEWORKS, "postgres", ("procrastinate",)),

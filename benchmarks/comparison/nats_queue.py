@@ -59,7 +59,7 @@ class Queue(AsyncQueue):
 
     def worker_command(self, number: int, workload: str) -> list[object]:
         # A large fetch waits for its batch to fill, which would delay a single task.
-        fetch = 1 if workload == "start" else FETCH
+        fetch = 1 if workload == "live" else FETCH
         return [sys.executable, "-m", __name__, self.ports[number], fetch]
 
 

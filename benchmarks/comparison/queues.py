@@ -47,8 +47,8 @@ class BaseQueue(ABC):
     def send(self, number: int) -> None: ...
 
     def send_and_wait(self, number: int) -> None:
-        """Like `send`. Only Quorate also waits for the result."""
-        self.send(number)
+        """Like `send`, and wait for the result. Only Quorate is measured so."""
+        raise NotImplementedError
 
     def send_batch(self, numbers: range) -> None:
         self.call(numbers)

@@ -23,11 +23,11 @@ SYSTEMS = {
 }
 # The title of each workload in the README's table.
 COLUMNS = {
-    "single": "one caller",
-    "processes": "32 processes",
-    "drain": "run by two workers",
-    "typed_single": "1 KB model: one caller",
-    "typed_drain": "1 KB model: run by two workers",
+    "live": "one caller and workers",
+    "live_processes": "8 processes and workers",
+    "start": "ms until a task starts",
+    "processes": "32 processes alone",
+    "drain": "workers alone",
 }
 PROCESSES = {
     "client": "client",
@@ -54,8 +54,16 @@ class Target(NamedTuple):
     figure: str = "value"
 
 
-RATES = (*COLUMNS, "callers", "batches", "typed_processes", "typed_callers")
+DELAYS = ("start", "result")
+RATES = (
+    *("live", "live_follower", "live_processes", "single", "processes", "callers", "batches"),
+    *("drain", "typed_single", "typed_processes", "typed_callers", "typed_drain"),
+)
 TARGETS = (
+    Target("quorate", "live", "rabbitmq", "≥", 1),
+    Target("quorate", "live", "rabbitmq", "≤", 1, "cpu_us_servers"),
+    Target("quorate", "start", "rabbitmq", "≤", 1),
+    Target("quorate", "start", "rabbitmq", "≤", 1.2, "p99"),
     Target("quorate", "drain", "rabbitmq", "≥", 1),
     Target("quorate", "single", "rabbitmq", "≥", 1),
     Target("quorate", "processes", "rabbitmq", "≥", 1.5),
@@ -69,6 +77,7 @@ TARGETS = (
     Target("tuned", "drain", "nats", "≥", 0.8),
     Target("tuned", "start", "rabbitmq", "≤", 1),
     *(Target(form, name, other, "≥", 0.9) for form, other in RELEASED.items() for name in RATES),
+    *(Target(form, name, other, "≤", 1.1) for form, other in RELEASED.items() for name in DELAYS),
     *(Target(form, "start", other, "≤", 1.1, "cpu_us_servers") for form, other in RELEASED.items()),
 )
 
@@ -132,7 +141,12 @@ def _check_targets(medians: Medians) -> Iterator[dict[str, Any]]:
 
 def _cells(workloads: dict[str, dict[str, float]]) -> Iterator[str]:
     for workload in COLUMNS:
-        yield f"{workloads[workload]['value']:,.0f}" if workload in workloads else "-"
+        if (figures := workloads.get(workload)) is None:
+            yield "-"
+        elif workload in DELAYS:
+            yield f"{figures['value']:.1f} ({figures['p99']:.1f})"
+        else:
+            yield f"{figures['value']:,.0f}"
 
 
 def _details(runs: list[dict[str, float]], medians: dict[str, float]) -> Iterator[str]:

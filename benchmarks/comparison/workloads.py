@@ -14,12 +14,12 @@ import math
 import multiprocessing
 import sys
 import time
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack, closing, contextmanager, nullcontext
+from dataclasses import dataclass, field
 from multiprocessing.connection import Connection
 from pathlib import Path
-from statistics import median
+from statistics import median, quantiles
 
 from comparison import task_log
 from comparison.processes import (
@@ -32,12 +32,16 @@ from comparison.processes import (
 from comparison.queues import CALLERS, BaseQueue
 
 TYPED = "typed_"  # With this prefix, a workload has typed tasks instead of small ones.
+# In these, callers and workers run at the same time. They share their workers.
+LIVE = ("start", "result", "live", "live_follower", "live_processes")
 WORKLOADS = (
-    *("start", "single", "processes", "callers", "batches", "drain"),
+    *LIVE,
+    *("single", "processes", "callers", "batches", "drain"),
     *("typed_single", "typed_processes", "typed_callers", "typed_drain", "memory"),
 )
 WORKERS = 2
 PROCESSES = 32
+LIVE_PROCESSES = 8
 BATCH = 500
 WARM_UP_TASKS = 20  # The first requests are slow, because they load code.
 FORK_WARM_UP_TASKS = 10
@@ -46,8 +50,9 @@ DRAIN_TASKS_MAX = 20_000
 FILL_SECONDS_MAX = 1.5
 DRAIN_SECONDS_MAX = 1.5
 START_TASKS = 250
+RESULT_TASKS = 75
 # Until then the second worker may still be starting, and workers move to the leader.
-START_WARM_UP_TASKS = 175
+LIVE_WARM_UP_TASKS = 175
 START_INTERVAL_SECONDS = 0.02
 SETTLE_SECONDS = 0.1
 
@@ -61,10 +66,16 @@ class Meter:
         self._nodes = nodes
         self._workers = workers
         self._before = self._cpu_seconds()
+        self._tasks_before = task_log.count() if workers else 0
         self.started = time.monotonic()
 
     def read(self, tasks: int, forks_cpu_seconds: float = 0) -> Figures:
-        """Return the tasks per second, and the processor time per task in microseconds."""
+        """Return the tasks per second, and the processor time per task in microseconds.
+
+        Beside workers, only the tasks that have started count.
+        """
+        if self._workers:
+            tasks = max(1, min(tasks, task_log.count() - self._tasks_before))
         rate = tasks / (time.monotonic() - self.started)
         used = {name: seconds - self._before[name] for name, seconds in self._cpu_seconds().items()}
         used["client"] += forks_cpu_seconds
@@ -89,22 +100,45 @@ class Workloads:
     nodes: list[int]  # Process ids, the leader's first.
     waiting: int  # How many tasks the `memory` workload submits.
     scale: float  # Multiplies the duration and task count of every workload except `memory`.
+    workers: list[int] = field(default_factory=list)  # Process ids, inside `beside_workers`.
 
-    def single(self) -> Figures:
-        meter, counter = Meter(self.nodes, []), itertools.count()
-        self.queue.call(_until(self._deadline(meter), counter))
+    def single(self, queue: BaseQueue | None = None) -> Figures:
+        meter, counter = Meter(self.nodes, self.workers), itertools.count()
+        (queue or self.queue).call(_until(self._deadline(meter), counter))
         return meter.read(next(counter))
 
-    def processes(self) -> Figures:
+    def processes(self, count: int = PROCESSES) -> Figures:
         with ExitStack() as stack:
-            pipes = [stack.enter_context(_forked_caller(self.queue)) for _ in range(PROCESSES)]
+            pipes = [stack.enter_context(_forked_caller(self.queue)) for _ in range(count)]
             for pipe in pipes:
                 pipe.recv()
-            meter = Meter(self.nodes, [])
+            meter = Meter(self.nodes, self.workers)
             for pipe in pipes:
                 pipe.send(self._deadline(meter))
             tasks, seconds = zip(*(pipe.recv() for pipe in pipes), strict=True)
             return meter.read(sum(tasks), sum(seconds))
+
+    @contextmanager
+    def beside_workers(self) -> Iterator[None]:
+        """Run the workers for the workloads of `LIVE`."""
+        self.queue.purge()
+        self.queue.send(-1)
+        with workers(self.queue, "live") as self.workers:
+            _paced(self.queue.send, [-1] * round(LIVE_WARM_UP_TASKS * self.scale))
+            yield
+        self.workers = []
+
+    def live(self) -> Figures:
+        return self.single()
+
+    def live_processes(self) -> Figures:
+        return self.processes(LIVE_PROCESSES)
+
+    def live_follower(self) -> Figures:
+        with closing(type(self.queue)(self.queue.ports[1:2])) as queue:
+            queue.connect()
+            queue.call(range(WARM_UP_TASKS))
+            return self.single(queue)
 
     def callers(self) -> Figures:
         # Threads and pools open their connections on first use.
@@ -122,33 +156,24 @@ class Workloads:
         return meter.read(next(counter))
 
     def start(self) -> Figures:
-        submitted: dict[int, float] = {}
+        task_log.clear()
+        numbers, meter = range(round(START_TASKS * self.scale)), Meter(self.nodes, self.workers)
+        calls = _paced(self.queue.send, numbers)
+        _until_started(len(numbers), seconds_max=WAIT_SECONDS)
+        figures, started = meter.read(len(numbers)), task_log.start_times()
+        return figures | _delays([started[number] - calls[number][0] for number in numbers])
 
-        def submit_in_turn(numbers: range) -> None:
-            for number in numbers:
-                submitted[number] = time.monotonic()
-                self.queue.send_and_wait(number)
-                time.sleep(max(0, submitted[number] + START_INTERVAL_SECONDS - time.monotonic()))
-            _until_started(len(submitted) + 1, seconds_max=WAIT_SECONDS)
-
-        first = round(START_WARM_UP_TASKS * self.scale)
-        measured = range(first, first + round(START_TASKS * self.scale))
-        self.queue.send(-1)
-        with workers(self.queue, "start") as pids:
-            submit_in_turn(range(first))
-            meter = Meter(self.nodes, pids)
-            submit_in_turn(measured)
-            figures = meter.read(len(measured))
-        started = task_log.start_times()
-        return figures | {"value": median(started[n] - submitted[n] for n in measured) * 1e3}
+    def result(self) -> Figures:
+        numbers, meter = range(round(RESULT_TASKS * self.scale)), Meter(self.nodes, self.workers)
+        calls = _paced(self.queue.send_and_wait, numbers)
+        return meter.read(len(numbers)) | _delays([ended - began for began, ended in calls])
 
     def drain(self) -> Figures:
         tasks = fill(self.queue, round(DRAIN_TASKS_MAX * self.scale), FILL_SECONDS_MAX)
         with workers(self.queue, "drain") as pids:
-            before = task_log.count()
             meter = Meter(self.nodes, pids)
             _until_started(tasks, seconds_max=DRAIN_SECONDS_MAX)
-            figures = meter.read(max(1, task_log.count() - before))
+            figures = meter.read(tasks)
             times = task_log.start_times().values()
         return figures | {"value": (len(times) - 1) / (max(times) - min(times))}
 
@@ -216,6 +241,22 @@ def _call(inherited: BaseQueue, pipe: Connection) -> None:
     time.sleep(WAIT_SECONDS)  # An exit would take processor time from the other callers.
 
 
+def _paced(call: Callable[[int], None], numbers: Iterable[int]) -> list[tuple[float, float]]:
+    """Make about 50 calls a second. Returns when each began and ended."""
+    times = []
+    for number in numbers:
+        began = time.monotonic()
+        call(number)
+        times.append((began, time.monotonic()))
+        time.sleep(max(0, began + START_INTERVAL_SECONDS - time.monotonic()))
+    return times
+
+
+def _delays(seconds: list[float]) -> Figures:
+    slowest = quantiles(seconds, n=100, method="inclusive")[-1]
+    return {"value": median(seconds) * 1e3, "p99": slowest * 1e3}
+
+
 def _until(deadline: float, counter: Iterator[int]) -> Iterator[int]:
     yield next(counter)
     while time.monotonic() < deadline:
@@ -228,6 +269,13 @@ def _until_started(tasks: int, *, seconds_max: float) -> None:
         time.sleep(0.01)
 
 
+def _until_idle() -> None:
+    """Wait until the workers start no more tasks. A purge could disturb them."""
+    before = -1
+    while before < (before := task_log.count()):
+        time.sleep(SETTLE_SECONDS)
+
+
 def run(
     *, module: str, nodes: list[tuple[int, int]], names: list[str], waiting: int, scale: float
 ) -> None:
@@ -238,12 +286,17 @@ def run(
         queue.create()
         title = queue.connect()
         workloads = Workloads(queue, [pids[port] for port in queue.ports], waiting, scale)
-        for name in group:
-            queue.call(range(WARM_UP_TASKS))
-            queue.purge()
-            time.sleep(SETTLE_SECONDS)
-            figures = getattr(workloads, name.removeprefix(TYPED))()
-            print(json.dumps([title, name, figures]), flush=True)
+        for is_live, some in itertools.groupby(group, LIVE.__contains__):
+            with workloads.beside_workers() if is_live else nullcontext():
+                for name in some:
+                    queue.call([-1] * WARM_UP_TASKS)
+                    if is_live:
+                        _until_idle()
+                    else:
+                        queue.purge()
+                        time.sleep(SETTLE_SECONDS)
+                    figures = getattr(workloads, name.removeprefix(TYPED))()
+                    print(json.dumps([title, name, figures]), flush=True)
         queue.close()
 
 
