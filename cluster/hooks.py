@@ -20,8 +20,6 @@ from quorate.cluster.snapshots.recovery import Recovered
 from quorate.cluster.transport.connection import PeerConnection
 from quorate.cluster.transport.wire import Channel
 
-_CHECK_SECONDS = 0.03  # The minimum interval between checks that need not run on every tick.
-
 
 class Hooks:
     """A replica's `DriverHooks`. Their listeners must not raise."""
@@ -34,7 +32,7 @@ class Hooks:
         self._leadership: tuple[int, str | None, PeerConnection | None] = (-1, None, None)
         self._was_serving = False
         self._applied_term = 0
-        self._next_checks_at = 0.0
+        self._planned_index = 0
         self.parts = Components(
             settings, host, recovered, self, on_installed=self._installed, on_out=self._went_out
         )
@@ -87,13 +85,15 @@ class Hooks:
                 for planner in parts.planners:
                     planner.begin()
                 parts.upkeep.begin()
-                self._next_checks_at = 0.0
-        if self._loop.time() >= self._next_checks_at:
-            self._check_regularly()
-        if self._was_serving:
-            parts.sequencer.plan_tick()
-            for planner in parts.planners:
-                planner.look()
+                self.timer_fired()
+        if self._was_serving and self._planned_index != engine.applied_index:
+            # The answers and leases of the new entries are on their way, and must not wait.
+            self._planned_index = engine.applied_index
+            self._loop.call_soon(parts.driver.guarded, self.plan)
+
+    def timer_fired(self) -> None:
+        self._check_regularly()
+        self.plan()
 
     def peer_message(self, peer: str, channel: Channel, content: Any) -> None:
         parts = self.parts
@@ -145,9 +145,15 @@ class Hooks:
             self.failure.set_result(error)
         self.parts.proposals.stop()
 
+    def plan(self) -> None:
+        """On the leader, set the timer for the next deadline, and start the work that is due."""
+        if self._was_serving:
+            self.parts.sequencer.plan_tick()
+            for planner in self.parts.planners:
+                planner.look()
+
     def _check_regularly(self) -> None:
         parts = self.parts
-        self._next_checks_at = self._loop.time() + _CHECK_SECONDS
         parts.watchdog.look()
         parts.snapshots.consider()
         parts.view.look()

@@ -115,14 +115,30 @@ class Replica:
         return await self._parts.proposals.add(command, timeout_seconds)
 
     def propose_nowait(
-        self, command: Command[R], *, timeout_seconds: float = PROPOSE_TIMEOUT_SECONDS
+        self,
+        command: Command[R],
+        *,
+        timeout_seconds: float = PROPOSE_TIMEOUT_SECONDS,
+        may_linger: bool = False,
     ) -> asyncio.Future[Committed[R]]:
         """Like `propose`, but return a future, so that the caller needs no asyncio task.
+
+        If it *may_linger*, a busy node holds the command until its next one, or until `hurry`.
 
         Raises:
             NotCommitted: this node is overloaded or stopping. The future reports all other errors.
         """
-        return self._parts.proposals.add(command, timeout_seconds)
+        return self._parts.proposals.add(command, timeout_seconds, may_linger=may_linger)
+
+    def hurry(self) -> None:
+        """Somebody has begun to wait for a task, so neither commands nor entries may linger."""
+        self._parts.proposals.lingering.hurry()
+        self._engine.want_entries()
+
+    @property
+    def may_be_watched_elsewhere(self) -> bool:
+        """Whether somebody may wait for events on another node. Only the leader can deny it."""
+        return not self._engine.is_leader or self._engine.has_watched_followers()
 
     def free_state(self) -> None:
         """Free the memory of all tasks. Call it after `stop` if the process keeps running.
@@ -359,3 +375,4 @@ class Replica:
         The leader would also notice that by itself, but only later, and not to the millisecond.
         """
         self._parts.sequencer.skip(duration_ms)
+        self._parts.driver.guarded(self._hooks.plan)

@@ -30,6 +30,7 @@ from quorate.cluster.raft.disk_speed import DiskSpeed
 from quorate.cluster.raft.engine import Engine
 from quorate.cluster.raft.interfaces import AHEAD, EngineSettings, Message, Start, Timing
 from quorate.cluster.raft.log import Generation, Log
+from quorate.cluster.raft.log_replication import CLIENTS_SECONDS
 from quorate.cluster.raft.log_thread import run_on
 from quorate.cluster.raft.membership import Configuration
 from quorate.cluster.transport.auth import Security
@@ -50,6 +51,9 @@ class DriverHooks(Protocol):
 
     def engine_moved(self) -> None:
         """Called after each tick. The leader, connections or applied index may have changed."""
+
+    def timer_fired(self) -> None:
+        """Called at least once in each heartbeat interval, for work that no write must wait for."""
 
     def needs_snapshot(self, peer: str) -> None:
         """*peer* needs entries that the log no longer has. Called again until *peer* has them."""
@@ -109,6 +113,9 @@ class Driver:
         self._outbox: Outbox = []
         self._outbox_bytes: dict[PeerConnection, int] = {}  # Bytes of log entries in the outbox.
         self._is_writing = False
+        self._has_put_off = False  # Whether the last turn has left the applying to the next.
+        self._asked_at = -math.inf  # When this node last sent a request to another.
+        self._postponed: Callable[[], None] | None = None
         self._scheduled: asyncio.Handle | None = None  # The pending call to `turn`, set by `wake`.
         self.is_stopped = False  # True after `stop` or a failure: nothing is sent or applied.
         self._writer: asyncio.Future[None] | None = None  # Completes when the latest write ends.
@@ -175,6 +182,15 @@ class Driver:
         if self._scheduled is None and not self.is_stopped:
             self._scheduled = self._loop.call_soon(self.turn)
 
+    def postpones(self, append: Callable[[], None]) -> bool:
+        """If the log is being written, return True, and call *append* when that has ended.
+
+        No entry could be written or sent before then, so all commands until then can share one.
+        """
+        if self._is_writing:
+            self._postponed = append
+        return self._is_writing
+
     def after_tick(self, observer: Callable[[], None]) -> None:
         """Call *observer* once, after the next tick, even if it is passed several times."""
         self._observers[observer] = None
@@ -218,6 +234,8 @@ class Driver:
         (connection.write_urgent if is_urgent else connection.write)(frame)
         if channel is Channel.SNAPSHOT:
             connection.copied_bytes += len(frame)
+        elif channel is Channel.REPLICA:
+            self._asked_at = self._loop.time()
         return True
 
     # The mesh calls these methods (`Receiver`).
@@ -333,6 +351,15 @@ class Driver:
                 self.engine.mind_the_link(connection.peer)
         self._log.evict(self.engine.applied_index)
         self.turn()
+        self.guarded(self._hooks.timer_fired)
+
+    def guarded(self, work: Callable[[], None]) -> None:
+        """Do *work* as if it were part of a tick: not after a stop, and an error stops the node."""
+        try:
+            if not (self.is_stopped or self.disks.is_waiting):
+                work()
+        except Exception as error:  # noqa: BLE001 - after a bug the state cannot be trusted.
+            self.fail(error)
 
     def _set_timer(self) -> None:
         """Tick three times per heartbeat interval, or once while a leader's messages arrive."""
@@ -354,8 +381,10 @@ class Driver:
             self.engine.tick()
             reach("driver.after_tick")
             # Flush first, so that the disk and the peers work while this node applies entries.
+            may_put_off = not (self._is_writing or self._has_put_off or self.engine.is_leader)
             self._flush()
-            if self.engine.apply_committed(self._hooks.apply):
+            self._has_put_off = may_put_off and self._is_writing and self._serves_nobody()
+            if not self._has_put_off and self.engine.apply_committed(self._hooks.apply):
                 self.wake()
             self._hooks.engine_moved()
             if self._observers:
@@ -365,6 +394,14 @@ class Driver:
             self._plan_batch()
         except Exception as error:  # noqa: BLE001 - after a bug the state cannot be trusted.
             self.fail(error)
+
+    def _serves_nobody(self) -> bool:
+        """Whether this follower can leave committed entries to its next turn.
+
+        While it applied them, the log thread would wait for the GIL, and the leader for that
+        thread. After the write, it applies them while the leader answers its client.
+        """
+        return not self.engine.is_watched and self._loop.time() > self._asked_at + CLIENTS_SECONDS
 
     def _plan_batch(self) -> None:
         due_at = self.engine.next_batch_at
@@ -390,7 +427,8 @@ class Driver:
         self._outbox_bytes.clear()
         if not self._log.is_dirty:
             reach("driver.before_delivery")
-            self._send_now(outbox)
+            if outbox:
+                self._send_now(outbox)
             return
         reach("driver.before_generation")
         self._is_writing = True
@@ -423,6 +461,9 @@ class Driver:
             return
         reach("driver.after_durable_delivery")
         self.disk_speed.written()
+        if self._postponed is not None:
+            append, self._postponed = self._postponed, None
+            append()
         if self._outbox or self._log.is_dirty or self.engine.has_work:
             self.turn()
 

@@ -30,6 +30,11 @@ class Follower(Elector):
         self._wanted_until = -math.inf
         super().__init__(settings)
 
+    @property
+    def is_watched(self) -> bool:
+        """Whether `want_entries` was called recently."""
+        return self.clock() < self._wanted_until
+
     def want_entries(self) -> None:
         """Somebody watches this node's state, so entries must not wait for the next heartbeat."""
         now = self.clock()

@@ -5,10 +5,12 @@ cannot undo an acknowledgement from the same term (defects D2, D13 and D19 in `r
 Builds on `follower.py`.
 
 A follower that is serving clients gets entries and commit indexes at once. The fastest followers
-also get entries at once, but only as many of them as the leader needs for a majority. All other
-entries and commit indexes are sent in batches, because no client waits for them. Batches save the
-followers much processing time. If nobody even watches a follower's state, and there are few
-entries, the heartbeats serve as its batches.
+also get entries at once, but only as many of them as the leader needs for a majority. Each entry
+brings them the commit index, because the next entry would wait while they applied a batch.
+
+All other entries and commit indexes are sent in batches, because no client waits for them. Batches
+save the followers much processing time. If nobody even watches a follower's state, and there are
+few entries, the heartbeats serve as its batches.
 """
 
 from __future__ import annotations
@@ -58,6 +60,10 @@ class Replicator(Follower):
         progress = self._roster.get(peer)
         if progress is not None:
             progress.has_clients_until = self.clock() + CLIENTS_SECONDS
+
+    def has_watched_followers(self) -> bool:
+        """Whether somebody watches the state of a connected follower."""
+        return any(each.is_linked and not each.may_lag for _, each in self._roster.items())
 
     def begin_round(self) -> int:
         """Start a heartbeat round to confirm that this node still leads; see `has_confirmed`."""
@@ -151,6 +157,7 @@ class Replicator(Follower):
             if progress.has_clients_until < now < due_at:
                 self.next_batch_at = min(self.next_batch_at, due_at)
                 if lacks_entries and self._is_needed(progress):
+                    progress.sent_commit = self.commit_index
                     self._send_append(peer, progress, BATCH_ENTRIES)
                 continue
             progress.sent_at, progress.sent_commit = now, self.commit_index
@@ -179,7 +186,8 @@ class Replicator(Follower):
         """
         if self._transfer_to is not None or not progress.is_counted:
             return True
-        return progress in self._roster.fastest(self.configuration.votes_needed - 1)
+        is_open = self.commit_index < self.log.last_index
+        return is_open and progress in self._roster.fastest(self.configuration.votes_needed - 1)
 
     def _replicate_to(self, peer: str, progress: PeerProgress) -> None:
         if progress.next_index <= self.log.sendable_after:
@@ -285,6 +293,7 @@ class Replicator(Follower):
 
     def _rule_entries_wanted(self, peer: str, _message: Message) -> bool:
         self.note_clients(peer)  # Until the next acknowledgement, which lacks `may_lag`.
+        self._roster[peer].may_lag = False
         return False
 
     def _rule_heartbeat_ack(self, peer: str, message: Message) -> bool:

@@ -32,6 +32,7 @@ from quorate.cluster.crash_points import reach
 from quorate.cluster.errors import NoQuorum, OutcomeUnknown, Overloaded, WireError
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.replication.admission import Backlog
+from quorate.cluster.replication.lingering import Lingering
 from quorate.cluster.replication.sequencer import ForwardedBatch, Sequencer, pack_checked
 from quorate.cluster.results import OUT_OF_SERVICE, PROPOSE_TIMEOUT_SECONDS, Committed
 from quorate.cluster.state_machine.commands import Command, NotLookedUp
@@ -48,6 +49,7 @@ _EXPIRY_SECONDS: Final = 0.1  # Seconds between two checks for proposals that ha
 SLOW_SECONDS_MAX: Final = 120.0  # How long a slow link can put off a time limit.
 _TELL_SECONDS: Final = 0.5  # How often `on_slow` is called.
 _URGENT: Final = "/urgent"
+_SUBMISSION: Final = Traffic.SUBMISSION
 
 
 class Proposal:
@@ -114,6 +116,7 @@ class Proposals:
         self._loop = asyncio.get_running_loop()
         self._waiting: dict[Traffic, list[Proposal]] = {Traffic.UPKEEP: [], Traffic.SUBMISSION: []}
         self._sent: dict[int, SentBatch] = {}  # Sent batches by number, oldest first.
+        self.lingering = Lingering(self.dispatch_soon)
         self._number = 0
         self._is_dispatching = False
         # Set while sending is paused after a refusal. Sending resumes when this timer fires.
@@ -123,7 +126,9 @@ class Proposals:
         # The connection over which the last batch was sent.
         self._forwarded_over: PeerConnection | None = None
 
-    def add(self, command: Command[Any], timeout_seconds: float) -> asyncio.Future[Committed[Any]]:
+    def add(
+        self, command: Command[Any], timeout_seconds: float, *, may_linger: bool = False
+    ) -> asyncio.Future[Committed[Any]]:
         """Propose *command*. See `Replica.propose_nowait`."""
         if self._is_stopped:
             raise NoQuorum("this node is stopping: use another node")
@@ -136,13 +141,20 @@ class Proposals:
         if timeout_seconds >= PROPOSE_TIMEOUT_SECONDS:  # Otherwise the caller is in a hurry.
             proposal.waits_until += SLOW_SECONDS_MAX
         proposal.is_urgent = type(command) is Heartbeat
-        self.enqueue(proposal, traffic)
+        self._backlog.add(1, len(packed))
+        self._waiting[traffic].append(proposal)
+        if may_linger:
+            self.lingering.hold()
+        else:
+            self.dispatch_soon()
+            if traffic is _SUBMISSION:
+                self.lingering.submitted()
         return proposal.future
 
-    def enqueue(self, proposal: Proposal, traffic: Traffic = Traffic.UPKEEP) -> None:
-        """Send a proposal that was admitted."""
+    def enqueue(self, proposal: Proposal) -> None:
+        """Send a proposal that was admitted before."""
         self._backlog.add(1, len(proposal.packed))
-        self._waiting[traffic].append(proposal)
+        self._waiting[Traffic.UPKEEP].append(proposal)
         self.dispatch_soon()
         if self._is_stopped or self._engine.is_out:
             self.expire(float("inf"))
@@ -187,6 +199,7 @@ class Proposals:
 
     def _dispatch(self) -> None:
         self._is_dispatching = False
+        self.lingering.dispatched()
         if self._is_stopped:
             return
         self._schedule_expiry()
@@ -200,8 +213,9 @@ class Proposals:
         elif self._engine.is_serving:
             for batch in self._take_batches():
                 self._sequencer.add(self.origin, batch.number, batch.commands)
-            self._sequencer.append_entries()
-            self._driver.turn()
+            if not self._driver.postpones(self._dispatch):
+                self._sequencer.append_entries()
+                self._driver.turn()
 
     def _take_batches(self) -> list[SentBatch]:
         """Group all waiting proposals into batches for the current leader."""
@@ -273,6 +287,7 @@ class Proposals:
         match content:
             case ["propose", int(term), str(origin), int(number), list(commands)]:
                 self._sequencer.take(ForwardedBatch(peer, term, origin, number, commands))
+                self.lingering.submitted()  # Frequent batches are mostly submissions.
             case ["refuse", str(origin), int(), bool()] if not origin.startswith(self.origin):
                 pass  # The refused commands were sent before this node restarted.
             case ["refuse", str(), int(number), True]:
@@ -361,7 +376,7 @@ class Proposals:
             proposal.fail(Overloaded(reason))
 
     def _ended(self, proposals: list[Proposal]) -> None:
-        self._backlog.remove(len(proposals), sum(len(each.packed) for each in proposals))
+        self._backlog.remove(len(proposals), sum([len(each.packed) for each in proposals]))
 
 
 def _fitting(proposals: list[Proposal]) -> int:

@@ -188,6 +188,10 @@ class Notifier:
         paths = [f"{bucket}/{key}" for key in keys]
         return self._subscribed(self._by_key, paths, Wakeup(lambda _event: True))
 
+    def is_task_watched(self, task_id: str) -> bool:
+        """Whether somebody waits for this task."""
+        return task_id in self._by_task
+
     def is_watched(self, bucket: str, key: str) -> bool:
         """Whether somebody waits for this key of the store."""
         return f"{bucket}/{key}" in self._by_key
@@ -211,6 +215,8 @@ class Notifier:
     ) -> Iterator[S]:
         for key in keys:
             subscribers.setdefault(key, []).append(subscriber)
+        if subscribers is self._by_task and self._replica is not None:
+            self._replica.hurry()  # The task's result may be lingering.
         if self._is_closed:
             subscriber.wake()
         try:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 from itertools import accumulate
 
@@ -35,6 +35,7 @@ from quorate.cluster.state_machine.tasks.commands import (
 from quorate.cluster.state_machine.tasks.queries import ListDurations
 from quorate.gateway import types
 from quorate.gateway.access.roles import WORK
+from quorate.gateway.delivery.awaited_results import are_awaited
 from quorate.gateway.resources import polls
 from quorate.gateway.resources.tasks import TASK_ID
 from quorate.gateway.responses.steps import CURSOR, check_signal_name, check_step_name, cursor_of
@@ -288,7 +289,7 @@ async def complete(call: Call, task_id: str, given: _Completion) -> Reply[types.
     if read:
         await call.service.check_rules(MESSAGES_FROM, "the field read")
     command = Complete(task_id, *result, uploaded_by=owner() if is_uploaded else None, read=read)
-    committed = await call.service.propose(command)
+    committed = await call.service.propose(command, may_linger=_may_linger(call, [task_id]))
     reply = settled(committed)
     if committed.reply.is_duplicate:
         view = await call.service.task_after(committed.index, task_id)
@@ -312,7 +313,8 @@ async def complete(call: Call, task_id: str, given: _Completion) -> Reply[types.
 )
 async def complete_batch(call: Call, command: CompleteBatch) -> Reply[types.Completions]:
     """Store the results of several tasks."""
-    committed = await call.service.propose(command)
+    task_ids = (task_id for task_id, _, _ in command.results)
+    committed = await call.service.propose(command, may_linger=_may_linger(call, task_ids))
     return Reply({"refused": list(committed.reply.refused)}, headers=write_headers(committed))
 
 
@@ -364,6 +366,10 @@ async def release(call: Call, task_id: str, body: Members) -> Reply[types.Settle
 async def progress(call: Call, task_id: str, report: _Value) -> Reply[types.Settled]:
     """Report the progress of a running task."""
     return settled(await call.service.propose(Report(task_id, *report)))
+
+
+def _may_linger(call: Call, task_ids: Iterable[str]) -> bool:
+    return not are_awaited(call.service.replica, call.service.notifier, task_ids)
 
 
 def settled(committed: Committed[Accepted]) -> Reply[types.Settled]:

@@ -163,9 +163,8 @@ def _put_of(body: Body) -> _Put:
 )
 async def put_key(call: Call, bucket: str, key: str, put: _Put) -> Reply[types.KeyWritten]:
     """Store a value."""
-    if put.lingers and not call.service.notifier.is_watched(bucket, key):
-        await call.service.lingering.wait()
-    committed = await call.service.propose(put.at(bucket, key))
+    lingers = put.lingers and not call.service.notifier.is_watched(bucket, key)
+    committed = await call.service.propose(put.at(bucket, key), may_linger=lingers)
     (version, count), headers = committed.reply, write_headers(committed)
     if version != MISSING:
         return Reply({"stored": True, "version": version, "count": count}, 200, headers)

@@ -50,7 +50,6 @@ from quorate.gateway.server.costly_answers import CostlyAnswers
 from quorate.gateway.server.event_readers import Readers
 from quorate.gateway.server.history import Recorder
 from quorate.gateway.server.installation import Installation
-from quorate.gateway.server.lingering import Lingering
 from quorate.gateway.server.measurements import Measures
 from quorate.gateway.server.member_views import MemberViews
 from quorate.gateway.server.readiness import Readiness
@@ -123,7 +122,6 @@ class Service:
     notifier: Notifier = field(default_factory=Notifier)
     costly_answers: CostlyAnswers = field(default_factory=CostlyAnswers)
     counted_waits: CostlyAnswers = field(default_factory=CostlyAnswers)  # These take longer.
-    lingering: Lingering = field(default_factory=Lingering)
     readers: Readers = field(default_factory=Readers)
     peers: set[Peer] = field(default_factory=set)
     start_id: str = field(default_factory=lambda: f"{random_bits(32):08x}")  # For topics.
@@ -229,7 +227,9 @@ class Service:
                 return allowed
         return command
 
-    async def propose(self, command: Command[R | Refused]) -> Committed[R]:
+    async def propose(
+        self, command: Command[R | Refused], *, may_linger: bool = False
+    ) -> Committed[R]:
         """Commit *command* and return its reply. A refusal raises a Problem instead.
 
         Raises:
@@ -250,16 +250,16 @@ class Service:
         if caller is not None and scopes.is_limited(caller, command):
             command = await self.allowed(command)
             caller = current_caller()  # The state machine must get the queues that were checked.
-        self.lingering.proposing(is_submission=type(command) in (Submit, SubmitEach))
         if caller is not None:
             command = signed(command, caller, rules=self.rules)
         if actions:
             command = self.audited(command)
         started = self.now()
         committed = await self.replica.propose_nowait(
-            command, timeout_seconds=_seconds_allowed.get()
+            command, timeout_seconds=_seconds_allowed.get(), may_linger=may_linger
         )
-        self.measures.commit_seconds.add(self.now() - started)
+        if not may_linger:  # Its wait says nothing about the disks or the network.
+            self.measures.commit_seconds.add(self.now() - started)
         return accepted(committed)
 
     async def propose_each(self, commands: Iterable[Command[R]]) -> list[Committed[R] | Exception]:

@@ -162,3 +162,18 @@ def test_each_class_has_its_line_in_commands_and_in_bytes(
 
     backlog.remove(*((1, 0) if commands > 1 else (0, 1)))
     backlog.check(traffic)
+
+
+async def test_the_commands_that_arrive_during_a_write_share_the_next_entry(cluster):
+    nodes = await cluster(1, start=())
+    disk = SlowDisk()
+    leader = await nodes.start("node1", host=disk)
+    await leader.read(GetCounts())
+
+    proposed = []
+    with disk.stalled():
+        for _ in range(4):
+            proposed.append(leader.propose_nowait(a_task()))
+            await asyncio.sleep(0)  # The next iteration of the event loop.
+
+    assert len({each.index for each in (await asyncio.gather(*proposed))[1:]}) == 1

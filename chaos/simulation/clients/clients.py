@@ -36,7 +36,7 @@ from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.rule_versions import FLOW_CONTROL_FROM
 from quorate.cluster.state_machine.scheduling.commands import Register
 from quorate.cluster.state_machine.searches.queries import DeadPage, GetTask, TaskPage
-from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Submit
+from quorate.cluster.state_machine.tasks.commands import Complete, CompleteBatch, Fail, Submit
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 
 if TYPE_CHECKING:
@@ -106,7 +106,12 @@ class Client(Caller):
         node = node or self.pick()
         attempt = self._begin(node, RequestKind.WRITE, command, tag)
         proposed = self.as_proposed(command)
-        return await self._carry_out(attempt, node, lambda replica: replica.propose(proposed))
+        lingers = isinstance(command, Complete | CompleteBatch)  # As if nothing waited for it.
+
+        async def propose(replica: Replica) -> Any:
+            return await replica.propose_nowait(proposed, may_linger=lingers)
+
+        return await self._carry_out(attempt, node, propose)
 
     def as_proposed(self, command: Command[Any]) -> Command[Any]:
         """The form in which *command* is sent. It must have the same effect."""

@@ -296,10 +296,11 @@ def test_divergent_entries_rejoin_within_two_seconds(stage, entries):
     leader = stage.form()
     stage.run(0.5)
     stage.isolate(leader)
-    every = 0.5 / entries
-    stage.submit_each(leader, "lost", entries, every=every)
+    commands = 2 * entries  # Those that arrive during a write share an entry.
+    every = 0.7 / commands
+    stage.submit_each(leader, "lost", commands, every=every)
     successor = stage.wait_leader(stage.others(leader))
-    stage.submit_each(successor, "kept", entries, every=every)
+    stage.submit_each(successor, "kept", commands, every=every)
     stage.run(2.0)
     assert engine(leader).log.last_index - engine(leader).commit_index >= entries
     stage.do("heal")

@@ -68,6 +68,9 @@ class Member:
         if command is not None:
             self.applied.append((index, term, command))
 
+    def timer_fired(self) -> None:
+        pass
+
     def engine_moved(self) -> None:
         self.moved.set()
 

@@ -6,29 +6,35 @@ import pytest
 
 from quorate.chaos.simulation.hosts.clock import World
 from quorate.chaos.simulation.hosts.event_loop import SimulatedLoop
-from quorate.gateway.server.lingering import LINGER_SECONDS, MISS_COST, PAUSE_SECONDS, Lingering
+from quorate.cluster.replication.lingering import (
+    LINGER_SECONDS,
+    MISS_COST,
+    PAUSE_SECONDS,
+    Lingering,
+)
 
 GAP = LINGER_SECONDS / 4
 
 
 def waits(*steps):
     """For each number, let that time pass and submit. For each None, see how long a write waits."""
-    world, seconds = World(), []
-
-    async def write(lingering):
-        start = world.now
-        await lingering.wait()
-        seconds.append(world.now - start)
+    world, held, seconds = World(), [], []
 
     async def main():
-        lingering, writes = Lingering(), []
+        def dispatch():
+            lingering.dispatched()
+            seconds.extend(world.now - since for since in held)
+            held.clear()
+
+        lingering = Lingering(dispatch)
         for step in steps:
             if step is None:
-                writes.append(asyncio.create_task(write(lingering)))
+                held.append(world.now)
+                lingering.hold()
             else:
                 await asyncio.sleep(step)
-                lingering.proposing(is_submission=True)
-        await asyncio.gather(*writes)
+                lingering.submitted()
+                dispatch()
 
     SimulatedLoop(world, "node").start(main())
     world.run(10)
