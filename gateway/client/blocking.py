@@ -2,7 +2,7 @@
 
 Each call runs the async client's method on an event loop in a background thread. All callers share
 that loop, so concurrent calls from many threads are sent together. Only `submit` usually stays on
-the caller's thread (`direct.py`).
+the caller's thread (`blocking_submissions.py`).
 """
 
 from __future__ import annotations

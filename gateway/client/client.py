@@ -10,11 +10,11 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, ParamSpec, Self, TypeVar, Unpack, overload
 
 from quorate.gateway.client.audit import Audit
+from quorate.gateway.client.blocking_submissions import DirectCall
 from quorate.gateway.client.callers import Callers, DefaultCallers
 from quorate.gateway.client.calls import Pages
 from quorate.gateway.client.connection import Answer
 from quorate.gateway.client.defaults import ClientOptions, ClientSettings
-from quorate.gateway.client.direct import DirectCall
 from quorate.gateway.client.flow_control import FlowControl
 from quorate.gateway.client.handles import Handle
 from quorate.gateway.client.maintenance import Maintenance

@@ -43,7 +43,7 @@ from quorate.gateway.wire.headers import CLUSTER_ID
 from quorate.gateway.wire.send_buffer import SendBuffer
 
 if TYPE_CHECKING:
-    from quorate.gateway.client.direct import DirectCall, DirectConnection
+    from quorate.gateway.client.blocking_submissions import DirectCall, DirectConnection
 
 OPEN_SECONDS = 3.0
 ALIVE_SECONDS = 10.0  # Time between two pings; a node must answer within half of that time.

@@ -19,9 +19,9 @@ from quorate.cluster.constants import PAYLOAD_BYTES_MAX
 from quorate.cluster.errors import NoQuorum, OutcomeUnknown, Overloaded, QuorateError
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS
 from quorate.gateway.client import large_values, read_only
+from quorate.gateway.client.blocking_submissions import DirectCall, submit_beside
 from quorate.gateway.client.connection import Answer, AnswerLost, Connection, Oversized, Unreachable
 from quorate.gateway.client.credentials import Credentials
-from quorate.gateway.client.direct import DirectCall, submit_beside
 from quorate.gateway.client.errors import may_blame_value, refusal
 from quorate.gateway.client.leader_route import WRITES, LeaderRoute
 from quorate.gateway.client.older_nodes import without_members

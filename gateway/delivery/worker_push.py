@@ -152,7 +152,7 @@ class Pusher:
         # The leases are current, and become known before the next event can end one of them.
         if leases := await read_leases(self._replica, query):
             self._newest_token = leases[-1].token
-            self._known |= dict.fromkeys(lease.token for lease in leases)
+            self._known |= {lease.token: None for lease in leases}
             if self._newest_token < self._granted_token:  # One read has a limited size.
                 self._woken.set()
             await self._send_leases(list(leases))
@@ -182,12 +182,11 @@ class Pusher:
         self._newest_token, self._granted_token = 0, max(current, default=0)
 
     async def _send_leases(self, leases: list[Lease]) -> None:
-        for part in _parts(leases):
+        for part in _parts(leases) if len(leases) > 1 else [leases]:
             if len(part) < len(leases):
                 await time_slices.next_step()
             content = await written([shown_lease(lease) for lease in part], Format.MSGPACK)
-            await self._buffer.wait_writable()
-            self._buffer.put(frames.packed_push("leased", content))
+            await self._buffer.send(frames.packed_push("leased", content))
 
     def _send_orders(self) -> None:
         is_drain_new = self._is_draining and not self._is_drain_sent

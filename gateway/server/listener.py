@@ -26,7 +26,7 @@ from quorate.gateway.server import streams
 from quorate.gateway.server.admission import ConnectionLimit, StartLimit, check_origin
 from quorate.gateway.server.bodies import Arriving, bodies
 from quorate.gateway.server.expectations import deferring, expecting
-from quorate.gateway.server.shortcuts import ShortcutConnection
+from quorate.gateway.server.repeated_requests import ShortcutConnection
 from quorate.gateway.tracing.active import attached
 from quorate.gateway.wire.frames import PACKED_ARRIVING
 

@@ -1,6 +1,6 @@
 """Answers the `POST /tasks` requests of many connections together.
 
-It is a shortcut (`server/shortcuts.py`), so a request like each of these has passed the guards.
+They come from `server/repeated_requests.py`, so a request like each of them has passed the guards.
 Responses and metrics are those of `routes.submit`, which gets the requests that need more work.
 """
 
@@ -18,15 +18,20 @@ from msgspec import Struct
 from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.tasks.commands import SubmittedTask
 from quorate.gateway import time_slices
-from quorate.gateway.access.permits import Permit, acting_with
+from quorate.gateway.access.permits import Permit, go_on_with
 from quorate.gateway.responses.tasks import shown_task
 from quorate.gateway.routing.calls import formats_of
 from quorate.gateway.schema import problems
 from quorate.gateway.schema.outcomes import INDEX
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server.admission import STARTS_MAX
+from quorate.gateway.server.repeated_requests import (
+    Response,
+    ShortcutConnection,
+    header_lines,
+    respond,
+)
 from quorate.gateway.server.service import Service
-from quorate.gateway.server.shortcuts import Response, ShortcutConnection, header_lines, respond
 from quorate.gateway.submitting import routes, submit_groups
 from quorate.gateway.submitting.new_task_responses import NewTaskResponses
 from quorate.gateway.submitting.submit_groups import Grouped
@@ -56,13 +61,14 @@ class _Sender(Struct):
     last_lines: str  # The last headers of a response with a task.
 
 
-class _Group(Struct):
+class _Group(Struct, eq=False):
     """The requests with one token that are committed together."""
 
     started: float
+    first: _Sender
     requests: list[tuple[_Sender, Mapping[str, str], bytes]]
-    is_due: asyncio.Event
     size: int = 0
+    timer: asyncio.TimerHandle | None = None
 
 
 class HttpSubmissions:
@@ -70,8 +76,9 @@ class HttpSubmissions:
 
     def __init__(self, service: Service) -> None:
         self._service = service
+        self._loop = asyncio.get_running_loop()
         self._growing: dict[str | None, _Group] = {}  # By token.
-        self._running: set[asyncio.Task[None]] = set()
+        self._running: dict[_Group, asyncio.Task[None]] = {}
         self._committing = 0  # How many groups.
         self._expected = 0  # How many more requests the callers of the last group may send.
         self._expected_until = 0.0
@@ -90,7 +97,8 @@ class HttpSubmissions:
 
     async def answered(self) -> None:
         """Wait until all requests are answered. A stopping node takes no new ones."""
-        await asyncio.gather(*self._running)
+        self._start_all()
+        await asyncio.gather(*self._running.values())
 
     def _take(self, sender: _Sender, headers: Mapping[str, str], body: bytes) -> None:
         if self._service.is_stopping:
@@ -98,40 +106,55 @@ class HttpSubmissions:
             return
         group = self._growing.get(sender.token)
         if group is None:
-            group = self._growing[sender.token] = _Group(self._service.now(), [], asyncio.Event())
+            group = self._growing[sender.token] = _Group(self._loop.time(), sender, [])
             if group.started > self._expected_until:
                 self._expected = 0
-            running = asyncio.create_task(self._run(group, sender), context=Context())
-            self._running.add(running)
-            running.add_done_callback(self._running.discard)
         group.requests.append((sender, headers, body))
         group.size += len(body)
         self._expected -= 1
         if len(group.requests) >= STARTS_MAX or group.size > GROUP_BYTES_MAX:
-            self._growing.pop(sender.token).is_due.set()
+            self._start(self._growing.pop(sender.token))
         elif self._expected <= 0 and not self._committing:
-            group.is_due.set()
+            self._start(group)
+        elif group.timer is None and group not in self._running:
+            group.timer = self._loop.call_later(GROWING_SECONDS, self._start, group)
 
-    async def _run(self, group: _Group, first: _Sender) -> None:
-        if not group.is_due.is_set():
-            timer = asyncio.get_running_loop().call_later(GROWING_SECONDS, group.is_due.set)
-            await group.is_due.wait()
-            timer.cancel()
-        await time_slices.next_step()
-        if self._growing.get(first.token) is group:
-            del self._growing[first.token]
-        with acting_with(first.permit):
+    def _start(self, group: _Group) -> None:
+        """The requests of the current iteration of the event loop still join *group*."""
+        if group not in self._running:
+            work = self._run(group)
+            self._running[group] = asyncio.Task(
+                work, loop=self._loop, name="group", context=Context()
+            )
+        if group.timer is not None:
+            group.timer.cancel()
+            group.timer = None
+
+    def _start_all(self) -> None:
+        for group in self._growing.values():
+            self._start(group)
+
+    async def _run(self, group: _Group) -> None:
+        try:
+            if len(self._running) > 1:  # One group alone is too small to hold up the loop.
+                await time_slices.next_step()
+            if self._growing.get(group.first.token) is group:
+                del self._growing[group.first.token]
+            if group.first.permit is not None:
+                go_on_with(group.first.permit)
             senders, submissions = _decoded(group)
             self._committing += 1
             headers = await submit_groups.commit(self._service, submissions, ROUTE.roles)
             self._committing -= 1
-            await time_slices.next_step()
+            if len(self._running) > 1:
+                await time_slices.next_step()
             await self._answer(group, zip(senders, submissions, strict=True), headers)
+        finally:
+            del self._running[group]
         self._expected = len(senders) if len(senders) >= CALLERS_MANY else 0
-        self._expected_until = self._service.now() + GROWING_SECONDS
-        if not self._expected and not self._committing:
-            for waiting in self._growing.values():
-                waiting.is_due.set()
+        self._expected_until = self._loop.time() + GROWING_SECONDS
+        if self._growing and not self._expected and not self._committing:
+            self._start_all()
 
     async def _answer(
         self, group: _Group, results: Iterable[tuple[_Sender, Grouped]], headers: Mapping[str, str]
@@ -181,10 +204,10 @@ class HttpSubmissions:
 
     def _send(self, group: _Group, responses: list[Response]) -> None:
         service = self._service
+        respond(responses, is_last=service.is_stopping)
         seconds = service.now() - group.started
         for _, status, _, _ in responses:
             service.measures.request(ROUTE.method, ROUTE.path, status, seconds)
-        respond(responses, is_last=service.is_stopping)
 
 
 def _decoded(group: _Group) -> tuple[list[_Sender], list[Grouped]]:

@@ -8,11 +8,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 
 from quorate.gateway.wire.frames import MESSAGE_FRAMES_MAX, message_of
 
 QUEUED_BYTES_MAX = 8 << 20  # Above this size, `wait_writable` blocks.
 MESSAGE_BYTES_AIMED = 256 << 10  # Target size of a message; a longer frame is sent alone.
+AT_ONCE_BYTES_MAX = 8 << 10
 
 Send = Callable[[bytes], Awaitable[None]]
 
@@ -25,6 +27,7 @@ class SendBuffer:
         self.size = 0  # The size of these frames and of the message being sent.
         self._filled: asyncio.Future[None] | None = None  # What `run` awaits while it is idle.
         self._sent = asyncio.Event()
+        self._send: Send | None = None
 
     @property
     def is_writable(self) -> bool:
@@ -41,6 +44,15 @@ class SendBuffer:
             if not filled.cancelled():
                 filled.set_result(None)
 
+    async def send(self, frame: bytes) -> None:
+        """Like `put`. But if nothing else waits, a small frame leaves in this loop iteration."""
+        if self.size or self._send is None or len(frame) > AT_ONCE_BYTES_MAX:
+            await self.wait_writable()
+            self.put(frame)
+            return
+        with suppress(ConnectionError, TimeoutError):  # The connection's reader then ends too.
+            await self._send(message_of([frame]))
+
     async def wait_writable(self) -> None:
         """Wait until the buffer is below its limit."""
         while not self.is_writable:
@@ -55,7 +67,7 @@ class SendBuffer:
 
     async def run(self, send: Send) -> None:
         """Send the frames until cancelled, or until *send* raises."""
-        loop = asyncio.get_running_loop()
+        loop, self._send = asyncio.get_running_loop(), send
         while True:
             if not self._frames:
                 self._filled = loop.create_future()

@@ -23,9 +23,9 @@ from quorate.celery.messages import Object
 from quorate.celery.patience import Patience, Watchdog, wishes
 from quorate.celery.time_limits import has_function_ended, spared
 from quorate.cluster.errors import NotCommitted, OutcomeUnknown
+from quorate.gateway.client.blocking_submissions import DirectCall
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.credentials import Credentials
-from quorate.gateway.client.direct import DirectCall
 from quorate.gateway.client.errors import RequestRefused
 from quorate.gateway.client.portal import Portal
 from quorate.gateway.client.store import Bucket

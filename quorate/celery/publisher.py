@@ -19,7 +19,7 @@ from quorate.celery.messages import RUNS_AS, SENT, Envelope, Object, own_id, sub
 from quorate.celery.revocations import Revocations, revoked_by
 from quorate.cluster.errors import QuorateError
 from quorate.gateway import forks
-from quorate.gateway.client.direct import DirectCall
+from quorate.gateway.client.blocking_submissions import DirectCall
 from quorate.gateway.client.errors import RequestRefused
 from quorate.gateway.wire.preferences import MINIMAL
 from quorate.node.logs import Rarely

@@ -4,7 +4,11 @@
     python -m tests.call_counts.counting --record    # make them the new bounds
 
 Each line has a scenario, a role, a function and its calls. Resuming a coroutine counts as a call.
-The client is a `Client` and the handler is async, because threads do not run in virtual time.
+
+    write, post   a submission by `Client`, and over HTTP
+    task          a submission, an async handler, and the wait for its result
+    live          submissions over HTTP in a row, while a worker runs them
+    plain         `BlockingClient` and a plain handler. Threads need real time, so it omits the node
 """
 
 from __future__ import annotations
@@ -14,28 +18,32 @@ import asyncio
 import os
 import re
 import sys
+import threading
 import time
 from collections import Counter
 from contextlib import closing
+from functools import partial
 from pathlib import Path
-from statistics import median_low
+from statistics import fmean
 
 import msgpack
 
 os.environ["QUORATE_INTERPRETED"] = "1"  # Calls of compiled functions cannot be seen.
 
-from quorate import task
+from quorate import BlockingClient, Worker, WorkerSettings, task
 from quorate.gateway.wire.ids import uuid7
+from quorate.node.testing.cluster import MemoryCluster
 from tests.call_counts.virtual_cluster import VirtualCluster
 
 RECORDED = Path(__file__).with_name("recorded.txt")
 WARM_UP = 20
-REPEATS = 21
+REPEATS = 96  # A follower may get 32 entries at a time.
 TEXT = "x" * 100
 POST = (
     "POST /tasks HTTP/1.1\r\nHost: {host}:{port}\r\nContent-Type: application/msgpack\r\n"
-    "Accept: application/msgpack\r\nContent-Length: {length}\r\n\r\n"
+    "Accept: application/msgpack\r\n{prefer}Content-Length: {length}\r\n\r\n"
 )
+MINIMAL = "Prefer: return=minimal\r\n"
 # Other libraries are not pinned, so their calls would change with their versions.
 PACKAGES = ("quorate.", "pysyncobj.")
 SIMULATION = "quorate.chaos."
@@ -47,20 +55,28 @@ async def note(number: int, _text: str) -> int:
     return number
 
 
+@task
+def plain_note(number: int, _text: str) -> int:
+    return number
+
+
 async def write(cluster):
     client = cluster.client()
     return await count(cluster, lambda number: client.submit("unserved", [number, TEXT]))
 
 
-async def post(cluster):
-    """The nodes' part of a write by `BlockingClient`, which sends such requests on its thread."""
+async def post(cluster, type_="unserved", prefer=""):
+    """The nodes' part of a write over HTTP. `BlockingClient` prefers the minimal response."""
     host, port = cluster.leader_address
     reader, writer = await asyncio.open_connection(host, port)
     task_ids = [uuid7(time.time_ns() // 10**6, number) for number in range(WARM_UP + REPEATS)]
 
     async def send(number):
-        body = msgpack.packb({"id": task_ids[number], "type": "unserved", "data": [number, TEXT]})
-        writer.write(POST.format(host=host, port=port, length=len(body)).encode() + body)
+        data = {"number": number, "_text": TEXT}
+        body = msgpack.packb({"id": task_ids[number], "type": type_, "data": data})
+        writer.write(
+            POST.format(host=host, port=port, prefer=prefer, length=len(body)).encode() + body
+        )
         head = await reader.readuntil(b"\r\n\r\n")
         assert head.startswith(b"HTTP/1.1 201"), head
         await reader.readexactly(int(re.search(rb"Content-Length: (\d+)", head)[1]))
@@ -79,7 +95,7 @@ async def whole_task(cluster):
 
 
 async def count(cluster, operation):
-    """The median calls by role and function. It leaves out what is done only now and then."""
+    """The mean calls by role and function. Rounding leaves out what is done only now and then."""
     samples = []
 
     def on_event(frame, event, _argument):
@@ -93,7 +109,42 @@ async def count(cluster, operation):
         sys.setprofile(on_event)
         await operation(number)
         sys.setprofile(None)
-    return {key: median_low(each[key] for each in samples) for key in set().union(*samples)}
+    return means(samples)
+
+
+def on_threads():
+    """The calls of `BlockingClient.submit`, and those of a worker for a plain handler."""
+    samples, answered = [Counter()], threading.Semaphore(0)
+
+    def on_event(role, frame, event, _argument):
+        if event == "call" and (name := name_of(frame)):
+            samples[-1][role, name] += 1
+        is_answer = event == "return" and frame.f_code.co_qualname == "WorkerConnection._on_answer"
+        if is_answer and frame.f_locals["ask"].name == "complete":
+            answered.release()
+
+    with MemoryCluster() as cluster, BlockingClient(cluster.url) as client:
+        client.submit("unserved")  # This starts the client's own thread.
+        worker = Worker([plain_note], WorkerSettings(urls=cluster.url, lease_ahead=False))
+        threading.setprofile(partial(on_event, "worker"))
+        working = threading.Thread(target=asyncio.run, args=(worker.run(),), daemon=True)
+        working.start()
+        for number in range(WARM_UP + REPEATS):
+            samples.append(Counter())
+            sys.setprofile(partial(on_event, "client"))
+            client.submit(plain_note, number, TEXT)
+            sys.setprofile(None)
+            assert answered.acquire(timeout=60)
+        samples.append(Counter())
+        counts = means(samples[-REPEATS - 1 : -1])
+        threading.setprofile(None)
+        client.drain(client.workers()[0]["id"])
+        working.join()
+    return counts
+
+
+def means(samples):
+    return {key: round(fmean(each[key] for each in samples)) for key in set().union(*samples)}
 
 
 def name_of(frame):
@@ -107,11 +158,13 @@ def name_of(frame):
 
 
 def measure():
+    counts = {"plain": on_threads()}
     with VirtualCluster() as cluster:
-        counts = {"write": cluster.run("client", write(cluster))}
+        counts["write"] = cluster.run("client", write(cluster))
         counts["post"] = cluster.run("client", post(cluster))
         cluster.start_worker(note)
         counts["task"] = cluster.run("client", whole_task(cluster))
+        counts["live"] = cluster.run("client", post(cluster, note.name, MINIMAL))
     return "".join(
         f"{scenario} {role} {name} {calls}\n"
         for scenario, found in counts.items()

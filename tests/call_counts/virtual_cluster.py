@@ -70,6 +70,7 @@ class VirtualCluster(ExitStack):
             worker = Worker([handler], WorkerSettings(urls=self._urls, name="worker"))
             self._working = asyncio.create_task(worker.run())
             await worker.joined()
+            await asyncio.sleep(2 * SETTLE_SECONDS)  # It moves to the leader.
 
         self.run("worker", start())
 

@@ -12,7 +12,7 @@ import pytest
 from aiohttp import web
 from multidict import CIMultiDictProxy
 
-from quorate.gateway.server.shortcuts import DECIDING
+from quorate.gateway.server.repeated_requests import DECIDING
 from quorate.gateway.wire.ids import new_id
 from tests.gateway.access.conftest import bearer, guarded  # noqa: F401 - It is a fixture.
 from tests.gateway.conftest import serve_replica

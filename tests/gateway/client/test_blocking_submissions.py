@@ -18,7 +18,7 @@ from quorate.chaos.lab.tcp_proxy import Direction, Relay
 from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.access.tls import ServerTls, TlsFiles
 from quorate.gateway.app import create_app, open_app
-from quorate.gateway.client import direct, failover
+from quorate.gateway.client import blocking_submissions, failover
 from quorate.gateway.client.portal import Portal
 from quorate.gateway.server.listener import serve
 from quorate.gateway.server.submit_defaults import SubmitDefaults
@@ -29,7 +29,7 @@ from tests.tokens import write_tokens
 from tests.waiting import until
 
 on_the_nodes_loop = pytest.mark.asyncio(loop_scope="module")
-WARM_UP = direct.CALLS_BEFORE_OPENING + 2
+WARM_UP = blocking_submissions.CALLS_BEFORE_OPENING + 2
 POSTED = re.compile(r'_seconds_count{method="POST",route="/tasks".* (.*)')
 TRACE = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
 
@@ -145,7 +145,7 @@ async def test_large_and_unsendable_data_are_treated_as_before(link, queue):
 async def test_a_slow_answer_is_waited_for_and_not_asked_for_again(link, queue):
     def test(client):
         before = posted(link.url)
-        link.change(link.relay.delay, 2 * direct.WAIT_SECONDS, Direction.FROM_TARGET)
+        link.change(link.relay.delay, 2 * blocking_submissions.WAIT_SECONDS, Direction.FROM_TARGET)
         handles = [client.submit("a", number, queue=queue) for number in range(2)]
         link.change(link.relay.heal)
 
@@ -256,7 +256,7 @@ async def test_it_works_with_tls_a_client_certificate_and_a_token(replica, tmp_p
     def test():
         with BlockingClient(f"https://{relay.address}", token=tokens["submit"], **files) as client:
             warm_up(client).submit("a", 1, queue=queue)
-            link.change(relay.delay, 2 * direct.WAIT_SECONDS, Direction.FROM_TARGET)
+            link.change(relay.delay, 2 * blocking_submissions.WAIT_SECONDS, Direction.FROM_TARGET)
             assert not client.submit("a", 2, queue=queue).is_duplicate
             link.change(relay.heal)
             assert relay.connections == 2
@@ -315,7 +315,9 @@ def test_a_fork_does_not_read_the_answers_of_its_parent(small_cluster, queue):
         assert (status, len(stored(client, queue))) == (0, 6 * WARM_UP)
 
 
-@pytest.mark.parametrize("seconds", [direct.WAIT_SECONDS / 3, direct.WAIT_SECONDS * 3])
+@pytest.mark.parametrize(
+    "seconds", [blocking_submissions.WAIT_SECONDS / 3, blocking_submissions.WAIT_SECONDS * 3]
+)
 def test_after_ctrl_c_the_next_call_gets_its_own_answer(small_cluster, queue, seconds):
     portal, chosen = Portal("relay"), new_id()
     relay = portal.run(Relay.start(small_cluster[0].removeprefix("http://")))

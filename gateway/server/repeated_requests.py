@@ -6,8 +6,7 @@ cost more than all other work. So after a request has passed all guards, its han
 first, and if they are small and complete.
 
 A request stays in aiohttp's queue until it is answered. So responses keep their order, and a
-shortcut can leave any request to the usual handler. A request with a repeated head needs no parsing
-(`repeated_heads.py`), and enters that queue only if it is declined or more data arrives.
+shortcut can leave any request to the usual handler.
 """
 
 from __future__ import annotations
@@ -19,8 +18,6 @@ from http import HTTPStatus
 from aiohttp import HttpVersion11, web
 from aiohttp.helpers import rfc822_formatted_time
 from aiohttp.http import SERVER_SOFTWARE, RawRequestMessage
-
-from quorate.gateway.server.repeated_heads import Head, head_of
 
 BODY_BYTES_MAX = 32 << 10
 BODY_SECONDS = 0.05  # How long to wait for a body, which many clients send after the headers.
@@ -42,18 +39,17 @@ Shortcut = Callable[[Mapping[str, str], bytes], None]
 class ShortcutConnection(web.RequestHandler):
     """An HTTP connection that can have a shortcut."""
 
-    __slots__ = ("_body_timer", "_head", "_is_taken", "_pattern", "_shortcut", "_unparsed")
+    __slots__ = ("_body_timer", "_is_taken", "_pattern", "_shortcut", "_unparsed")
 
     _shortcut: Shortcut | None
     _pattern: object  # What a request must have in common with the first one.
     _is_taken: bool  # Whether the shortcut is answering the oldest request.
     _body_timer: asyncio.TimerHandle | None
-    _head: Head | None  # Of a request that the shortcut took, if nothing was parsed since.
     _unparsed: bytes  # Data that is held back from the parser.
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
-        self._shortcut = self._body_timer = self._head = None
+        self._shortcut = self._body_timer = None
         self._is_taken = False
         self._unparsed = b""
 
@@ -77,23 +73,20 @@ class ShortcutConnection(web.RequestHandler):
             self._loop.call_soon(self.data_received, b"")
         elif waiter is None or waiter.done():
             self._parse(data)
-        elif not self._offer_unparsed(shortcut, data):
-            received = b"" if self._messages else self._unparsed + data
+        else:
             self._waiter = None  # Otherwise aiohttp would start the usual handler.
             try:
                 self._parse(data)
             finally:
                 self._waiter = waiter
             if self._messages and not self._is_taken:
-                self._offer(shortcut, received)
+                self._offer(shortcut)
 
     def decline(self) -> None:
         """Leave the oldest request to the usual handler."""
-        self._is_taken, self._head = False, None
+        self._is_taken = False
         self._end_body_timer()
-        if self._unparsed:
-            self._parse(b"")
-        elif self._waiter is not None and not self._waiter.done():
+        if self._waiter is not None and not self._waiter.done():
             self._waiter.set_result(None)
 
     @property
@@ -102,17 +95,16 @@ class ShortcutConnection(web.RequestHandler):
         return not self._unparsed and self._current_request is None and not self._messages
 
     def _parse(self, data: bytes) -> None:
-        data, self._unparsed, self._head = self._unparsed + data, b"", None
+        data, self._unparsed = self._unparsed + data, b""
         super().data_received(data)
 
     def _send(self, response: bytes, *, is_last: bool) -> None:
         if self.transport is None or self.transport.is_closing() or self._parser is None:
             return
         self.transport.write(response)
-        if self._messages:
-            self._messages.popleft()
-            self._parser.message_consumed()
-        self._is_taken, self._unparsed = False, b""
+        self._messages.popleft()
+        self._parser.message_consumed()
+        self._is_taken = False
         if is_last:
             self.force_close()
         elif self._messages:
@@ -127,20 +119,7 @@ class ShortcutConnection(web.RequestHandler):
             and all(hasattr(self, name) for name in _PRIVATE)
         )
 
-    def _offer_unparsed(self, shortcut: Shortcut, data: bytes) -> bool:
-        """Pass *data* to the shortcut if it is one request with a repeated head."""
-        head = self._head
-        if head is None or self._is_taken or len(data) > BODY_BYTES_MAX or self.writing_paused:
-            return False
-        if not (body := head.body_in(data)):
-            return False
-        self._next_keepalive_close_time = self._loop.time() + self._keepalive_timeout
-        self._is_taken, self._unparsed = True, data
-        shortcut(head.headers, body)
-        return True
-
-    def _offer(self, shortcut: Shortcut, received: bytes) -> None:
-        """*received* was parsed last, or is empty if the request's head had ended before it."""
+    def _offer(self, shortcut: Shortcut) -> None:
         message, body = self._messages[0]
         self._next_keepalive_close_time = self._loop.time() + self._keepalive_timeout
         if (
@@ -156,7 +135,6 @@ class ShortcutConnection(web.RequestHandler):
             self._end_body_timer()
             content = b"".join(body._buffer)  # This leaves it unread, for the usual handler.
             self._is_taken = True
-            self._head = head_of(message, content, received) if received else None
             shortcut(message.headers, content)
         else:
             self.decline()

@@ -80,6 +80,7 @@ class DirectConnection:
         self._head = f"POST {parts.path}/tasks HTTP/1.1\r\n{_lines(headers)}"
         # Whoever removes the item owns the socket, or may open one if it is None.
         self._idle: list[socket.socket | None] = [None]
+        self._packer = msgpack.Packer(default=simplified)  # It belongs to the socket's owner.
         self._is_closed = False
         self._used_at = monotonic_seconds()
         self._calls_to_skip = CALLS_BEFORE_OPENING
@@ -161,13 +162,16 @@ class DirectConnection:
             if type(text) is not str or len(text) > HEADER_CHARACTERS_MAX or not text.isprintable():
                 return None
         try:
-            body = msgpack.packb(task, default=simplified)
+            body = self._packer.pack(task)
             head = f"{self._head}{_lines(extras)}Content-Length: {len(body)}\r\n\r\n".encode(
                 "ascii"
             )
         except (TypeError, ValueError, OverflowError):
             return None
-        return head + body if len(body) <= BODY_BYTES_MAX else None
+        if len(body) > BODY_BYTES_MAX:
+            self._packer = msgpack.Packer(default=simplified)  # Its buffer would never shrink.
+            return None
+        return head + body
 
 
 class DirectCall:
