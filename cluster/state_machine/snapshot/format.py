@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-SNAPSHOT_VERSION = 5  # The newest version that this program supports.
+SNAPSHOT_VERSION = 6  # The newest version that this program supports.
 
 NumberedSection = tuple[Any, ...]  # The section's sequence number, its name, and its values.
 
@@ -49,4 +49,6 @@ def format_of(machine_version: int) -> Format:
         return Format(3, HEADER[: HEADER.index("newest_body") + 1])
     if machine_version == 5:
         return Format(4, HEADER)
+    if machine_version == 6:
+        return Format(5, HEADER)
     return Format(SNAPSHOT_VERSION, HEADER)

@@ -590,5 +590,5 @@ def test_what_was_never_dumped_is_refused(sections, content):
 
 
 def test_a_dump_of_a_newer_program_is_not_guessed_at():
-    with pytest.raises(UnknownVersion, match="version 9; this program supports up to 5"):
+    with pytest.raises(UnknownVersion, match="version 9; this program supports up to 6"):
         load([(0, "header", 9, "something", "else")])
