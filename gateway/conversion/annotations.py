@@ -126,6 +126,12 @@ class Annotation:
         """The same for `write`."""
         self._warned.add(None)
 
+    def note(self, text: str) -> None:
+        """Log a warning of data for this parameter, once. *text* continues the parameter's name."""
+        if text not in self._warned:
+            self._warned.add(text)
+            _log.warning("%s %s", self._owner, text)
+
     def _note_if_unconverted(self, value: Any) -> None:
         """Its sender may know no annotation, as `curl` does not."""
         if value is not None and not isinstance(value, tuple(self._scalars)):

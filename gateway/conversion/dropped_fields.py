@@ -47,6 +47,25 @@ def undeclared_keys(shape: Shape, value: Any) -> Iterator[Dropped]:
             yield record, key
 
 
+def declares_key(shape: Shape | None, key: str) -> bool:
+    """Whether the type, or one in its union, is a class that reads a field from *key*."""
+    if isinstance(shape, Choice | Validated):
+        return any(declares_key(each, key) for each in shape.parts)
+    return isinstance(shape, Record) and (
+        key in _shapes_by_key(shape) or key in getattr(shape.kind, "__dataclass_fields__", ())
+    )
+
+
+def drops_key(shape: Shape | None, key: str) -> bool:
+    """Whether the type takes objects only as classes that have no use for the member *key*."""
+    if isinstance(shape, Choice):
+        options = [each for each in shape.parts if each.may_be({})]
+        return bool(options) and all(drops_key(each, key) for each in options)
+    if not isinstance(shape, Record) or _has_own_init(shape):
+        return False
+    return not (shape.is_root or _decides_itself(shape) or declares_key(shape, key))
+
+
 def _dropped(shape: Shape, value: Any) -> Iterator[Dropped]:
     if not isinstance(value, dict | list) or isinstance(shape, Validated):
         return
@@ -106,6 +125,12 @@ def _decides_itself(record: Record) -> bool:
         or (type(each).__name__ == "ModelValidatorDecoratorInfo" and each.mode != "after")
         for each in _decorators(record.kind)
     )
+
+
+def _has_own_init(record: Record) -> bool:
+    """Whether pydantic passes the members to the user's `__init__`. SQLModel's reads none."""
+    is_called = getattr(record.kind, "__pydantic_custom_init__", False)
+    return is_called and not record.kind.__init__.__module__.startswith("sqlmodel.")
 
 
 def _decorators(kind: type) -> list[Any]:

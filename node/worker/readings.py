@@ -17,6 +17,7 @@ from typing import Any, Union, get_args, get_origin
 
 from quorate.gateway.client.submissions import ALL_ARGUMENTS
 from quorate.gateway.conversion.annotations import Annotation, Misfit
+from quorate.gateway.conversion.dropped_fields import declares_key, drops_key
 from quorate.gateway.conversion.encryption.envelopes import is_envelope
 from quorate.gateway.mistakes import warn
 from quorate.node.worker.kept_values import kept
@@ -218,10 +219,26 @@ class Reading:
         if argument is not None:  # The parameter was renamed.
             return True
         if type(data) is dict and len(data) == 1 and only in data:
-            if type(data[only]) is dict and not is_envelope(data[only]):
-                return only != self.var_keyword
-            return only == self.var_keyword or _admits(self.annotation_of(only), data)
+            return self._takes_whole(only, data)
         return data is not None or bool(self._required)
+
+    def _takes_whole(self, only: str, data: dict[str, Any]) -> bool:
+        """Decide for an object whose only member names the only parameter. Warn if in doubt."""
+        has_object = type(data[only]) is dict and not is_envelope(data[only])
+        if only == self.var_keyword:
+            return not has_object
+        annotation = self.annotation_of(only)
+        if drops_key(annotation.shape, only):
+            return False
+        if not (has_object or _admits(annotation, data)):
+            return False
+        may_fit = may_be_object(annotation.hint) if has_object else annotation.hint in _OPEN
+        if may_fit and not declares_key(annotation.shape, only):
+            annotation.note(
+                f'gets all of the data {{"{only}": …}}. If it should get the member, send only the'
+                f" member's value; if not, annotate it with a TypedDict that has the key {only!r}"
+            )
+        return True
 
     def _is_for_main(self, main: str, data: Any, argument: str | None) -> bool:
         """Whether the data is one value, although the handler has several parameters."""

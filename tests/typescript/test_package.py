@@ -615,3 +615,26 @@ def test_the_example_of_the_guide_streams_a_story(runtime):
     }
     assert cancelled.endswith('event: failed\ndata: "TaskCancelled"\n\n')
     assert unknown.endswith('event: failed\ndata: "RequestRefused"\n\n')
+
+
+def test_a_record_gets_the_member_that_names_its_parameter_as_in_python(project):
+    record = {"type": "object", "properties": {"customer": {"type": "integer"}}}
+    dropping = [record, {"anyOf": [{"$ref": "Filter"}, {"type": "null"}]}]
+    keeping = [record | {"additionalProperties": True}, record | {"properties": {"it": {}}}, {}]
+    data = {"it": {"customer": 7}}
+    program = """
+        const module = new URL("declarations.js", import.meta.resolve("quorate"));
+        const { TaskType } = await import(module);
+        const [Filter, schemas, data] = JSON.parse(process.argv[1]);
+        for (const it of schemas) {
+            const schema = { type: "object", properties: { it } };
+            const tasks = { any: { parameters: ["it"], arguments: { schema } } };
+            const type = new TaskType("any", { definitions: { Filter }, tasks });
+            console.log(JSON.stringify(await type.received(data, null)));
+        }
+    """
+
+    given = json.dumps([record, dropping + keeping, data])
+    printed = project.call("node", "--input-type=module", "-e", program, given)
+
+    assert [*map(json.loads, printed.splitlines())] == [data] * 2 + [{"it": data}] * 3

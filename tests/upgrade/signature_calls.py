@@ -6,14 +6,20 @@ import json
 import sys
 from datetime import date
 from functools import cache
-from typing import Any
+from typing import Any, TypedDict
 
 from quorate import Context, task
 from quorate.node.worker.context import NotStarted
 from quorate.node.worker.kept_values import kept
 
+
+class Filter(TypedDict, total=False):
+    z: int
+
+
 CONTEXT = Context()
 NAMES = {"Any": Any, "Context": Context, "MailContext": dict, "date": date, "CONTEXT": CONTEXT}
+NAMES["Filter"] = Filter
 
 
 @cache

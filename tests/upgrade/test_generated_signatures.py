@@ -29,6 +29,8 @@ VALUES = {
     "list[int]": ["[]", "[1, 2]"],
     "date": ["date(2030, 1, 31)"],
     "dict": OBJECTS,
+    "Filter": ["{}", "{'z': 1}"],
+    "Filter | None": ["None", "{'z': 1}"],
     "'MailContext'": OBJECTS,
 }
 WITHOUT_OBJECTS = ("int", "str | None", "list[int]", "date")
@@ -105,7 +107,7 @@ class Generated:
 
     def data(self):
         """Data as it may come over HTTP."""
-        values = [None, 7, "2030-01-31", [1, 2], {}, {"a": 1}]
+        values = [None, 7, "2030-01-31", [1, 2], {}, {"a": 1}, {"z": 1}]
         names = [each.name for each in self.parts if self.rng.random() < 0.7]
         members = {name: self.rng.choice(values) for name in names}
         return self.rng.choice([members, members, members | {"x": 1}, self.rng.choice(values)])
@@ -219,10 +221,12 @@ def correction_for(each, data):
     match each.parts[each.role != "data" :]:
         case [only] if names == {only.name} and only.hint in WITHOUT_OBJECTS:
             return "the only member names the only parameter, which admits no object"
+        case [only] if names == {only.name} and "Filter" in only.hint:
+            return "the only member names the only parameter, whose record would drop it"
     return None
 
 
-def test_data_from_http_gives_the_call_of_0_5_0_but_for_three_corrections(signatures, released):
+def test_data_from_http_gives_the_call_of_0_5_0_but_for_four_corrections(signatures, released):
     corrections = set()
     for each in signatures * 5:
         text = json.dumps([data := each.data(), None])
@@ -230,4 +234,4 @@ def test_data_from_http_gives_the_call_of_0_5_0_but_for_three_corrections(signat
         if released(run, each.text, text) not in (run(each.text, text), None):
             corrections.add(correction_for(each, data))
             assert None not in corrections, f"def f({each.text}); {data}"
-    assert len(corrections) == 3
+    assert len(corrections) == 4

@@ -122,6 +122,9 @@ export class TaskType {
 		}
 		if (this.#declaration === undefined) return data;
 		const { parameters, arguments: declared } = this.#declaration;
+		if (argument === null && this.#dropsOnly(data, this.#declaration)) {
+			return this.#read(data, declared, "arguments");
+		}
 		const members = isMarked
 			? Object.fromEntries(Object.entries(data).filter(([key]) => key !== MARK))
 			: byName(data, argument, parameters, declared.schema.required ?? []);
@@ -153,6 +156,24 @@ export class TaskType {
 			);
 		}
 		return this.#keys.encrypt(this.#sent(data, declared, `signal ${name}`), declared.encrypted);
+	}
+
+	/** Whether the data's only member names the only parameter, whose class has no such field. */
+	#dropsOnly(data: Plain, { parameters, arguments: declared }: Declaration): boolean {
+		const [name, ...others] = isMembers(data) ? Object.keys(data) : [];
+		if (name === undefined || others.length > 0 || parameters.length > 1) return false;
+		if (name !== parameters[0]) return false;
+		const options = this.#objectsIn(declared.schema.properties?.[name] ?? {});
+		const drops = ({ properties, additionalProperties }: Schema) =>
+			properties !== undefined && !additionalProperties && !Object.hasOwn(properties, name);
+		return options.length > 0 && options.every(drops);
+	}
+
+	/** The options of a schema that may take an object. */
+	#objectsIn(schema: Schema): Schema[] {
+		if (schema.$ref !== undefined) return this.#objectsIn(this.#definitions[schema.$ref] ?? {});
+		if (schema.anyOf !== undefined) return schema.anyOf.flatMap((each) => this.#objectsIn(each));
+		return schema.enum === undefined && (schema.type ?? "object") === "object" ? [schema] : [];
 	}
 
 	#sent(value: unknown, declared: Declared, what: string): Plain {

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from datetime import date
 from typing import Annotated, Any, Literal, Protocol, TypedDict, Unpack
 
+import pydantic
 import pytest
 
 from quorate import Context, batch_task, schedule, task
@@ -30,6 +31,16 @@ class EmailContext:
 
 class Options(TypedDict):
     day: date
+
+
+class Filter(pydantic.BaseModel):
+    customer: int | None = None
+    span: dict | None = pydantic.Field(None, alias="range")
+
+
+class Unwrapping(Filter):
+    def __init__(self, it):
+        super().__init__(**it)
 
 
 class HasAttempt(Protocol):
@@ -89,6 +100,11 @@ def test_a_task_gets_the_arguments_of_a_direct_call(parameters, args, kwargs):
         ("it: str | dict", {"it": "a"}, {"it": {"it": "a"}}),
         ("to: EmailContext, /", {"to": {"to": "a"}}, {"to": EmailContext("a")}),
         ("day: Options", {"day": TEXT}, {"day": {"day": DAY}}),
+        ("it: Filter", {"it": {"customer": 7}}, {"it": Filter(customer=7)}),
+        ("it: Filter | None", {"it": None}, {"it": None}),
+        ("it: Options | EmailContext", {"it": {"to": "a"}}, {"it": EmailContext("a")}),
+        ("range: Filter", {"range": {}}, {"range": Filter(range={})}),
+        ("it: dict", {"it": 7}, {"it": {"it": 7}}),
         ("*rest", [1, 2], {"rest": (1, 2)}),
         ("a=0, *rest", {"rest": [1]}, {"a": 0, "rest": (1,)}),
         ("**more", {"b": 1}, {"more": {"b": 1}}),
@@ -115,6 +131,16 @@ def test_data_from_http_finds_its_parameters_without_a_warning(parameters, data,
 def test_data_that_fits_no_reading_is_refused(parameters, data, reason):
     with pytest.raises(NotStarted, match=reason):
         run(handler_with(parameters), data)
+
+
+@pytest.mark.parametrize("hint", ["dict", "Any", "Filter | dict", "Unwrapping"])
+def test_an_object_that_may_be_the_argument_or_name_it_stays_whole_with_one_warning(hint, caplog):
+    handler, data = handler_with(f"ctx, it: {hint}"), {"it": {"customer": 7}}
+
+    assert handler.bind(data, "it") == {"it": data}
+    assert not caplog.records
+    assert [handler.bind(data), handler.bind(data)] == [{"it": data}] * 2
+    assert ["send only the member's value" in each for each in caplog.messages] == [True]
 
 
 def test_if_both_readings_fit_the_caller_and_the_worker_each_warn_once(caplog):
