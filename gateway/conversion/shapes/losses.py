@@ -6,7 +6,8 @@ Such values are sent nevertheless, because programs rely on that. Messages quote
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Hashable, Iterable, Mapping
+from collections.abc import Hashable, Iterable, Mapping, MutableMapping
+from contextlib import suppress
 from enum import Enum
 from itertools import count, repeat
 from numbers import Real
@@ -25,6 +26,7 @@ from quorate.gateway.conversion.values import plain, simplified
 _SCALARS = frozenset(SCALARS)
 _TEXT = frozenset({str})
 _ANY = Shape(Any)
+_GETTERS_OF_ALL = ("getlist", "getall", "get_list")  # As in Django, aiohttp and httpx.
 _BASES = (Path, set, frozenset)  # Programs name these, and not the classes of their instances.
 
 
@@ -112,6 +114,7 @@ class Losses:
             _check_keys(value)
             if type(value) is not dict:
                 _check_defaults(value)
+                _check_lookup(value)
             if not _SCALARS.issuperset(map(type, value.values())):
                 self._each(value, repeat(_ANY), value.values())
         elif isinstance(value, Enum) or not isinstance(value, SCALARS):
@@ -125,6 +128,8 @@ class Losses:
     def _in_json(self, shape: Shape, value: Any) -> None:
         _check_markup(value)
         simple = simplified(value)
+        if simple is not value and isinstance(value, Mapping):
+            _check_lookup(value)
         options = shape.parts if isinstance(shape, Choice) else [shape]
         losses = []
         for option in options:
@@ -152,9 +157,12 @@ class Losses:
             self._each(count(), shape.parts if shape.is_fixed else repeat(shape.parts[0]), value)
         elif isinstance(shape, Entries) and isinstance(value, Mapping):
             keys, values = shape.parts
+            if type(value) is not dict:
+                _check_lookup(value)
             if _is_open(keys) or (isinstance(keys, Choice) and keys.takes_text):
                 _check_keys(value)
-            self._each(value, repeat(values), value.values())
+            if values in self._searched:
+                self._each(value, repeat(values), value.values())
 
     def _in_choice(self, choice: Choice, value: Any) -> None:
         if type(value) in _SCALARS:
@@ -181,12 +189,7 @@ class Losses:
         if is_instance and record.is_model and value.__pydantic_extra__:
             self._in_anything(value.__pydantic_extra__)
         if is_instance and record.is_table:
-            absent = [member.name for member, _ in record.members if member.name not in fields]
-            if absent:
-                raise Loss(
-                    f"{_name(record.kind)} is sent without {', '.join(absent)}",
-                    advice="After a commit, call session.refresh first, or send the row's id",
-                )
+            _check_row(record, fields)
 
 
 def _is_open(shape: Shape) -> bool:
@@ -198,6 +201,8 @@ def _may_lose(shape: Shape) -> bool:
         return shape.is_table or config_of(shape.kind).get("extra") == "allow"
     if isinstance(shape, Choice):
         return len(shape.options) > 1 and shape.takes_text
+    if isinstance(shape, Entries):  # To search each field of the type `dict` would be too slow.
+        return shape.kind in (Mapping, MutableMapping)
     return _is_open(shape)
 
 
@@ -224,6 +229,39 @@ def _check_defaults(entries: Mapping[Any, Any]) -> None:
         raise LostBehaviour(
             f"{_name(type(entries))} arrives as dict, without a default for missing keys",
             advice=f"Send dict(…), or annotate it with {hint}" if hint else "Send dict(…)",
+        )
+
+
+def _check_lookup(entries: Mapping[Any, Any]) -> None:
+    """Try the mapping out, because most classes with their own `__getitem__` act like a dict."""
+    kind = type(entries)
+    with suppress(LookupError, AttributeError):  # Its methods may mean something else.
+        getter = next((name for name in _GETTERS_OF_ALL if hasattr(kind, name)), None)
+        if getter and any(len(getattr(entries, getter)(key)) > 1 for key in entries):
+            raise LostBehaviour(
+                f"{_name(kind)} arrives as dict, with only one value for each key",
+                advice=f"Send {{key: it.{getter}(key) for key in it}} as a dict[str, list[str]]",
+            )
+        swapped = (key.swapcase() for key in entries if isinstance(key, str))
+        other = next((key for key in swapped if key != key.swapcase()), None)
+        if other and other in entries and other not in list(entries):
+            raise LostBehaviour(
+                f"{_name(kind)} arrives as dict, whose keys are case-sensitive",
+                advice="Send {key.lower(): it[key] for key in it}, and look keys up in lower case",
+            )
+
+
+def _check_row(table: Record, fields: Mapping[str, Any]) -> None:
+    """*fields* has only what SQLAlchemy has loaded, so this causes no query."""
+    if absent := [member.name for member, _ in table.members if member.name not in fields]:
+        raise Loss(
+            f"{_name(table.kind)} is sent without {', '.join(absent)}",
+            advice="After a commit, call session.refresh first, or send the row's id",
+        )
+    if loaded := [*filter(fields.get, getattr(table.kind, "__sqlmodel_relationships__", ()))]:
+        raise LostBehaviour(
+            f"{_name(table.kind)} is sent without its related {', '.join(loaded)}",
+            advice="Send the row's id, or a model without `table=True` that has all that you need",
         )
 
 

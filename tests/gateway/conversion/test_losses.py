@@ -2,17 +2,21 @@
 
 import dataclasses
 from collections import Counter, OrderedDict, defaultdict
+from collections.abc import Mapping
 from datetime import date
 from decimal import Decimal
 from enum import StrEnum
 from inspect import Parameter
 from pathlib import Path
+from types import MappingProxyType
 from typing import Annotated, Any, TypedDict
 from uuid import UUID
 
 import pydantic
 import pytest
+from django.utils.datastructures import CaseInsensitiveMapping, MultiValueDict
 from django.utils.safestring import SafeString
+from multidict import CIMultiDict, MultiDict
 
 from quorate import Context, Encrypted, Signal, batch_task, task
 from quorate.gateway.client.signals import as_sent
@@ -98,6 +102,10 @@ def test_submit_warns_once_for_each_parameter_and_sends_the_same():
         (dict, {"body": SafeString("<b>")}, "in body, SafeString arrives as str"),
         (NOTHING, defaultdict(int), "defaultdict arrives as dict"),
         (Event, Event(date.min, {"a": Counter("a")}), "in details.a, Counter arrives as dict"),
+        (Mapping[str, str], CaseInsensitiveMapping({"X-Event": "a"}), "keys are case-sensitive"),
+        (dict[str, str] | None, CIMultiDict(etag="a"), "look keys up in lower case"),
+        (dict, MultiValueDict({"tag": ["1", "2"]}), r"only one value .* it\.getlist\(key\)"),
+        (NOTHING, [MultiDict([("a", "1"), ("a", "2")])], r"in 0, MultiDict .* it\.getall"),
         (pydantic.Base64Bytes, b"aGk=", "looks as if it were encoded already"),
         (pydantic.Json, r'{"a": "\u00e4"}', "looks as if it were encoded already"),
     ],
@@ -114,6 +122,8 @@ def test_a_warning_names_the_place_and_what_helps(hint, value, message):
     [
         (NOTHING, {"a": [1, 1.5, None, b"", OrderedDict(b=True)]}),
         (int, "5"),
+        (dict, MultiValueDict({"tag": ["1"]})),
+        (Mapping[str, int], MappingProxyType({"a": 1, "A": 2})),
         (str, Status.PAID),
         (str, "".join(SafeString("<b>"))),
         (dict[str, int], Counter("a")),
@@ -229,3 +239,14 @@ def test_a_row_whose_fields_a_commit_has_expired_is_not_sent_empty_in_silence():
         with pytest.warns(UserWarning, match=r"without id, name.* session\.refresh"):
             Annotation(Customer, owner="it").write(customer)
     engine.dispose()
+
+
+@pytest.mark.slow
+def test_a_row_causes_a_warning_only_if_it_has_related_rows():
+    from tests.gateway.conversion.samples import Customer, Invoice  # noqa: PLC0415 - It is slow.
+
+    annotation = Annotation(Customer, owner="it")
+
+    alone = annotation.write(Customer(id=1, name="acme", invoices=[]))
+    with pytest.warns(UserWarning, match=r"without its related invoices\. Send the row's id"):
+        assert annotation.write(Customer(id=1, name="acme", invoices=[Invoice()])) == alone
