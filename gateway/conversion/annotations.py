@@ -443,13 +443,15 @@ def _scalars_in(hint: Any) -> frozenset[type]:
     return scalars | {int} if float in scalars else scalars
 
 
-def signature_of(function: Callable[..., Any]) -> inspect.Signature:
+def signature_of(function: Callable[..., Any], *, follow_wrapped: bool = True) -> inspect.Signature:
     """Return the function's signature, even if its annotations use names that do not exist yet."""
     if sys.version_info >= (3, 14):
         from annotationlib import Format  # noqa: PLC0415 - Older versions lack the module.
 
-        return inspect.signature(function, annotation_format=Format.FORWARDREF)
-    return inspect.signature(function)
+        return inspect.signature(
+            function, follow_wrapped=follow_wrapped, annotation_format=Format.FORWARDREF
+        )
+    return inspect.signature(function, follow_wrapped=follow_wrapped)
 
 
 def annotations_of(

@@ -51,7 +51,12 @@ from quorate.node.worker.inbox import Inbox
 from quorate.node.worker.other_verbs import OtherVerbs
 from quorate.node.worker.readings import Mismatch, Reading, TwoReadings
 from quorate.node.worker.renames import checked_steps, checked_types
-from quorate.node.worker.signatures import First, advice_for_decorated, annotations_for
+from quorate.node.worker.signatures import (
+    First,
+    advice_for_decorated,
+    annotations_for,
+    wrapper_signature,
+)
 
 if TYPE_CHECKING:
     from quorate.gateway.client.blocking import BlockingHandle
@@ -125,7 +130,13 @@ class Handler(OtherVerbs, Generic[P, R]):
             raise TypeError(
                 f"the handler of {self.name!r} has no parameters: the first one must be the context"
             )
-        read = partial(Reading, signature, annotation_of=self._annotation_of, write=self._written)
+        read = partial(
+            Reading,
+            signature,
+            annotation_of=self._annotation_of,
+            write=self._written,
+            wrapper=wrapper_signature(self.function),
+        )
         self.reading = read(has_context=self.has_context)  # It holds where no call decides.
         self.parameters = self.reading.parameters
         # The parameter that gets the context or data, and the reading in which it gets data.

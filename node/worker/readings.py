@@ -53,8 +53,9 @@ class Reading:
         has_context: bool,
         annotation_of: Callable[[str], Annotation],
         write: Callable[[str, Any], Any],
+        wrapper: Signature | None,
     ) -> None:
-        """*write* gives the plain form of the value for a parameter."""
+        """*write* gives the plain form of the value for a parameter. *wrapper* gets the calls."""
         declared = list(signature.parameters.values())
         has_own = has_context and declared[0].kind is not Parameter.VAR_POSITIONAL
         self._context = declared.pop(0) if has_own else None
@@ -62,8 +63,10 @@ class Reading:
         self.annotation_of = annotation_of
         self.write = write
         self.declared = tuple(declared)
-        self.is_called_by_name = all_have_names(declared)  # If not, a call needs `as_call`.
-        self.parameters = tuple(declared if self.is_called_by_name else map(_as_member, declared))
+        self._wrapper = wrapper
+        have_names = all_have_names(declared)
+        self.is_called_by_name = have_names and wrapper is None  # If not, a call needs `as_call`.
+        self.parameters = tuple(declared if have_names else map(_as_member, declared))
         self.names = {each.name for each in declared}
         self.only = declared[0].name if len(declared) == 1 else None
         self.var_positional = next(iter(self._of_kind(Parameter.VAR_POSITIONAL)), None)
@@ -126,7 +129,10 @@ class Reading:
         others = kwargs.pop(self.var_keyword or "", {})
         count = len(self.positional if further else self._of_kind(Parameter.POSITIONAL_ONLY))
         args = [kwargs.pop(each.name, each.default) for each in self.declared[:count]]
-        return [*args, *further], {**kwargs, **others}
+        args, kwargs = [*args, *further], {**kwargs, **others}
+        if self._wrapper is not None:
+            args += map(kwargs.pop, self._needed_by_position(self._wrapper, len(args), kwargs))
+        return args, kwargs
 
     def bind(self, data: Any, argument: str | None) -> Arguments:
         """Assign a task's data to the parameters. Raises `Mismatch`."""
@@ -158,6 +164,21 @@ class Reading:
             return self._main
         hint = self.annotation_of(self._main).hint
         return self._main if self._required and hint not in _OPEN and may_be_object(hint) else None
+
+    def _needed_by_position(self, wrapper: Signature, count: int, kwargs: Arguments) -> list[str]:
+        """The fewest of *kwargs* that must follow *count* arguments for *wrapper* to take the call.
+
+        A wrapper with `**` gets no optional one, because it might keep that for itself unnoticed.
+        """
+        takes_any = any(each.kind is each.VAR_KEYWORD for each in wrapper.parameters.values())
+        movable = self._required if takes_any else kwargs.keys()
+        names = [*takewhile(movable.__contains__, self.positional[count:])]
+        for moved in range(len(names) + 1):
+            with suppress(TypeError):
+                named = dict.fromkeys(kwargs.keys() - names[:moved])
+                wrapper.bind(*range(self.has_context + count + moved), **named)
+                return names[:moved]
+        return []
 
     def _of_kind(self, *kinds: object) -> list[str]:
         return [each.name for each in self.declared if each.kind in kinds]

@@ -111,6 +111,32 @@ def check_definition(name: str, function: Callable[..., Any]) -> None:
         _check_annotations(name, function)
 
 
+def check_wrapping_object(function: Callable[..., Any]) -> None:
+    """Raise `TypeError` for an object that hides a function, as that of `async_to_sync` does."""
+    if hasattr(function, "__qualname__") or hasattr(function, "__wrapped__"):
+        return
+    inner = next(filter(inspect.isroutine, getattr(function, "__dict__", {}).values()), None)
+    if inner is None:
+        return
+    with suppress(ValueError):  # Some Pythons find no signature for an object with `__get__`.
+        if {each.kind for each in signature_of(function).parameters.values()} != _VARIADIC:
+            return
+    advice = "put @task on a new function that has the same parameters and calls the decorated one"
+    if inspect.iscoroutinefunction(inner):
+        advice = f"put @task directly on the `async def`, which a worker can run, or {advice}"
+    raise TypeError(
+        f"{type(function).__name__} hides the parameters of the function that it wraps: {advice}"
+    )
+
+
+def wrapper_signature(function: Callable[..., Any]) -> inspect.Signature | None:
+    """The parameters of the outermost decorator's wrapper, unless it takes any call."""
+    if not (inspect.isfunction(function) and hasattr(function, "__wrapped__")):
+        return None
+    own = signature_of(function, follow_wrapped=False)
+    return None if {each.kind for each in own.parameters.values()} == _VARIADIC else own
+
+
 def advice_for_decorated(function: Callable[..., Any]) -> str:
     """Text to append if a call does not fit. `functools.wraps` shows the inner parameters."""
     if not hasattr(function, "__wrapped__"):

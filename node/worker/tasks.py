@@ -36,7 +36,13 @@ from quorate.node.worker.handler import PlainHandlerWithoutContext as PlainHandl
 from quorate.node.worker.kept_values import kept as kept
 from quorate.node.worker.kept_values import kept_with_size as kept_with_size
 from quorate.node.worker.readings import may_be_object as may_be_object
-from quorate.node.worker.signatures import First, check_definition, default_name, role_of_first
+from quorate.node.worker.signatures import (
+    First,
+    check_definition,
+    check_wrapping_object,
+    default_name,
+    role_of_first,
+)
 
 if TYPE_CHECKING:
     from quorate.gateway.client.sendable import Sendable
@@ -236,6 +242,7 @@ def task(
     hints = _report_hints(owner, {"output": output, "progress": progress, "checkpoint": checkpoint})
 
     def decorate(function: Callable[..., Any]) -> Any:
+        check_wrapping_object(function)
         type_ = default_name(function) if name is None else name
         first: First = "context" if context else "data"
         if context is None:

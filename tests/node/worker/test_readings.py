@@ -11,6 +11,7 @@ from typing import Annotated, Any, Literal, Protocol, TypedDict, Unpack
 
 import pydantic
 import pytest
+from asgiref.sync import async_to_sync
 
 from quorate import Context, batch_task, schedule, task
 from quorate.node.codegen.catalogue import catalogue_of
@@ -240,6 +241,37 @@ def test_a_decorator_gets_only_positional_only_arguments_by_position():
 def test_a_decorator_that_changes_the_parameters_is_explained(parameters, kwargs):
     with pytest.raises((TypeError, UserWarning), match="put @task on a new function"):
         decorated(parameters).submission(1, **kwargs)
+
+
+@pytest.mark.parametrize(
+    ("outer", "inner", "args", "expected"),
+    [
+        ("pk", "item", (1,), {"pk": 1}),
+        ("run, pk, **more", "ctx, item, n", (1, 2), {"run": CONTEXT, "pk": 1, "more": {"n": 2}}),
+        ("*args", "a: int, /, b=0, c=0", (1, 2), {"args": (1, 2)}),
+        ("pk=0, **more", "item: int", (1,), {"pk": 0, "more": {"item": 1}}),
+        ("b, a", "a: int, b", (1, 2), {"a": 1, "b": 2}),
+    ],
+)
+def test_a_wrapper_gets_by_position_only_what_it_cannot_take_by_name(outer, inner, args, expected):
+    wrapper = functools.wraps(handler_with(inner).function)(handler_with(outer).function)
+
+    assert submit(task("any")(wrapper), *args) == expected
+
+
+def test_an_optional_argument_does_not_become_one_of_the_wrapper():
+    wrapper = functools.wraps(handler_with("days: int = 1").function)(lambda tenant, **_: tenant)
+
+    with pytest.raises(TypeError, match="tenant"):
+        submit(task("any")(wrapper), days=7)
+
+
+@pytest.mark.parametrize("decorate", [task, task("any"), task("any", context=False)])
+def test_an_object_that_hides_an_async_function_is_refused_with_advice(decorate):
+    async def fetch(day: date): ...
+
+    with pytest.raises(TypeError, match=r"AsyncToSync hides .* directly on the `async def`"):
+        decorate(async_to_sync(fetch))
 
 
 def test_tasks_that_wait_still_run_after_the_doubt_has_been_ended():
