@@ -44,6 +44,10 @@ _JSON = (*_OPEN, *_SCALARS, NoneType, list)
 # Pydantic's reasons that quote nothing. Others may, and so may the path to a value.
 _SAFE_REASON = re.compile(r"(\w+: Field required|Input should be a valid [a-z ,]+)$")
 _UNRESOLVED = "a name that cannot be resolved: define or import it at the top level of the module"
+_FOR_STEPS = (
+    ". In place of a lambda or a library's function, give the step a `def` of your own with a"
+    " return annotation"
+)
 _LOOKS_ENCODED = (
     "the value looks as if it were encoded already, so it arrives decoded. To end the doubt, make"
     " it a field of a pydantic model"
@@ -227,7 +231,9 @@ class Annotation:
                     not self._scalars and are_equal(value, arrived)
                 ):
                     return
-        self._warn(loss.described(is_secret=self.is_encrypted), owner)
+        is_untyped_step = owner is not None and self.hint in _ANYTHING
+        advice = _FOR_STEPS if is_untyped_step and loss.hint else ""
+        self._warn(loss.described(is_secret=self.is_encrypted) + advice, owner)
 
     def _warn(self, text: str, owner: str | None = None) -> None:
         if owner in self._warned:

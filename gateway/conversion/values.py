@@ -10,14 +10,22 @@ import json
 import re
 import sys
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping, Set, ValuesView
+from collections.abc import (
+    AsyncIterator,
+    Callable,
+    Coroutine,
+    Iterable,
+    Iterator,
+    Mapping,
+    Set,
+    ValuesView,
+)
 from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import fields, is_dataclass
 from decimal import Decimal
 from enum import Enum
 from functools import lru_cache, partial
-from io import IOBase
 from operator import attrgetter
 from types import NoneType
 from typing import Any, NoReturn
@@ -206,7 +214,7 @@ def advice_for(value: object) -> str:
     kind = type(value)
     advice = {
         "send None instead": kind.__name__ in ("NaTType", "NAType"),  # Those of pandas.
-        "send the file's content or its path": isinstance(value, IOBase),
+        "send the file's content or its path": hasattr(kind, "readline"),
         "make a list of it": isinstance(value, Iterator | AsyncIterator),
         "await it first": isinstance(value, Coroutine),
         "send its name": callable(value),
@@ -216,6 +224,12 @@ def advice_for(value: object) -> str:
         "send its tolist()": hasattr(kind, "tolist"),
         'send its to_dict("records")': hasattr(kind, "to_records"),  # A DataFrame of pandas.
         "send its to_dict()": hasattr(kind, "to_dict"),
+        "derive its class from pydantic.BaseModel, not from pydantic.v1, or send its dict()": any(
+            base.__module__ == "pydantic.v1.main" for base in kind.__mro__
+        ),
+        "send str(…) of it": hasattr(kind, "casefold"),  # Such as Django's lazy translations.
+        # A proxy such as Django's `request.user` has `__iter__` whatever it stands for.
+        "make a list of it, or send an id or a str instead": issubclass(value.__class__, Iterable),
     }
     usual = "send an id or a str instead, or make the class a dataclass or a pydantic model"
     return next((text for text, fits in advice.items() if fits), usual)

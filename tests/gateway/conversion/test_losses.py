@@ -222,6 +222,8 @@ def test_the_worker_logs_once_that_a_result_changes(quorate_cluster, caplog):
         "the result of 'flow': in total, Decimal arrives as str",
         "a result of 'many': date arrives as str",
     ]
+    (advised,) = (each for each in caplog.messages if "In place of a lambda" in each)
+    assert "step function" in advised
 
 
 @pytest.mark.slow

@@ -10,6 +10,7 @@ from zoneinfo import ZoneInfo
 
 import pydantic
 import pytest
+from django.utils.functional import SimpleLazyObject, lazystr
 
 from quorate import BlockingClient, Client, Context, RequestRefused, TaskFailed, task
 from quorate.gateway.client.outbox.rows import new_row
@@ -140,3 +141,30 @@ def test_the_advice_for_pandas_gives_no_numbers_as_keys():
 
     assert advice_for(table) == 'send its to_dict("records")'
     assert advice_for(table["a"]) == "send its tolist()"
+
+
+class Query:
+    def __iter__(self):
+        raise AssertionError("it must not be run")
+
+
+@pytest.mark.parametrize(
+    ("make", "advice"),
+    [
+        (Query, "make a list of it"),
+        (lambda: lazystr("Hi"), "send str"),
+        (lambda: SimpleLazyObject(object), "send an id"),
+    ],
+)
+def test_only_a_real_iterable_is_advised_to_become_a_list(make, advice):
+    with pytest.raises(TypeError, match=f"JSON: {advice}"):
+        plain(make())
+
+
+@pytest.mark.slow
+@pytest.mark.filterwarnings("ignore:.*V1")
+def test_a_model_of_pydantic_1_is_told_its_new_base_class():
+    from pydantic import v1  # noqa: PLC0415 - It is slow.
+
+    with pytest.raises(TypeError, match=r"from pydantic\.BaseModel, not from pydantic\.v1"):
+        plain(v1.create_model("Old")())
