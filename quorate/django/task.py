@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
+from functools import cache
 from typing import Any, Literal, Self, cast, get_args
 
 from django.utils import timezone
@@ -26,6 +27,7 @@ from quorate.gateway.client.submissions import (
 from quorate.gateway.conversion.encryption.envelopes import ARGUMENT
 from quorate.gateway.conversion.reports import UNDECLARED, Report, ReportTypes
 from quorate.gateway.conversion.values import from_text, to_text
+from quorate.gateway.mistakes import warn
 from quorate.gateway.validation.fields import Shape
 from quorate.gateway.validation.task_options import OF_TYPE, OF_USERS
 from quorate.gateway.wire.timestamps import Duration, PointInTime
@@ -132,9 +134,28 @@ def as_stored(owner: str, arguments: Mapping[str, Any]) -> Any:
         TypeError, ValueError: they are not JSON, or the cluster cannot store them.
     """
     try:
-        return from_text(to_text(normalize_json(arguments)))
+        normalized = normalize_json(arguments)
+        stored = from_text(to_text(normalized))
+    except TypeError as error:
+        raise TypeError(
+            f"{owner}: the arguments cannot be sent: {error}. Django's tasks take only JSON's"
+            " types, whatever their annotations: send a str, an id or a list, and convert it back"
+            " in the task"
+        ) from error
     except (ValueError, OverflowError) as error:
         raise ValueError(f"{owner}: the arguments cannot be sent: {error}") from error
+    if stored != normalized:
+        _warn_of_keys(owner)
+    return stored
+
+
+@cache
+def _warn_of_keys(owner: str) -> None:
+    """Say once for each *owner* that keys have changed. Nothing else in a normalized value does."""
+    warn(
+        f"the parameters of {owner!r}: a dict's keys arrive as str. Convert them with str(…), or"
+        " send a list of pairs"
+    )
 
 
 def submission_of(

@@ -32,7 +32,7 @@ from quorate.django.interface import (
     task_backends,
     task_enqueued,
 )
-from quorate.django.task import OPTIONS, QuorateTask, as_quorate_priority
+from quorate.django.task import OPTIONS, QuorateTask, as_quorate_priority, as_stored
 from quorate.gateway.client.submissions import SubmitOptions
 from quorate.node.testing.cluster import MemoryCluster
 from tests.waiting import until
@@ -45,7 +45,7 @@ def tasks_setting(**given: Any) -> dict[str, Any]:
 
 @pytest.mark.slow
 def test_arguments_that_are_not_json_are_refused(shop: MemoryCluster) -> None:
-    with pytest.raises(TypeError, match="datetime"):
+    with pytest.raises(TypeError, match=r"pack: .*datetime.* send a str, .* convert it back"):
         tasks.pack.enqueue(datetime(2030, 1, 1))  # noqa: DTZ001
 
     with BlockingClient(shop.url) as client:
@@ -54,6 +54,7 @@ def test_arguments_that_are_not_json_are_refused(shop: MemoryCluster) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("has_outbox", [False, True])
+@pytest.mark.filterwarnings("ignore:the parameter")
 def test_keys_that_are_not_strings_arrive_as_from_a_database(shop, work, has_outbox):
     basket = {17: {None: 2, 1.5: (), True: "tea"}}
     work()
@@ -63,6 +64,16 @@ def test_keys_that_are_not_strings_arrive_as_from_a_database(shop, work, has_out
         shop.run_until_idle()
 
     assert result.args == [tasks.packed.pop()] == [json.loads(json.dumps(basket))]
+
+
+def test_keys_that_become_strings_cause_one_warning_for_each_task():
+    as_stored("shop.cart", {"args": ({"17": (2, b"a")},)})
+
+    with pytest.warns(UserWarning, match="cart': a dict's keys arrive as str") as warned:
+        stored = [as_stored("shop.cart", {"args": ({17: 2},)}) for _ in range(2)]
+
+    assert stored == [{"args": [{"17": 2}]}] * 2
+    assert len(warned) == 1
 
 
 @pytest.mark.usefixtures("shop")
