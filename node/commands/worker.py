@@ -184,7 +184,8 @@ def worker(
 def _load(modules: Sequence[str], queues: Sequence[str] | None) -> dict[str, Handler[..., Any]]:
     """Import the handlers to serve, and name those that the program has besides."""
     overlooked = [e for e in load_overlooked(modules) if queues is None or queue_of(e) in queues]
-    warn_of_overlooked("this worker does not serve", overlooked, modules)
+    caveat = "unless other workers serve them, "  # They may be the stubs of a TypeScript worker.
+    warn_of_overlooked("this worker does not serve", overlooked, modules, caveat=caveat)
     handlers = load_handlers(modules or (BUILT_IN,))
     warn_of_src(handlers)
     log_other_queues(handlers, modules, queues)

@@ -39,11 +39,12 @@ def load_overlooked(names: Sequence[str]) -> list[Handler[..., Any]]:
 
 
 def warn_of_overlooked(
-    what: str, handlers: Collection[Handler[..., Any]], names: Sequence[str]
+    what: str, handlers: Collection[Handler[..., Any]], names: Sequence[str], *, caveat: str = ""
 ) -> None:
     """Log *what* holds for *handlers*, and how the modules *names* can get them.
 
-    There is one warning for each fix. The handlers of installed libraries are left out.
+    There is one warning for each fix. The handlers of installed libraries are left out. *caveat*
+    precedes the advice to name more modules.
     """
     modules = of_application(names) if handlers else []
     holders: dict[int, list[str]] = {}
@@ -59,7 +60,8 @@ def warn_of_overlooked(
         elif home in modules:
             hidden.setdefault(_fix_in_module(handler), []).append(handler.name)
     if elsewhere:
-        log.warning("%s %s: %s", what, listed(elsewhere), _fix_in_command({*elsewhere.values()}))
+        fix = caveat + _fix_in_command({*elsewhere.values()})
+        log.warning("%s %s: %s", what, listed(elsewhere), fix)
     for fix, types in hidden.items():
         log.warning("%s %s: %s", what, listed(types), fix)
 

@@ -32,7 +32,7 @@ def run(command_line, tmp_path):
 @pytest.mark.parametrize(
     ("source", "said"),
     [
-        ("from . import emails", "serve shop.emails.send: add shop.emails to the command's"),
+        ("from . import emails", "emails.send: unless other workers serve them, add shop.emails"),
         ("__import__('shop.emails')", "or name the whole package as 'shop.*'"),
         (STATIC, "add `run = Jobs.run` at the top level of shop.main"),
         ("class Jobs:\n @task\n @staticmethod\n def run(): ...", "add `run = Jobs.run`"),
