@@ -3,7 +3,7 @@
 import dataclasses
 from collections import Counter, OrderedDict, defaultdict
 from collections.abc import Mapping
-from datetime import date
+from datetime import date, datetime
 from decimal import Decimal
 from enum import StrEnum
 from inspect import Parameter
@@ -252,3 +252,26 @@ def test_a_row_causes_a_warning_only_if_it_has_related_rows():
     alone = annotation.write(Customer(id=1, name="acme", invoices=[]))
     with pytest.warns(UserWarning, match=r"without its related invoices\. Send the row's id"):
         assert annotation.write(Customer(id=1, name="acme", invoices=[Invoice()])) == alone
+
+
+@pytest.mark.slow
+def test_a_time_of_pendulum_arrives_as_the_annotated_class():
+    import pendulum  # noqa: PLC0415 - It is slow.
+    from pydantic_extra_types.pendulum_dt import DateTime  # noqa: PLC0415
+
+    sent = pendulum.datetime(2030, 1, 1)
+    annotations = [Annotation(each, owner="it") for each in (datetime, DateTime)]
+
+    arrived = [each.read(plain(each.write(sent))) for each in annotations]
+
+    assert [(type(each), each) for each in arrived] == [(datetime, sent), (DateTime, sent)]
+
+
+def test_the_unset_fields_of_a_result_arrive_as_set_without_a_warning(caplog):
+    class Patch(pydantic.BaseModel):
+        email: str | None = None
+
+    returns = Annotation(Patch, owner="it", is_result=True)
+
+    assert returns.read(kept_result(Patch(), returns, 1_000)[0]).model_fields_set == {"email"}
+    assert not caplog.records
