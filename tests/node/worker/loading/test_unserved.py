@@ -46,8 +46,9 @@ def run(command_line, tmp_path):
     ],
 )
 def test_a_declaration_without_an_effect_is_named_with_its_fix(run, source, said):
-    (line,) = run(source).splitlines()
+    log = run(source).rpartition("  @task\n")[2]  # `@task` itself warns of a method before.
 
+    (line,) = log.splitlines()
     assert said in line
 
 
