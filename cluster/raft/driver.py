@@ -88,6 +88,10 @@ class Seen(NamedTuple):
 class Driver:
     """Runs one member's Raft engine, and manages its log, connections and timers."""
 
+    _has_put_off = False  # Whether the last turn has left the applying to the next.
+    _asked_at = -math.inf  # When this node last sent a request to another.
+    _postponed: Callable[[], None] | None = None  # See `postpones`.
+
     def __init__(
         self,
         *,
@@ -113,9 +117,6 @@ class Driver:
         self._outbox: Outbox = []
         self._outbox_bytes: dict[PeerConnection, int] = {}  # Bytes of log entries in the outbox.
         self._is_writing = False
-        self._has_put_off = False  # Whether the last turn has left the applying to the next.
-        self._asked_at = -math.inf  # When this node last sent a request to another.
-        self._postponed: Callable[[], None] | None = None
         self._scheduled: asyncio.Handle | None = None  # The pending call to `turn`, set by `wake`.
         self.is_stopped = False  # True after `stop` or a failure: nothing is sent or applied.
         self._writer: asyncio.Future[None] | None = None  # Completes when the latest write ends.
