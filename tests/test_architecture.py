@@ -40,7 +40,7 @@ LAYERS = {
     "submissions": ("type_options", "idempotency", "unique", "debounce", "submitting"),
     "features": (
         "events_part", "event_queries", "operations", "searches", "schedules", "archiving",
-        NEW_FEATURES, "messages", "erasing",
+        NEW_FEATURES, "messages", "erasing", "resubmitting",
     ),
     "the machine": (
         "all_parts", "timers", "versions", "general_commands", "handlers", "hashing", "machine",
@@ -158,7 +158,7 @@ SEAMS_OF_PRINTING = {
 
 # The fields that hold payloads, and the names of records whose payloads are not a stored task's.
 PAYLOADS = {"payload", "result", "progress"}
-NOT_STORED = {"command", "new", "definition", "self"}
+NOT_STORED = {"command", "new", "definition", "self", "saved"}
 
 NAMELESS = {"utils", "util", "helpers", "helper", "manager", "misc", "common", "data", "info"}
 
@@ -486,6 +486,7 @@ def test_only_one_module_reads_stored_payloads() -> None:
         and ast.unparse(node.value) not in NOT_STORED
         and not _leaves_payload_unread(parent)
         and not module.path.endswith("archive/rows.py")  # It packs them as they are.
+        and not module.path.endswith("exporting.py")  # It runs outside nodes.
     ]
 
     assert not wrong

@@ -212,6 +212,9 @@ ROUND_ROBIN_FROM: Final = 5
 # fails only its step, and leaves room for the compensation (`step_space.py`).
 STEP_SPACE_FROM: Final = 5
 
+# A workflow can come back from a backup (`resubmitting/`, `tasks/dormancy.py`).
+RESUBMIT_FROM: Final = 7
+
 # A workflow is treated as a tree:
 # - A bulk action reaches a child through its ancestor, and skips compensations (`ancestors.py`).
 # - A deletion takes the descendants with it (`deleting.py`).

@@ -13,6 +13,7 @@ from typing import Any
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.messages.sending import Send
 from quorate.cluster.state_machine.new_task import TaskSpec
+from quorate.cluster.state_machine.resubmitting.commands import Resubmit
 from quorate.cluster.state_machine.schedules.commands import PutSchedule
 from quorate.cluster.state_machine.tasks.commands import Submit, SubmitEach
 from quorate.cluster.state_machine.tasks.required_encryption import EncryptionRule
@@ -36,7 +37,7 @@ async def check(command: Command[Any], rules: Mapping[str, EncryptionRule]) -> N
     Raises:
         Problem: `not_encrypted`, with the first place that is in clear.
     """
-    if isinstance(command, Submit | SubmitEach | AddSteps | Send):
+    if isinstance(command, Submit | SubmitEach | AddSteps | Send | Resubmit):
         added = [(new.spec, new.payload) for new in command.tasks]
     elif isinstance(command, PutSchedule):
         added = [(command.definition.spec, command.definition.payload)]

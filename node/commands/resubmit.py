@@ -6,27 +6,36 @@ import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator
 from contextlib import suppress
-from itertools import islice
+from itertools import groupby, islice
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import click
 
 from quorate.cluster.errors import StorageDamaged
 from quorate.cluster.snapshots.offline import read_directory
+from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.archive.search import Search
 from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.model import COMPLETED
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.queries import EXAMINED_MAX
 from quorate.cluster.state_machine.queue_patterns import matches
-from quorate.cluster.state_machine.records.steps import StepOutcome
+from quorate.cluster.state_machine.records.steps import StepOutcome, Steps, children_of
 from quorate.cluster.state_machine.records.task_filter import ANY_TASK
 from quorate.cluster.state_machine.records.task_index import Look
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
+from quorate.cluster.state_machine.resubmitting.commands import INCOMPLETE, RESUBMITTED
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import DEPENDENCY_PREFIX, SIGNAL_PREFIX, StepKind
+from quorate.cluster.state_machine.step_values import (
+    DEPENDENCY_PREFIX,
+    SIGNAL_PREFIX,
+    StepKind,
+    StepStatus,
+)
 from quorate.cluster.state_machine.uploads.queries import whole
+from quorate.cluster.state_machine.workflows import endings
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import TaskEnded
 from quorate.gateway.client.failover import Object
@@ -34,6 +43,7 @@ from quorate.gateway.responses.tasks import shown_task
 from quorate.gateway.validation.task_options import STORED
 from quorate.gateway.wire.encoding import decode_stored
 from quorate.node.backup_storage import age, places
+from quorate.node.commands import whole_workflows
 from quorate.node.commands.backup_options import BACKUP_FILE, identity_option
 from quorate.node.commands.batches import batches
 from quorate.node.commands.calls import LOOKUPS_MAX, number_of_tasks, task_if_known, with_client
@@ -46,12 +56,20 @@ from quorate.node.terminal import echo
 _SCHEDULED = "of schedules; `quorate schedules run` submits a schedule's task"
 _HIDDEN = "of queues for which the token is not valid"
 _DAMAGED = "whose data is damaged in this source"
-_CHILD = "with a parent; only the parent can create its children"
-_BEGUN = "with saved steps; with --repeat-steps, they start again from the first step"
+_CHILD = "with a parent; a child comes back only with its whole workflow"
+_BEGUN = "with saved steps; --workflows brings them back with their steps and their children"
+_COMPLETED = "with saved steps that had completed"
+_INCOMPLETE = "of which only a part is back; repeat the command with --workflows"
+_SURVIVED = "with children that the cluster still has; delete those when they have ended"
+_EARLY = "with a dependency that waits for its retry; repeat the command after that"
 _DEPENDANT = "with a dependency that the cluster lacks; --finished also submits those that ended"
 _DEBOUNCED = "with debounce; --debounced submits them, even if newer data has run since"
 _REPLACED = "with debounce that the cluster has, perhaps with older data; submit the current data"
-_REASONS = (_SCHEDULED, _HIDDEN, _CHILD, _BEGUN, _DEBOUNCED, _REPLACED, _DAMAGED, _DEPENDANT)
+_ERRORS = (_DAMAGED, _INCOMPLETE, _SURVIVED)
+_REASONS = (
+    *(_SCHEDULED, _HIDDEN, _CHILD, _BEGUN, _COMPLETED, _DEBOUNCED, _REPLACED),
+    *(*_ERRORS, _DEPENDANT, _EARLY),
+)
 # These are not copied, because only a digest of their key is stored.
 _NOT_COPIED = ("unique", "debounce")
 _COPIED = ("id", "type", "run_at", *(each.name for each in STORED if each.name not in _NOT_COPIED))
@@ -71,10 +89,17 @@ _COPIED = ("id", "type", "run_at", *(each.name for each in STORED if each.name n
     "--finished", "has_finished", is_flag=True, help="Also tasks that had ended; they run again."
 )
 @click.option(
+    "--workflows",
+    "has_workflows",
+    is_flag=True,
+    help="Also workflows, with their steps and descendants. Each is a dead letter until you retry "
+    "it, and then goes on as it was.",
+)
+@click.option(
     "--repeat-steps",
     "repeats_steps",
     is_flag=True,
-    help="Also tasks whose handlers had added steps; all their steps run again.",
+    help="Also workflows, from their start: completed steps and children run again.",
 )
 @click.option(
     "--debounced",
@@ -91,6 +116,7 @@ def resubmit(
     from_index: int,
     queues: tuple[str, ...],
     has_finished: bool,
+    has_workflows: bool,
     repeats_steps: bool,
     has_debounced: bool,
     is_dry_run: bool,
@@ -106,9 +132,14 @@ def resubmit(
     The tasks keep their ids, their order and their options, so the command can safely be repeated.
     Tasks that a schedule submitted are left out, because only the schedule can give a task its
     occurrence. So are children, and tasks with a dependency that is neither in the cluster nor
-    submitted with them.
+    submitted with them. With --workflows, a workflow comes back whole, even that of a schedule.
     """
+    if has_workflows and repeats_steps:
+        raise click.UsageError("--workflows cannot be combined with --repeat-steps")
     machine = _read(source, identities or [])
+    while has_workflows and endings.follow_up(machine.state):
+        pass  # A request to cancel may not have reached all children yet.
+    flags = _Flags(has_workflows, repeats_steps, has_debounced)
     tasks = (
         task
         for task in _tasks_of(machine, has_archived=has_finished)
@@ -118,26 +149,47 @@ def resubmit(
     )
 
     async def work(client: Client) -> int:
-        selection = _Selection(
-            client, machine, repeats_steps=repeats_steps, has_debounced=has_debounced
-        )
+        selection = _Selection(client, machine, flags)
         async for lacked in selection.among(tasks):
             if not is_dry_run:
-                await _submit(client, machine, lacked)
+                await _send(client, machine, lacked, flags)
             for task in lacked:
                 echo(as_json({"task_id": task.id}) if wants_json else task.id)
         counts = selection.counts
-        done = "would be submitted" if is_dry_run else "submitted"
-        said = f"{number_of_tasks(counts['new'])} {done}; the cluster already has {counts['had']:,}"
-        echo(said, err=True)
+        _report(counts, whole_workflows.time_of(machine.state), is_dry_run=is_dry_run)
         if not any(counts.values()):
             wanted = _in_words(queues, from_index, has_finished=has_finished)
             echo(f"{source} has no {wanted}", err=True)
-        for reason in filter(counts.get, _REASONS):
-            echo(f"left out: {number_of_tasks(counts[reason])} {reason}", err=True)
-        return 1 if counts[_DAMAGED] else 0
+        return 1 if any(map(counts.get, _ERRORS)) else 0
 
     return with_client(url, patience, work)
+
+
+class _Flags(NamedTuple):
+    has_workflows: bool
+    repeats_steps: bool
+    has_debounced: bool
+
+    def keeps_steps(self, task: Task) -> bool:
+        return self.has_workflows and task.spec.has_steps
+
+
+def _report(counts: Counter[str], time: str, *, is_dry_run: bool) -> None:
+    done = "would be submitted" if is_dry_run else "submitted"
+    lines = [f"{number_of_tasks(counts['new'])} {done}; the cluster already has {counts['had']:,}"]
+    if counts["workflows"]:
+        lines.append(
+            f"workflows among them: {counts['workflows']:,}, with {counts['children']:,} "
+            f"descendants, as of {time}. Each is a dead letter: read its error with "
+            "`quorate task ID`, and go on with `quorate retry ID`"
+        )
+    if counts["repeated"] or counts["replaced"]:
+        lines.append(
+            f"completed steps that run again: {counts['repeated']:,}; children that get new ids "
+            f"and step keys: {counts['replaced']:,}. With --workflows instead, none does"
+        )
+    lines += [f"left out: {number_of_tasks(counts[why])} {why}" for why in _REASONS if counts[why]]
+    echo("\n".join(lines), err=True)
 
 
 def _in_words(queues: tuple[str, ...], from_index: int, *, has_finished: bool) -> str:
@@ -170,15 +222,15 @@ def _tasks_of(machine: StateMachine, *, has_archived: bool) -> Iterator[Task]:
 class _Selection:
     """Finds the tasks that must be submitted, and counts the others by their reason."""
 
-    def __init__(
-        self, client: Client, machine: StateMachine, *, repeats_steps: bool, has_debounced: bool
-    ) -> None:
+    def __init__(self, client: Client, machine: StateMachine, flags: _Flags) -> None:
         self.counts: Counter[str] = Counter()
         self._client = client
         self._machine = machine
-        self._repeats_steps = repeats_steps
-        self._has_debounced = has_debounced
+        self._flags = flags
         self._exists: dict[str, bool] = {}  # By id. The selected tasks count as existing.
+        self._incomplete: set[str] = set()
+        self._unretried: set[str] = set()  # Workflows from a backup. They would cancel dependants.
+        self._descendants: set[str] = set()  # Those of the selected workflows.
 
     async def among(self, tasks: Iterator[Task]) -> AsyncIterator[list[Task]]:
         """Yield the selected tasks in their order, some at a time."""
@@ -188,7 +240,9 @@ class _Selection:
             await self._look_up({id_ for task in some for id_ in (task.id, *_dependencies(task))})
             lacked = []
             for task in some:
-                fate = self._fate(task) if matches(patterns, task.spec.queue) else _HIDDEN
+                if task.id in self._descendants:
+                    continue
+                fate = await self._fate(task) if matches(patterns, task.spec.queue) else _HIDDEN
                 self.counts[fate] += 1
                 if fate == "new":
                     self._exists[task.id] = True
@@ -202,25 +256,76 @@ class _Selection:
             for id_, task in zip(some, found, strict=True):
                 # An id from an outbox may lead to another task.
                 self._exists[id_] = task is not None and task["id"] == id_
+                error = (task and task["status"] == "failed" and task["error"]) or ""
+                if error.startswith(INCOMPLETE):
+                    self._incomplete.add(id_)
+                if error.startswith((INCOMPLETE, RESUBMITTED)):
+                    self._unretried.add(id_)
 
-    def _fate(self, task: Task) -> str:
+    async def _fate(self, task: Task) -> str:
         """Return "new" if the task must be submitted, "had" if it exists, or why it is left out."""
-        if self._exists[task.id]:
-            return _REPLACED if _is_debounced(task) else "had"
-        if _is_debounced(task) and not self._has_debounced:
-            return _DEBOUNCED
-        if task.spec.schedule is not None:
-            return _SCHEDULED
-        if task.spec.is_child:
-            return _CHILD
-        if task.spec.has_steps and not self._repeats_steps:
-            return _BEGUN
+        if reason := self._existence(task) or self._exclusion(task):
+            return reason
         try:
+            if self._flags.keeps_steps(task):
+                return await self._fate_of_whole(task)
             self._machine.answer(GetTask(task.id))
             self._machine.state.answer(whole, task.payload, {})
         except StorageDamaged:
             return _DAMAGED
-        return "new" if all(self._exists[each] for each in _dependencies(task)) else _DEPENDANT
+        if not all(self._exists[each] for each in _dependencies(task)):
+            return _DEPENDANT
+        if not self._unretried.isdisjoint(_dependencies(task)):
+            return _EARLY
+        self._count_repeated(task)
+        return "new"
+
+    def _existence(self, task: Task) -> str | None:
+        if task.id in self._incomplete:
+            return None if self._flags.keeps_steps(task) else _INCOMPLETE
+        if self._exists[task.id]:
+            return _REPLACED if _is_debounced(task) else "had"
+        return None
+
+    def _exclusion(self, task: Task) -> str | None:
+        if _is_debounced(task) and not self._flags.has_debounced:
+            return _DEBOUNCED
+        if task.spec.is_child:
+            return _CHILD
+        if self._flags.keeps_steps(task):
+            return _COMPLETED if task.status is COMPLETED else None
+        if task.spec.has_steps and not self._flags.repeats_steps:
+            return _BEGUN
+        return None if task.spec.schedule is None else _SCHEDULED
+
+    async def _fate_of_whole(self, root: Task) -> str:
+        if (steps_of(root) or Steps(0)).source:
+            return _DAMAGED  # The backup was made while only a part of it was back.
+        parts = whole_workflows.parts(self._machine.state, root)
+        ids = {new.id for part in parts for new in part.tasks} - {root.id}
+        if root.id not in self._incomplete:
+            await self._look_up(ids)
+            if left := sorted(filter(self._exists.get, ids)):
+                echo(f"quorate: {root.id} has left children, such as {left[0]}", err=True)
+                return _SURVIVED
+        self._descendants |= ids
+        self._exists |= dict.fromkeys(ids, True)
+        self._unretried |= {root.id, *ids}
+        self.counts.update(workflows=1, children=len(ids))
+        return "new"
+
+    def _count_repeated(self, task: Task) -> None:
+        """Count the completed work of *task* and its descendants, which a new start repeats."""
+        own = steps_of(task) or Steps(0)
+        for step in own.by_name.values():
+            is_work = step.kind in (StepKind.FUNCTION, StepKind.TASK) and ":" not in step.name
+            self.counts["repeated"] += is_work and step.status is StepStatus.COMPLETED
+        for child_id in {*children_of(own.by_name.values()), *own.resumable_children()}:
+            self.counts["replaced"] += 1
+            with suppress(StorageDamaged):
+                child = self._machine.state.answer(lookups.read_task, child_id, {})
+                if child is not None and child.number > task.number:
+                    self._count_repeated(child)
 
 
 def _is_debounced(task: Task) -> bool:
@@ -234,6 +339,15 @@ def _dependencies(task: Task) -> list[str]:
         return []
     given = (task.extras or NO_EXTRAS).depends_on
     return [own.by_name[DEPENDENCY_PREFIX + each].task_id or each for each in given]
+
+
+async def _send(client: Client, machine: StateMachine, tasks: list[Task], flags: _Flags) -> None:
+    for keeps_steps, some in groupby(tasks, flags.keeps_steps):
+        if keeps_steps:
+            for root in some:
+                await whole_workflows.send(client, machine.state, root)
+        else:
+            await _submit(client, machine, list(some))
 
 
 async def _submit(client: Client, machine: StateMachine, tasks: list[Task]) -> None:

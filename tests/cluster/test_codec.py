@@ -70,6 +70,12 @@ from quorate.cluster.state_machine.output.commands import Emit, KeepLogs
 from quorate.cluster.state_machine.owners.disowning import Disown, Kind
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.resubmitting.commands import (
+    DiscardedStep,
+    Resubmit,
+    SavedRun,
+    SavedStep,
+)
 from quorate.cluster.state_machine.schedules.commands import (
     DeleteSchedule,
     PauseSchedule,
@@ -273,6 +279,20 @@ WRITTEN = {
     DeleteKey("b", "k", "i", 7): "9533a162a16ba16907",
     ClearBucket("b", "i"): "9334a162a169",
     AddChunk("o", "u", 1, b"v", "a", 2): "9835a16fa17501c40176a16102a764656661756c74",
+    Resubmit(
+        "i",
+        1,
+        (NewTask("i", b"", TaskSpec("t", "j")),),
+        (SavedRun("failed"),),
+        (SavedStep("i", "s", "sleep", "cancelled", 2, 3),),
+        (DiscardedStep("i", "d", 4),),
+        ("i",),
+    ): (
+        "9a50a169019197a169c400c42d97a174a16aa764656661756c7404950494cd1388cd07d0ce0036ee8064c0c0"
+        "ce05265c0090a764656661756c7400c0c0c091dc0018a66661696c6564c0c0c0c2c0c00000c2c290000000c0"
+        "c000c2c2c29090c091dc0017a169a173a5736c656570a963616e63656c6c65640203c0c0c2c0c0c0c00000c0"
+        "c2c0c0c000c2c29194a169a16404c091a169a0a0"
+    ),
     DropUpload("o", "u"): "9336a16fa175",
     SetDiskQuota("n", 1_000): "9331a16ecd03e8",
     Emit("a", 1, 2, (b"v",)): "9629a161010291c40176a764656661756c74",

@@ -187,6 +187,8 @@ def stage(state: State, task: Task) -> bool:
     own, size = steps_of(task), sizes.task_bytes(task)
     if task.has_key or (own is not None and own.open) or size > TASK_BYTES_MAX:
         return False
+    if own is not None and (own.source or own.dormant_at is not None):
+        return False
     if own is not None and task.spec.is_child and _has_unfinished_descendant(state, task):
         return False
     archive = state.of(Archive)

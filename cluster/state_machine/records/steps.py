@@ -241,6 +241,7 @@ class Steps:
         "changes",
         "children",
         "discarded",
+        "dormant_at",
         "ended",
         "epoch",
         "failed",
@@ -262,6 +263,7 @@ class Steps:
         "signal_counts",
         "signal_ids",
         "size",
+        "source",
         "stored",
         "wait",
         "warnings",
@@ -308,6 +310,8 @@ class Steps:
         self.keeps_keys = False
         self.hand_overs = 0  # How many next tasks its messages may still cause: see `messages/`.
         self.next_task: str | None = None  # The task that has got its unread messages.
+        self.source = 0  # That of `Resubmit`, until the task is whole.
+        self.dormant_at: int | None = None  # The value of `ended` in a backup: see `dormancy.py`.
 
     def list_again(self, step: Step) -> None:
         """Let readers learn of a change of *step*."""
@@ -374,6 +378,15 @@ class Steps:
     def open_steps(self) -> list[Step]:
         """The steps that have not ended."""
         return [step for step in self.by_name.values() if step.status is OPEN] if self.open else []
+
+    def interrupted_steps(self) -> list[Step]:
+        """The steps of a dormant task that were open in its backup."""
+        return [
+            step
+            for step in self.by_name.values()
+            if step.position > (self.dormant_at or 0)
+            if step.kind is StepKind.SLEEP or step.task_id is not None or step.attempts is not None
+        ]
 
     def resumable_children(self) -> list[str]:
         """The ids of the children that wait to be resumed."""

@@ -12,7 +12,7 @@ from quorate.cluster.state_machine.model import BLOCKED, TaskStatus
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.records import disk_use, sizes
 from quorate.cluster.state_machine.records.steps import Step
-from quorate.cluster.state_machine.records.tasks import Run, Task, steps_of
+from quorate.cluster.state_machine.records.tasks import Run, Task, ends_cancelled, steps_of
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import (
     DISCARDED_SIGNALS_FROM,
@@ -25,6 +25,7 @@ from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import CANCEL
 from quorate.cluster.state_machine.tasks import (
     dependencies,
+    dormancy,
     exceptions,
     later_signals,
     leases,
@@ -59,6 +60,8 @@ def retry(state: State, command: Retry) -> Accepted | Refused:
             f"task {task.id} is {task.status}: only a failed, cancelled or expired one is retried",
             ("not_retryable", task.id, task.status),
         )
+    if objection := dormancy.objection(state, task, command.from_step):
+        return Refused(Refusal.NOT_RETRYABLE, objection)
     if task.spec.is_child:
         parent = (task.extras or NO_EXTRAS).parent
         return Refused(
@@ -108,6 +111,7 @@ def is_retryable(state: State, task: Task) -> bool:
         task.status in RETRYABLE
         and not task.spec.is_child
         and not state.of(DebounceKeys).may_be_outdated(task)
+        and dormancy.objection(state, task) is None
     )
 
 
@@ -124,6 +128,9 @@ def begin_anew(
     A task with steps keeps its checkpoint, its output, and the steps that `step_retries` leaves.
     """
     run = transitions.run_of(state, task)
+    if run.steps is not None and run.steps.dormant_at is not None:
+        _revive(state, task, run)
+        return
     has_kept_children = transitions.keeps_children(task)
     awaited: dict[str, str] = {}
     stopping: list[str] = []  # The steps of children that must end before they can be resumed.
@@ -136,9 +143,7 @@ def begin_anew(
             later_signals.discard(state, task, run.steps, signals)
         steps.count_shared(state, task, users=0, unfinished=1)
         stopping = [step.name for step in run.steps.open_steps()]
-    state.bytes_ended -= sizes.task_bytes(task)
-    state.disk.count_ended(task, -1)
-    state.bytes_used -= sizes.ENDED_BYTES
+    _count_as_unfinished(state, task)
     _forget_attempts(state, run)
     if not task.spec.has_steps:
         _forget_work(state, task, run)
@@ -156,6 +161,21 @@ def begin_anew(
         dependencies.begin(state, task, awaited)
     else:
         steps.block(state, task, [stopping])
+
+
+def _revive(state: State, task: Task, run: Run) -> None:
+    was_cancelled = ends_cancelled(task, run)
+    _count_as_unfinished(state, task)
+    _forget_attempts(state, run)
+    run.cancel_requested |= was_cancelled
+    state.task_opened(task)
+    dormancy.revive(state, task, steps.of(state, task))
+
+
+def _count_as_unfinished(state: State, task: Task) -> None:
+    state.bytes_ended -= sizes.task_bytes(task)
+    state.disk.count_ended(task, -1)
+    state.bytes_used -= sizes.ENDED_BYTES
 
 
 def _forget_attempts(state: State, run: Run) -> None:

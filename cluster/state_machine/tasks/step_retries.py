@@ -65,6 +65,8 @@ def discard(state: State, task: Task, own: Steps, start: Step | None) -> dict[st
 
 def lost_steps(own: Steps, start: Step | None) -> list[Step]:
     """The steps that a retry from *start*, or a plain one, does not keep."""
+    if own.dormant_at is not None:
+        return own.interrupted_steps()
     horizon = own.horizon
     cancel = own.by_name.get(CANCEL)
     if start is not None and cancel is not None and cancel.added >= start.added:

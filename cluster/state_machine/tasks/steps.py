@@ -66,6 +66,22 @@ def add_ended(
     _close(state, task, own, step, status, outcome)
 
 
+def add_saved(state: State, task: Task, step: Step) -> None:
+    """Add an ended step from a backup, which has its position and its outcome."""
+    own = of(state, task)
+    _append(own, step)
+    _count(state, task, own, step, 1)
+
+
+def revive(state: State, task: Task, step: Step) -> None:
+    """Open a step that was open in a backup. No reader may have seen the current epoch."""
+    own = of(state, task)
+    _count(state, task, own, step, -1)
+    step.status, step.position, step.finished_ms = OPEN, 0, None
+    _count(state, task, own, step, 1)
+    state.of(Workflows).watch(task, step)
+
+
 def end(
     state: State,
     task: Task,

@@ -22,7 +22,7 @@ from quorate.cluster.state_machine.tasks import (
     step_attempts,
     steps,
 )
-from quorate.cluster.state_machine.workflows import kept_children, notifications, resuming
+from quorate.cluster.state_machine.workflows import kept_children, notifications, resuming, revivals
 from quorate.cluster.state_machine.workflows.records import Deletions, Workflows
 
 
@@ -70,12 +70,15 @@ def _tell_parent(state: State, child: Task) -> None:
 def next_follow_up_ms(state: State) -> int | None:
     """The current cluster time, if dependants or children must still learn of an end."""
     workflows = state.of(Workflows)
-    return state.now.cluster_ms if workflows.endings or workflows.cancellations else None
+    has_work = workflows.endings or workflows.cancellations or workflows.revivals
+    return state.now.cluster_ms if has_work else None
 
 
 def follow_up(state: State) -> bool:
-    """Cancel one child, or end one step of a dependant. Return False if there is none."""
-    if state.of(Workflows).cancellations:
+    """Revive or cancel one child, or end one step of a dependant. Return False if there is none."""
+    if state.of(Workflows).revivals:  # A cancellation would pass over a dormant child.
+        revivals.revive_next(state)
+    elif state.of(Workflows).cancellations:
         _cancel_child(state)
     elif state.of(Workflows).endings:
         _tell_dependant(state)

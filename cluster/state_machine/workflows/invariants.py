@@ -64,12 +64,14 @@ def _open_steps(state: State, owners: list[tuple[Task, Steps]]) -> Iterator[str]
     indexes = (workflows.sleeps, workflows.dated, *workflows.dependants.values())
     indexed = {step: step.owner for index in indexes for step in index}
     ending = {each.task_id: each.order_max for each in workflows.endings}
-    expected = {}
+    expected, revivals = {}, dict.fromkeys(workflows.revivals)
     for task, own in owners:
         for step in own.open_steps():
             if (step.task_id is None and not step.needs_worker) or step.is_dependency:
                 expected[step] = task
             if (task.id, step.name, True) in state.of(Archive).awaited:
+                continue
+            if (task.id, step.name) in revivals:
                 continue
             other_id = step.task_id or task.id
             other = state.task(other_id)

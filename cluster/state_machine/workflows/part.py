@@ -128,6 +128,14 @@ def _load_cancellations(loading: Loading, *rows: Row) -> None:
         loading.state.of(Workflows).cancellations.append(Cancellation(parent, force, [*ids]))
 
 
+def _dump_revivals(state: State) -> Contents:
+    return batches(state.of(Workflows).revivals)
+
+
+def _load_revivals(loading: Loading, *rows: Row) -> None:
+    loading.state.of(Workflows).revivals.extend([(parent, name) for parent, name in rows])
+
+
 def _free(state: State) -> Iterator[None]:
     """Drop the steps, some of which refer to their task."""
     work = 0
@@ -157,6 +165,7 @@ WORKFLOWS = Part(
         TablesSection("steps", _dump_steps, _load_steps),
         Section("endings", _dump_endings, _load_endings),
         Section("cancellations", _dump_cancellations, _load_cancellations),
+        Section("revivals", _dump_revivals, _load_revivals),
     ),
     free=_free,
     check=invariants.check,

@@ -71,6 +71,7 @@ class Workflows:
         "endings",
         "newest",
         "replaced",
+        "revivals",
         "shared",
         "sleeps",
     )
@@ -85,6 +86,7 @@ class Workflows:
         # These can affect more tasks than one log entry may change.
         self.endings: deque[Ending] = deque()
         self.cancellations: deque[Cancellation] = deque()
+        self.revivals: deque[tuple[str, str]] = deque()  # The parents and steps of dormant tasks.
         # By a workflow's id: the sources of output that its children have replaced.
         # This is empty between log entries.
         self.replaced: dict[str, list[Source]] = {}

@@ -154,6 +154,8 @@ def entries(rng: random.Random, count: int) -> Iterator[bytes]:
             commands += store_writes(index, machine)
         if index > count // 3 and index % 25 == 0:
             commands += uploading(index)
+        if index % 50 == 0 and machine.version >= 7:
+            commands += workload_steps.resubmitting(random.Random(index), machine)
         if index - count // 2 in (0, 1) and count >= 500:
             commands = rare_commands(machine) + commands
         if count >= 500 and index > count - 20:
@@ -178,6 +180,8 @@ def workflow_entries(rng: random.Random, count: int) -> Iterator[bytes]:
             commands += workload_steps.uploading(rng, machine)
         if index % 5 == 3 and machine.version >= 6:
             commands += workload_steps.limited(rng, machine)
+        if index % 6 == 1 and machine.version >= 7:
+            commands += workload_steps.resubmitting(rng, machine)
         if index % 20 == 2:
             name = f"runner{index}"
             commands += [

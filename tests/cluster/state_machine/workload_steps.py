@@ -8,7 +8,16 @@ from quorate.cluster.state_machine.new_task import NO_EXTRAS, Notify, Unique, Un
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.tasks.commands import Cancel, Complete, Fail, Retry, Wake
+from quorate.cluster.state_machine.resubmitting import exporting
+from quorate.cluster.state_machine.resubmitting.commands import Resubmit
+from quorate.cluster.state_machine.tasks.commands import (
+    Cancel,
+    Complete,
+    DeleteTask,
+    Fail,
+    Retry,
+    Wake,
+)
 from quorate.cluster.state_machine.uploads.changes import AddChunk
 from quorate.cluster.state_machine.workflows.commands import (
     AddSteps,
@@ -88,6 +97,18 @@ def limited(rng, machine):
     task, attempt = rng.choice(running), NewAttempt(limits=rng.choice(workload_attempts.LIMITS[1:]))
     steps = tuple(NewStep(f"call#{number}", attempt=attempt) for number in range(4))
     return [AddSteps(task.id, task.run.lease_token, steps, replay=3)]
+
+
+def resubmitting(rng, machine):
+    """Deletes a workflow, and brings all or some of it back."""
+    roots = [task for task in _tasks(machine) if task.spec.has_steps and not task.spec.is_child]
+    if not roots:
+        return [Resubmit("unknown", 1)]
+    root = rng.choice(roots)
+    parts = list(exporting.commands(machine.state, root, "now", rng.choice((3, 500))))
+    ids = [new.id for part in parts for new in part.tasks]
+    losses = [each for id_ in ids for each in (Cancel(id_, force=True), DeleteTask(id_))]
+    return [*losses, *parts, Retry(root.id)][: rng.choice((None, None, -1, -2))]
 
 
 def uploading(rng, machine):

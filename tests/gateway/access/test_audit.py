@@ -17,6 +17,7 @@ from quorate.gateway.routing.resource import AUDITED_ACTIONS
 from quorate.gateway.server.recorded_reads import READ_ACTIONS
 from quorate.gateway.wire.ids import new_id
 from tests.gateway.access.conftest import bearer
+from tests.gateway.access.test_resubmissions import send
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -131,7 +132,8 @@ async def test_the_manual_lists_every_action():
 
 
 @pytest.mark.slow
-async def test_every_audited_route_leaves_a_record_without_content(user, web, replica):
+async def test_every_audited_route_leaves_a_record_without_content(user, web, replica, guarded):
+    await send(guarded.url, user.token)
     await act_on_single_tasks(user)
     for action, body in SETTINGS:
         await user.do(action, body)

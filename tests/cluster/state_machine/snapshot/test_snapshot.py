@@ -140,7 +140,7 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
         "overruns", "overrun_keys", "overrun_tasks", "owners", "workflows_waiting", "held_keys",
     }  # fmt: skip
     assert set(Workflows.__slots__) == {
-        "cancellations", "dated", "dependants", "endings", "newest", "shared", "sleeps",
+        "cancellations", "revivals", "dated", "dependants", "endings", "newest", "shared", "sleeps",
         "replaced",  # It is empty between log entries.
     }  # fmt: skip
     assert set(DeadLetters.__slots__) == {"_counts", "_tasks"}

@@ -1,0 +1,1 @@
+"""Workflows that come back from a backup."""

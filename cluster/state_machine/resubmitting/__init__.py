@@ -1,0 +1,1 @@
+"""Brings a workflow back from a backup, with its steps and its descendants."""

@@ -1,0 +1,178 @@
+"""Reads a workflow from the state of a backup, as the commands that bring it back.
+
+It changes nothing. The commands have large values in full, and their sender must upload those.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+import msgspec
+
+from quorate.cluster.state_machine import calendar, payloads
+from quorate.cluster.state_machine.archive import lookups
+from quorate.cluster.state_machine.model import COMPLETED, FAILED, TaskStatus, due_ms
+from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask
+from quorate.cluster.state_machine.payloads import Payload
+from quorate.cluster.state_machine.records.steps import (
+    STEPS_AT_STAKE,
+    Step,
+    StepOutcome,
+    Steps,
+    children_of,
+)
+from quorate.cluster.state_machine.records.tasks import Run, Task, steps_of
+from quorate.cluster.state_machine.resubmitting.commands import (
+    INCOMPLETE,
+    OF_STEP,
+    OF_STEPS,
+    RESUBMITTED,
+    DiscardedStep,
+    Resubmit,
+    SavedRun,
+    SavedStep,
+)
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.step_values import OPEN, StepKind, StepStatus
+from quorate.cluster.state_machine.uploads.queries import whole
+
+# For one command. A larger record has a command of its own.
+RECORDS_MAX: Final = 500
+BYTES_MAX: Final = 256 << 10
+
+_ERROR_CHARACTERS_MAX: Final = 16_384
+_INCOMPLETE: Final = (
+    f"{INCOMPLETE} only a part of this workflow has come back from a backup so far. If `quorate "
+    "resubmit --workflows` was interrupted, repeat it"
+)
+_DORMANT: Final = f"{RESUBMITTED} this child is from a backup, and goes on with its workflow"
+
+_Record = NewTask | SavedRun | SavedStep | DiscardedStep | str
+
+
+def commands(
+    state: State, root: Task, time: str, records_max: int = RECORDS_MAX
+) -> Iterator[Resubmit]:
+    """The commands for *root* and its descendants, in order. *time* is that of the backup."""
+    some: list[_Record] = []
+    size = 0
+    for records in _tree(state, root, is_awaited=True):
+        more = len(msgspec.msgpack.encode(records))
+        if some and (len(some) + len(records) > records_max or size + more > BYTES_MAX):
+            yield _command(state, root, some, "")
+            some, size = [], 0
+        some += records
+        size += more
+    yield _command(state, root, some, _error(root, time))
+
+
+def _command(state: State, root: Task, records: list[_Record], error: str) -> Resubmit:
+    return Resubmit(
+        root.id,
+        state.now.index,
+        tuple([each for each in records if isinstance(each, NewTask)]),
+        tuple([each for each in records if isinstance(each, SavedRun)]),
+        tuple([each for each in records if isinstance(each, SavedStep)]),
+        tuple([each for each in records if isinstance(each, DiscardedStep)]),
+        tuple([each for each in records if isinstance(each, str)]),
+        error,
+    )
+
+
+def _error(root: Task, time: str) -> str:
+    earlier = (root.run or Run()).error if root.status is FAILED else f"it was {root.status}"
+    return (
+        f"{RESUBMITTED} this workflow is from a backup of {time}, which lacks all that came later. "
+        "Later steps run again, later children do so under new ids and step keys, and children "
+        "that were deleted may have compensated. If that is safe, go on with `quorate retry "
+        f"{root.id}`. In the backup: {earlier}"
+    )[:_ERROR_CHARACTERS_MAX]
+
+
+def _tree(state: State, task: Task, *, is_awaited: bool) -> Iterator[list[_Record]]:
+    """An unfinished task becomes dormant. If nobody waits for it, it was being cancelled."""
+    own = steps_of(task) or Steps(0)
+    goes_on = is_awaited and not task.status.is_final
+    yield [_new_task(state, task), _run(state, task, own, goes_on=goes_on)]
+    positions = {step.name: at for at, step in enumerate(own.open_steps(), start=own.ended + 1)}
+    for step in own.by_name.values():
+        saved = _step(state, task, step)
+        yield [_interrupted(saved, step, positions[step.name]) if step.status is OPEN else saved]
+    counts, resumable = own.discarded or {}, own.resumable or {}
+    for name in {**counts, **resumable}:
+        yield [DiscardedStep(task.id, name, counts.get(name, 0), resumable.get(name))]
+    awaited = dict.fromkeys(children_of(own.open_steps()) if goes_on else [])
+    for child_id in dict.fromkeys(children_of(own.by_name.values()) + own.resumable_children()):
+        child = state.answer(lookups.read_task, child_id, {})
+        if child is not None and (child.extras or NO_EXTRAS).parent == task.id:
+            yield from _tree(state, child, is_awaited=child_id in awaited)
+    yield [task.id]
+
+
+def _new_task(state: State, task: Task) -> NewTask:
+    extras = task.extras and task.extras._replace(debounce=None)
+    payload, run_at_ms = state.answer(whole, task.payload, {}), calendar.run_date_ms(state, task)
+    return NewTask(task.id, payload, task.spec.plain, 0, run_at_ms, extras)
+
+
+def _run(state: State, task: Task, own: Steps, *, goes_on: bool) -> SavedRun:
+    run = task.run or Run()
+    status, error = task.status, run.error and run.error[:_ERROR_CHARACTERS_MAX]
+    if not task.spec.is_child:
+        status, error = FAILED, _INCOMPLETE
+    elif not status.is_final:
+        status, error = TaskStatus.CANCELLED, _DORMANT if goes_on else None
+    result = run.result if status is COMPLETED else None
+    return SavedRun(
+        status,
+        error,
+        _read(state, result),
+        None if result is None else run.result_content_type,
+        payloads.is_large(result),
+        _read(state, run.progress),
+        run.progress_content_type,
+        run.attempts,
+        run.deliveries,
+        run.cancel_requested,
+        run.other_code_was_cut_off,
+        tuple((own.signal_ids or {}).items()),
+        **{name: getattr(own, name) for name in OF_STEPS},
+    )._replace(ended=own.ended + own.open, dormant_at=own.ended if goes_on else own.dormant_at)
+
+
+def _step(state: State, task: Task, step: Step) -> SavedStep:
+    outcome, attempts = step.outcome or StepOutcome(), step.attempts
+    is_backoff = attempts is not None and step.order and not attempts.waits_for_limit
+    until_ms = due_ms(step.order) if step.kind is StepKind.SLEEP or is_backoff else None
+    return SavedStep(
+        task.id,
+        step.name,
+        step.kind,
+        step.status,
+        calendar.date_ms(state, step.created_ms),
+        calendar.date_ms(state, step.finished_ms or state.now.wall_ms),
+        _read(state, outcome.result),
+        outcome.content_type,
+        payloads.is_large(outcome.result),
+        outcome.error,
+        _read(state, outcome.exception),
+        until_ms if step.is_dated else calendar.date_ms(state, until_ms),
+        None if attempts is None else attempts.failed,
+        step.order if step.kind is StepKind.SIGNAL else 0,
+        **{name: getattr(step, name) for name in OF_STEP},
+    )
+
+
+def _interrupted(saved: SavedStep, step: Step, position: int) -> SavedStep:
+    """An open function or child may have had its effect since the backup."""
+    return saved._replace(
+        status=StepStatus.CANCELLED,
+        position=position,
+        stake=STEPS_AT_STAKE if children_of([step]) else step.stake,
+        is_uncertain=step.kind is StepKind.FUNCTION,
+    )
+
+
+def _read(state: State, payload: Payload | None) -> bytes | None:
+    return None if payload is None else state.answer(whole, payload, {})

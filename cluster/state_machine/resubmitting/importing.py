@@ -1,0 +1,292 @@
+"""Stores a workflow from a backup, a part at a time. Nothing runs, and nobody is notified.
+
+All its tasks are stored as ended ones, and the root as a dead letter. `tasks/dormancy.py` says how
+they go on. Until a task is whole, it has `Steps.source`, and is neither retried nor archived.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from dataclasses import replace
+from typing import Any
+
+from quorate.cluster.state_machine import calendar, payloads
+from quorate.cluster.state_machine.archive import lookups
+from quorate.cluster.state_machine.commands import Noted, Refusal, Refused
+from quorate.cluster.state_machine.maintenance.records import Maintenance
+from quorate.cluster.state_machine.memory import quota
+from quorate.cluster.state_machine.model import TaskStatus, due_key
+from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask
+from quorate.cluster.state_machine.payloads import Payload
+from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.steps import (
+    Attempts,
+    Resumable,
+    Step,
+    StepOutcome,
+    Steps,
+)
+from quorate.cluster.state_machine.records.tasks import Run, Task, blank_run, blank_task, steps_of
+from quorate.cluster.state_machine.registry import SUBMISSION, handles
+from quorate.cluster.state_machine.resubmitting.commands import (
+    OF_STEP,
+    OF_STEPS,
+    DiscardedStep,
+    Resubmit,
+    SavedRun,
+    SavedStep,
+)
+from quorate.cluster.state_machine.rule_versions import RESUBMIT_FROM
+from quorate.cluster.state_machine.scope import all_queues
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.step_values import StepKind, StepStatus, signal_of
+from quorate.cluster.state_machine.submitting import origins
+from quorate.cluster.state_machine.tasks import (
+    family,
+    leases,
+    restoring,
+    step_retries,
+    steps,
+    transitions,
+    uploads,
+)
+from quorate.cluster.state_machine.workflows import kept_children
+from quorate.cluster.state_machine.workflows.records import Workflows
+
+
+def _described(command: Resubmit) -> dict[str, Any]:
+    return {"task_id": command.task_id, "tasks": len(command.tasks), "steps": len(command.steps)}
+
+
+@handles(
+    Resubmit,
+    code=80,
+    since=RESUBMIT_FROM,
+    traffic=SUBMISSION,
+    scope=all_queues,
+    describe=_described,
+)
+def resubmit(state: State, command: Resubmit) -> Noted | Refused:
+    """Add the records that are new. A workflow that is whole stays as it is.
+
+    Refused: TASK_UNKNOWN, ID_CONFLICT, UPLOAD_UNKNOWN, CLUSTER_FULL, IN_MAINTENANCE, TYPE_REFUSED
+    and TENANT_ERASING.
+    """
+    ids = [new.id for new in command.tasks]
+    lookups.require(state, [command.task_id, *ids])
+    root = lookups.known_task(state, command.task_id)
+    if root is None and command.task_id not in ids:
+        return leases.unknown(command.task_id)
+    if root is not None and not _source_of(root):
+        return Noted(is_news=False)
+    news = _news(state, command)
+    if refused := _conflict(state, command, root) or _refusal(state, news):
+        return refused
+
+    _forget_cancellations(state, news)
+    for new, run in zip(news.tasks, news.runs, strict=True):
+        _add_task(state, news, new, _run(state, news, run), TaskStatus(run.status))
+    for saved in news.steps:
+        _add_step(state, news, state.tables.tasks[saved.owner], saved)
+    for discarded in news.discarded:
+        add_discarded(state, state.tables.tasks[discarded.owner], discarded)
+    for task_id in news.whole:
+        _finish(state, state.tables.tasks[task_id], news.error)
+    steps.spend(state, len(news.steps) + len(news.tasks) * steps.STEPS_A_UNIT)
+    return Noted(is_news=bool(news.tasks or news.steps or news.discarded or news.whole))
+
+
+def add_discarded(state: State, task: Task, discarded: DiscardedStep) -> None:
+    """Note what earlier retries have left of a step."""
+    own, name = steps.of(state, task), discarded.name
+    if discarded.times:
+        counts = own.discarded = own.discarded or {}
+        steps.grow(state, task, own, 0 if name in counts else sizes.name_bytes(name))
+        counts[name] = discarded.times
+    if discarded.child is not None:
+        step_retries.set_resumable(state, task, own, name, Resumable(*discarded.child))
+
+
+def _forget_cancellations(state: State, news: Resubmit) -> None:
+    """The deletion may have left requests to cancel. They mean the former tasks with these ids."""
+    ids, workflows = {new.id: None for new in news.tasks}, state.of(Workflows)
+    for each in workflows.cancellations:
+        each.children[:] = [child for child in each.children if child not in ids]
+    workflows.cancellations = deque([each for each in workflows.cancellations if each.children])
+
+
+def _source_of(task: Task | None) -> int:
+    own = None if task is None else steps_of(task)
+    return 0 if own is None else own.source
+
+
+def _news(state: State, command: Resubmit) -> Resubmit:
+    """*command* without what is stored already, or belongs to a task that is whole or gone."""
+    added: dict[str, tuple[NewTask, SavedRun]] = {}
+
+    def is_incomplete(task_id: str) -> bool:
+        return task_id in added or _source_of(state.task(task_id)) == command.source
+
+    def is_lacking(saved: SavedStep) -> bool:
+        task = state.task(saved.owner)
+        return task is None or saved.name not in steps.of(state, task).by_name
+
+    for new, run in zip(command.tasks, command.runs, strict=True):
+        parent = (new.extras or NO_EXTRAS).parent
+        if lookups.known_task(state, new.id) is None and (parent is None or is_incomplete(parent)):
+            added[new.id] = new, run
+    named = {(each.owner, each.name): each for each in command.steps if is_incomplete(each.owner)}
+    return replace(
+        command,
+        tasks=tuple([new for new, _ in added.values()]),
+        runs=tuple([run for _, run in added.values()]),
+        steps=tuple(filter(is_lacking, named.values())),
+        discarded=tuple([each for each in command.discarded if is_incomplete(each.owner)]),
+        whole=tuple(filter(is_incomplete, command.whole)),
+    )
+
+
+def _conflict(state: State, command: Resubmit, root: Task | None) -> Refused | None:
+    if root is not None and _source_of(root) != command.source:
+        detail = f"a part of task {root.id} is from another backup: use that, or delete the task"
+        return Refused(Refusal.ID_CONFLICT, detail)
+    for new in command.tasks:
+        task, parent = lookups.known_task(state, new.id), (new.extras or NO_EXTRAS).parent
+        if task is not None and (
+            root is None or task.number < root.number or (task.extras or NO_EXTRAS).parent != parent
+        ):
+            detail = f"the child {new.id} still exists: delete it when it has ended"
+            return Refused(Refusal.ID_CONFLICT, detail)
+    return None
+
+
+def _refusal(state: State, news: Resubmit) -> Refused | None:
+    types = [new.spec.type for new in news.tasks]
+    refused = state.of(Maintenance).refuse_submission(types) or origins.refusal(state, news.tasks)
+    return refused or _unknown_upload(state, news) or _lack_of_room(state, news)
+
+
+def _unknown_upload(state: State, news: Resubmit) -> Refused | None:
+    records: list[SavedRun | SavedStep] = [*news.runs, *news.steps]
+    tickets = [new.payload for new in news.tasks if new.spec.is_large]
+    taken: dict[str, None] = {}
+    for ticket in tickets + [saved.result or b"" for saved in records if saved.is_large]:
+        upload = uploads.find(state, news.uploaded_by, ticket)
+        if upload is None or upload.id in taken:
+            return uploads.unknown(payloads.read_ticket(ticket)[0])
+        taken[upload.id] = None
+    return None
+
+
+def _lack_of_room(state: State, news: Resubmit) -> Refused | None:
+    records: tuple[tuple[object, ...], ...] = (*news.runs, *news.steps, *news.discarded)
+    bodies = [value for each in records for value in each if isinstance(value, bytes)]
+    version = state.machine_version
+    need = sum([sizes.new_task_bytes(new, version) for new in news.tasks])
+    need += len(news.tasks) * (sizes.RUN_BYTES + sizes.ENDED_BYTES + sizes.STEPS_BYTES)
+    need += len(news.steps) * sizes.STEP_BYTES + sizes.values_bytes(records)
+    need += sum([sizes.new_blob_bytes(each, version) for each in bodies])
+    stored = sum(map(payloads.new_stored_size, bodies + [new.payload for new in news.tasks]))
+    refused = quota.claim_bytes(state, need, what="the workflow needs", cause=(), stored=stored)
+    if refused is None:
+        state.bytes_used -= need
+    return refused
+
+
+def _stored(state: State, news: Resubmit, content: bytes, *, is_large: bool) -> Payload:
+    return uploads.take(state, news.uploaded_by, content) if is_large else state.store(content)
+
+
+def _result(state: State, news: Resubmit, saved: SavedRun | SavedStep) -> Payload | None:
+    return saved.result and _stored(state, news, saved.result, is_large=saved.is_large)
+
+
+def _run(state: State, news: Resubmit, saved: SavedRun) -> Run:
+    run = blank_run()
+    run.finished_at_ms, run.error = state.now.wall_ms, saved.error
+    run.result, run.result_content_type = _result(state, news, saved), saved.content_type
+    run.progress = saved.progress and state.store(saved.progress)
+    run.progress_content_type = saved.progress_content_type
+    run.attempts, run.deliveries = saved.attempts, saved.deliveries
+    run.cancel_requested = saved.cancel_requested
+    run.other_code_was_cut_off = saved.other_code_was_cut_off
+    own = run.steps = Steps(state.now.index)
+    for name in OF_STEPS:
+        setattr(own, name, getattr(saved, name))
+    own.signal_ids, own.source = dict(saved.signal_ids) or None, news.source
+    own.memory = sizes.steps_bytes(own)
+    return run
+
+
+def _add_task(state: State, news: Resubmit, new: NewTask, run: Run, status: TaskStatus) -> None:
+    spec = state.specs.find(new.spec) or state.open_spec(new.spec)
+    payload = _stored(state, news, new.payload, is_large=new.spec.is_large)
+    state.newest_number += 1
+    task = blank_task(new.id, payload, spec, state.now, state.newest_number)
+    task.extras, task.run_at_ms = new.extras, new.run_at_ms
+    if new.run_at_ms is not None:
+        task.is_dated = new.run_at_ms > calendar.date_ms(state, state.now.wall_ms)
+        task.is_past_date = not task.is_dated
+    if spec.policy.ttl_ms is not None and not spec.has_steps:
+        task.expires_at_ms = state.now.wall_ms + spec.policy.ttl_ms
+    state.submitted(spec, [task])
+    task.status, task.run, task.sort_key = status, run, transitions.next_sort_key(state)
+    run.is_kept = spec.is_child
+    spec.tables.listing.extend([task])
+    spec.tables.tally.submitted_ever += 1
+    quota.count_in(state, task)
+    restoring.put_in(state, task)
+    before = state.bytes_used
+    state.happened(status, task, error="resubmitted from a backup")
+    state.bytes_ended += state.bytes_used - before
+
+
+def _add_step(state: State, news: Resubmit, task: Task, saved: SavedStep) -> None:
+    own, offset_ms = steps.of(state, task), state.calendar_offset_ms
+    step = Step(saved.name, StepKind(saved.kind), saved.created_ms - offset_ms)
+    for name in OF_STEP:
+        setattr(step, name, getattr(saved, name))
+    if not _fits(task, own, step):
+        return
+    step.status, step.finished_ms = StepStatus(saved.status), saved.finished_ms - offset_ms
+    exception = saved.exception and state.store(saved.exception)
+    outcome = StepOutcome(_result(state, news, saved), saved.content_type, saved.error, exception)
+    step.outcome = None if outcome == StepOutcome() else outcome
+    if saved.failed_attempts is not None:
+        step.attempts = Attempts(failed=saved.failed_attempts)
+    if saved.until_ms is not None:
+        until_ms = saved.until_ms - (0 if step.is_dated else offset_ms)
+        step.order = due_key(max(until_ms, 0), state.of(Workflows).next_order())
+    if step.kind is StepKind.SIGNAL:
+        signal, number = signal_of(step.name)
+        counts = own.signal_counts = own.signal_counts or {}
+        steps.grow(state, task, own, 0 if signal in counts else sizes.name_bytes(signal))
+        counts[signal], step.order = number, saved.place
+    steps.add_saved(state, task, step)
+
+
+def _fits(task: Task, own: Steps, step: Step) -> bool:
+    """Whether a backup can have *step* in this place. Other rules rely on that."""
+    if step.kind is not StepKind.SIGNAL:
+        return task.spec.has_steps or step.is_dependency
+    is_unique = (task.extras or NO_EXTRAS).unique is not None
+    is_next = step.name == own.next_signal(signal_of(step.name)[0])
+    return is_next and (is_unique or not step.is_message)
+
+
+def _finish(state: State, task: Task, error: str) -> None:
+    own, last = steps.of(state, task), 0
+    own.source = 0
+    steps.spend(state, len(own.by_name))
+    # Readers get the steps in the order of their last change, which must be that of their ends.
+    for step in sorted(own.by_name.values(), key=lambda each: each.position):
+        if step.changed < last:
+            own.list_again(step)
+        last = step.changed
+    if task.spec.is_child:
+        kept_children.keep(state, family.parent_of(state, task), task)
+        kept_children.parent_ended(state, task)
+        return
+    before = state.bytes_used
+    transitions.set_error(state, transitions.run_of(state, task), error)
+    state.bytes_ended += state.bytes_used - before

@@ -1,0 +1,78 @@
+"""Lets a workflow from a backup go on as it was. `resubmitting/` has stored it.
+
+A task that was unfinished in the backup is *dormant*: it counts as ended, and its open steps as
+cancelled. Its retry *revives* it. That opens those steps again, and discards nothing, so what had
+failed stays failed. Their children follow a few in each log entry (`workflows/revivals.py`).
+"""
+
+from __future__ import annotations
+
+from quorate.cluster.state_machine.model import BLOCKED, TaskStatus
+from quorate.cluster.state_machine.records.steps import NO_STAKE, Steps
+from quorate.cluster.state_machine.records.tasks import Task, ends_cancelled, steps_of
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.step_values import CANCEL, DEPENDENCY_PREFIX, StepStatus
+from quorate.cluster.state_machine.tasks import (
+    cancellation,
+    dependencies,
+    family,
+    steps,
+    transitions,
+)
+from quorate.cluster.state_machine.workflows.records import Workflows
+
+
+def is_dormant(task: Task) -> bool:
+    """Whether *task* waits to be revived."""
+    own = steps_of(task)
+    return own is not None and own.dormant_at is not None
+
+
+def objection(state: State, task: Task, from_step: str | None = None) -> str | None:
+    """Why a task from a backup cannot be retried in this way yet."""
+    lineage = family.lineage(state, task)
+    root = lineage[-1]
+    if any(own is not None and own.source for own in map(steps_of, lineage)):
+        return f"only a part of task {root.id} is back: repeat `quorate resubmit --workflows`"
+    if (task.spec.is_child or from_step is not None) and any(map(is_dormant, lineage)):
+        return (
+            f"task {task.id} is from a backup: first let its workflow go on as it was, with "
+            f"`quorate retry {root.id}`"
+        )
+    return None
+
+
+def revive(state: State, task: Task, own: Steps) -> None:
+    """Let a dormant task go on. The caller has counted it as unfinished."""
+    transitions.move(state, task, BLOCKED)
+    state.happened(BLOCKED, task)
+    awaited = _reopen_steps(state, task, own)
+    cancel = own.by_name.get(CANCEL)
+    if ends_cancelled(task, transitions.run_of(state, task)):
+        transitions.finish(state, task, TaskStatus.CANCELLED)
+    elif awaited:
+        dependencies.begin(state, task, awaited)
+    elif cancel is not None and own.horizon < cancel.position:
+        cancellation.wait_for_children(state, task)
+    else:
+        steps.wake(state, task)
+
+
+def _reopen_steps(state: State, task: Task, own: Steps) -> dict[str, str]:
+    """Returns the dependencies to wait for: see `dependencies.begin`."""
+    anew = dict.fromkeys(steps.of(state, family.lineage(state, task)[-1]).anew)
+    awaited = [step for step in own.interrupted_steps() if step.is_dependency]
+    replaced = [
+        step
+        for step in own.by_name.values()
+        if step.task_id in anew and not step.is_dependency
+        if step.status is not StepStatus.COMPLETED and step.position > own.horizon
+    ]
+    steps.discard(state, task, awaited + replaced)
+    for step in own.interrupted_steps():
+        step.stake = NO_STAKE
+        steps.revive(state, task, step)
+        if step.task_id is not None:
+            state.of(Workflows).revivals.append((task.id, step.name))
+    own.dormant_at = None
+    return {step.name.removeprefix(DEPENDENCY_PREFIX): step.task_id or "" for step in awaited}

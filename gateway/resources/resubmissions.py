@@ -1,0 +1,198 @@
+"""The call by which `quorate resubmit` sends a workflow, over `/connect`.
+
+A part is a packed command. One that no backup can have given never gets into the log.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import replace
+from typing import Any
+
+import msgspec
+
+from quorate.cluster import codec
+from quorate.cluster.constants import PAYLOAD_BYTES_MAX
+from quorate.cluster.errors import QuorateError
+from quorate.cluster.state_machine.model import COMPLETED, FAILED, FINAL
+from quorate.cluster.state_machine.new_task import (
+    DEFAULT_NAMESPACE,
+    NO_EXTRAS,
+    Extras,
+    NewTask,
+    TaskSpec,
+    spec_as_submitted,
+)
+from quorate.cluster.state_machine.resubmitting.commands import (
+    DiscardedStep,
+    Resubmit,
+    SavedRun,
+    SavedStep,
+)
+from quorate.cluster.state_machine.resubmitting.exporting import RECORDS_MAX
+from quorate.cluster.state_machine.rule_versions import RESUBMIT_FROM
+from quorate.cluster.state_machine.step_values import (
+    CANCEL,
+    DEPENDENCY_PREFIX,
+    FIRST_REPLAY,
+    NEWEST_REPLAY,
+    OPEN,
+    SIGNAL_PREFIX,
+    StepKind,
+    StepStatus,
+    signal_of,
+)
+from quorate.gateway import types
+from quorate.gateway.access.roles import ADMIN
+from quorate.gateway.responses.tasks import described_exception
+from quorate.gateway.routing.calls import Body, BodyParser, Call
+from quorate.gateway.routing.resource import ALL_QUEUES, CALL, Feature, Resource
+from quorate.gateway.schema import problems
+from quorate.gateway.schema.outcomes import succeeded
+from quorate.gateway.schema.responses import Reply
+from quorate.gateway.server.uploads import owner
+from quorate.gateway.validation import field_types
+from quorate.gateway.validation.fields import Field, Shape
+from quorate.gateway.validation.task_options import STORED, check_type
+from quorate.gateway.wire.encoding import decode_stored
+from quorate.gateway.wire.retry_safety import RetrySafety
+
+resource = Resource("/tasks", since=Feature("resubmitting workflows", RESUBMIT_FROM))
+
+_NUMBER_MAX = 253_402_300_800_000  # As a time, the end of the year 9999.
+_MALFORMED = (
+    QuorateError, ValueError, TypeError, LookupError, AttributeError, RecursionError,
+    msgspec.MsgspecError,
+)  # fmt: skip
+# The types of the fields of `NewTask` and its records, whose compiled forms have no annotations.
+_Text = str | None
+_Number = int | None
+_Texts = list[str]
+_Meta = list[tuple[str, str]]
+_Limits = list[tuple[str, int]]
+_Policy = tuple[int, tuple[int, int, int, int], _Number, _Number, int]
+_Spec = tuple[
+    str, str, str, int, _Policy, _Texts, str, int, _Text, _Meta, list[Any] | None, _Text, _Text,
+    _Limits, bool, bool, bool, tuple[str, _Texts, _Text] | None, bool, int,
+]  # fmt: skip
+_Extras = tuple[
+    _Meta, _Text, _Text, _Text, tuple[bytes, str, int, bool] | None, _Text, _Text, _Text, _Texts,
+    bool, _Text, bool, None,
+]  # fmt: skip
+_Task = tuple[str, bytes, _Spec, int, _Number, _Extras | None, None]
+_TYPES = msgspec.msgpack.Decoder(
+    tuple[str, int, str, list[_Task], list[SavedRun], list[SavedStep], list[DiscardedStep], _Texts]
+)
+
+
+def _part(value: object) -> Resubmit:
+    try:
+        (command,) = codec.unpack_commands([value])
+        if not isinstance(command, Resubmit):
+            raise field_types.refused(f"must be a part of a workflow, not {command.op}")
+        _check(command)
+    except _MALFORMED as error:
+        raise field_types.refused(f"is no part of a workflow: {error}") from None
+    return command
+
+
+def _require(is_valid: object, what: str) -> None:
+    if not is_valid:
+        raise ValueError(f"invalid {what}")
+
+
+def _check(part: Resubmit) -> None:
+    lists = part.tasks, part.runs, part.steps, part.discarded, part.whole
+    _require(sum(map(len, lists)) <= RECORDS_MAX, "number of records")
+    _TYPES.decode(msgspec.msgpack.encode((part.task_id, part.source, part.error, *lists)))
+    _require(part.source > 0, "source")
+    _check_sizes(lists)
+    for new, run in zip(part.tasks, part.runs, strict=True):
+        _check_task(part, new)
+        _require(run.status in (FINAL if new.spec.is_child else (FAILED,)), "status")
+        _require(0 <= run.attempts <= min(run.deliveries, new.spec.policy.max_attempts), "attempts")
+        _require(run.result is None or run.status == COMPLETED, "result")
+        _check_value(run.result, run.content_type, is_large=run.is_large)
+        _check_value(run.progress, run.progress_content_type, is_large=False)
+    for step in part.steps:
+        _check_step(step)
+
+
+def _check_sizes(values: Iterable[object]) -> None:
+    for value in values:
+        if isinstance(value, tuple):
+            _check_sizes(value)
+        elif isinstance(value, int):
+            _require(abs(value) < _NUMBER_MAX, "number")
+        elif value is not None:
+            _require(isinstance(value, str | bytes) and len(value) <= PAYLOAD_BYTES_MAX, "size")
+
+
+def _check_task(part: Resubmit, new: NewTask) -> None:
+    extras = new.extras or NO_EXTRAS
+    is_child = new.id != part.task_id
+    _require(field_types.uuid(new.id) == new.id, "id")
+    _require(new.spec.is_child == (extras.parent is not None) == is_child, "parent")
+    _require(new.spec.schedule is None or new.run_at_ms is not None, "occurrence")
+    _check_options(new.spec, extras)
+    _check_value(new.payload, new.spec.content_type, is_large=new.spec.is_large)
+
+
+def _check_options(spec: TaskSpec, extras: Extras) -> None:
+    check_type(spec.type)
+    _require(spec.namespace == DEFAULT_NAMESPACE, "namespace")
+    _require(FIRST_REPLAY <= spec.replay <= NEWEST_REPLAY, "replay")
+    spec_as_submitted(spec)  # It raises if `submitted` is too short.
+    for option in STORED:
+        if (stored := option.stored_in(spec, extras)) != option.unset:
+            field_types.each(f".{option.name}", option.check, option.show(stored))
+
+
+def _check_step(step: SavedStep) -> None:
+    kind, name = StepKind(step.kind), step.name
+    _require(StepStatus(step.status) is not OPEN and step.position > 0, "status of a step")
+    _require((kind is StepKind.CANCEL) == (name == CANCEL), "request to cancel")
+    _require((kind is StepKind.SIGNAL) == name.startswith(SIGNAL_PREFIX), "signal")
+    _require(kind is StepKind.FUNCTION or step.failed_attempts is None, "attempts")
+    _require(kind is StepKind.TASK or step.task_id is None, "child")
+    _require(kind is StepKind.TASK or not name.startswith(DEPENDENCY_PREFIX), "dependency")
+    _require(kind is not StepKind.SLEEP or step.until_ms is not None, "sleep")
+    if kind is StepKind.SIGNAL or step.is_message:
+        _require(kind is StepKind.SIGNAL and step.result is not None, "signal")
+        _require(signal_of(name)[1] > 0, "number of a signal")
+    if step.result is not None or step.is_large:
+        _check_value(step.result, step.content_type, is_large=step.is_large)
+    if step.exception is not None:
+        described_exception(step.exception)
+
+
+def _check_value(content: bytes | None, content_type: str | None, *, is_large: bool) -> None:
+    _require((content is None) == (content_type is None) and (content or not is_large), "value")
+    if content is not None and not is_large:
+        decode_stored(content, content_type or "")
+
+
+ID = Field("id", field_types.uuid, "The workflow's id.", is_required=True)
+PART = Field("part", field_types.Check(_part, {}), "Some of its records.", is_required=True)
+_BODY = Shape("WorkflowPart", ID, PART)
+
+
+def _command_of(body: Body) -> Resubmit:
+    members = problems.parse(_BODY, body.value)
+    if members[PART].task_id != members[ID]:
+        raise problems.invalid([problems.FieldError(PART.name, "belongs to another workflow")])
+    return members[PART]
+
+
+@resource.route(
+    CALL,
+    "",
+    roles=ADMIN,
+    scope=ALL_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    is_audited=True,
+    body=BodyParser(_BODY, _command_of, is_slow=True),
+)
+async def resubmit(call: Call, command: Resubmit) -> Reply[types.Success]:
+    """Store a part of a workflow from a backup."""
+    return succeeded(await call.service.propose(replace(command, uploaded_by=owner())))

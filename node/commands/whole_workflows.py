@@ -1,0 +1,65 @@
+"""Sends a workflow of a backup to a cluster, for `quorate resubmit --workflows`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import TypeVar
+
+from quorate.cluster import codec
+from quorate.cluster.state_machine import calendar
+from quorate.cluster.state_machine.new_task import NewTask
+from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.resubmitting import exporting
+from quorate.cluster.state_machine.resubmitting.commands import Resubmit, SavedRun, SavedStep
+from quorate.cluster.state_machine.state import State
+from quorate.gateway.client.client import Client
+from quorate.gateway.client.large_values import Uploads
+from quorate.gateway.validation.tickets import UPLOAD
+from quorate.gateway.wire import timestamps
+
+Saved = TypeVar("Saved", SavedRun, SavedStep)
+
+
+def time_of(state: State) -> str:
+    """The time of the last change in a backup."""
+    return timestamps.written(calendar.date_ms(state, state.now.wall_ms))
+
+
+def parts(state: State, root: Task) -> Iterator[Resubmit]:
+    """The workflow with its descendants.
+
+    Raises:
+        StorageDamaged: the backup lacks one of its values.
+    """
+    return exporting.commands(state, root, time_of(state))
+
+
+async def send(client: Client, state: State, root: Task) -> None:
+    """Send all parts. The cluster skips those that it has."""
+    for part in parts(state, root):
+        uploads = Uploads(client._caller)
+        try:
+            command = replace(
+                part,
+                tasks=tuple([await _with_data(uploads, each) for each in part.tasks]),
+                runs=tuple([await _with_result(uploads, each) for each in part.runs]),
+                steps=tuple([await _with_result(uploads, each) for each in part.steps]),
+            )
+            await client.call("resubmit", {"id": root.id, "part": codec.pack_command(command)})
+        finally:
+            await uploads.drop()
+
+
+async def _with_data(uploads: Uploads, new: NewTask) -> NewTask:
+    return new._replace(payload=await _ticket(uploads, new.payload)) if new.spec.is_large else new
+
+
+async def _with_result(uploads: Uploads, saved: Saved) -> Saved:
+    if not saved.is_large:
+        return saved
+    return saved._replace(result=await _ticket(uploads, saved.result or b""))
+
+
+async def _ticket(uploads: Uploads, content: bytes) -> bytes:
+    return UPLOAD.check(await uploads.send(content, result_of=None))
