@@ -1,0 +1,58 @@
+"""The guide's recipe for a run of independent items, through a killed leader and worker."""
+
+import asyncio
+import re
+from pathlib import Path
+
+import pytest
+
+from quorate import Client
+
+GUIDE = Path(__file__).parents[1] / "docs/guide/workflows.md"
+SHOP = """
+import os
+from types import SimpleNamespace
+from quorate import GiveUp
+
+BOOK = os.open({book!r}, os.O_WRONLY | os.O_APPEND)
+
+async def charge(customer, key):
+    if customer % 100 == 0:
+        raise GiveUp("declined")
+    os.write(BOOK, f"{{customer}} {{key}}\\n".encode())
+
+bank = SimpleNamespace(charge=charge, subscribers=lambda month: list(range({count})))
+"""
+
+
+@pytest.mark.timeout(1_200)
+@pytest.mark.parametrize(
+    "count",
+    [
+        pytest.param(3_000, marks=pytest.mark.faults),
+        pytest.param(100_000, marks=pytest.mark.search),
+    ],
+)
+async def test_each_customer_is_charged_under_one_key(start_cluster, tmp_path, monkeypatch, count):
+    section = GUIDE.read_text().partition("## Independent items")[2]
+    book = tmp_path / "book"
+    book.touch()
+    (tmp_path / "shop.py").write_text(SHOP.format(book=str(book), count=count))
+    (tmp_path / "billing.py").write_text(re.search(r"```python\n(.*?)```", section, re.DOTALL)[1])
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=":")
+    cluster = await start_cluster(nodes=3, workers=1, slots=256, modules=("billing",))
+
+    async with Client(cluster.urls, patience_seconds=120) as client:
+        start = await client.submit("billing.start", "2030-01")
+        while book.stat().st_size < 2 * count:  # noqa: ASYNC110 - about a tenth of the charges.
+            await asyncio.sleep(0.01)
+        leader = await cluster.wait_ready()
+        await asyncio.gather(cluster.kill(leader), cluster.kill("worker1"))
+        await cluster.start_node(leader)
+        await cluster.start_worker("worker1")
+        summary = await client.handle(await start)
+        dead = (await client.queue("default"))["dead_letters"]
+
+    charges = set(book.read_text().splitlines())
+    assert sorted(int(each.split()[0]) for each in charges) == [n for n in range(count) if n % 100]
+    assert (summary, dead) == ({"completed": count - dead, "failed": dead}, count // 100)
