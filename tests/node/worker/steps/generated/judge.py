@@ -277,7 +277,10 @@ def _status(ledger, last, ending, runs, calls):
 def _warnings(ledger, ending):
     """A task has only the warnings that its program has given cause for."""
     has_crashed = any(each.has_crashed for each in ledger.runs)
+    has_compensated = any(each.compensating or each.cleaning for each in ledger.runs)
     for text in ending.warnings:
+        if text.startswith("the cancel spares") and has_compensated:
+            continue
         is_of_alert = "to the saved step 'alert" in text
         is_of_patch = has_crashed and "patch" in text
         is_of_retry = text.startswith("retry_stopped") and _may_stop_retry(ledger.runs)
