@@ -214,6 +214,8 @@ STEP_SPACE_FROM: Final = 5
 
 # A workflow can come back from a backup (`resubmitting/`, `tasks/dormancy.py`).
 RESUBMIT_FROM: Final = 7
+# A task gets a warning if a request to cancel it spares a compensation.
+SPARED_FROM: Final = 7
 
 # A workflow is treated as a tree:
 # - A bulk action reaches a child through its ancestor, and skips compensations (`ancestors.py`).

@@ -281,8 +281,10 @@ class Pages(Calls):
         """
         return (await self.call("task_events", {"id": task_id}))["events"]
 
-    async def cancel(self, task_id: str, *, force: bool = False) -> types.MovedTask:
+    async def cancel(self, task_id: str, *, force: bool = False) -> types.CancelledTask:
         """Cancel a waiting task, or ask the worker of a running one to stop. Returns the task.
+
+        If compensations go on, the field `spared` names them.
 
         Args:
             task_id: the task's id.

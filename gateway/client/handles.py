@@ -352,7 +352,7 @@ class Handle(Generic[R]):
         """
         return await self._client.signal(self.id, name, data, id=id)
 
-    async def cancel(self, *, force: bool = False) -> types.MovedTask:
+    async def cancel(self, *, force: bool = False) -> types.CancelledTask:
         """Cancel the task, as `Client.cancel` does. Returns the task.
 
         Args:

@@ -31,6 +31,7 @@ resource = Resource("/tasks")
 
 COUNT_SECONDS = 3.0  # After this time, the descendants that were counted so far are reported.
 IDS_MAX = 100
+SPARED_MAX = 5
 
 _KINDS = (OperationKind.RETRY, OperationKind.CANCEL, OperationKind.DELETE)
 _check_ids = field_types.list_of(field_types.uuid, items_min=1, items_max=IDS_MAX)
@@ -81,17 +82,18 @@ async def preview(service: Service, query: CountReach, matching: int = 0) -> typ
     """The answer to a dry run. *matching* is what `CountTasks` has counted for the filter."""
     until, counted = service.now() + COUNT_SECONDS, set[int]()
     answered = await service.read(query, queries.FRESH)
-    figures = answered.value.figures
+    figures, spared = answered.value.figures, dict.fromkeys(answered.value.spared)
     while answered.value.next is not None and service.now() < until:
         counted.update(answered.value.counted)
         query = replace(query, place=answered.value.next, counted=counted)
         answered = await next_step(service, query, answered.index, end_of_search())
         figures.update(answered.value.figures)
+        spared |= dict.fromkeys(answered.value.spared)
     # The two counts may have seen different states.
     tasks = max(matching + figures["named"] - figures["not_own"], figures["workflows"])
     is_deletion, is_whole = query.action is OperationKind.DELETE, answered.value.next is None
     answer: types.Matching = {"matching": tasks + figures["children"] * is_deletion}
-    if figures["workflows"] or figures["skipped"] or not is_whole:
+    if figures["workflows"] or figures["skipped"] or spared or not is_whole:
         answer["reach"] = {
             "summary": _summary(tasks, figures, is_deletion=is_deletion, is_whole=is_whole),
             "tasks": tasks,
@@ -103,7 +105,25 @@ async def preview(service: Service, query: CountReach, matching: int = 0) -> typ
             "skipped": figures["skipped"],
             "complete": is_whole,
         }
+    if spared:
+        answer["reach"]["spared"] = list(spared)[:SPARED_MAX]
+        answer["reach"]["summary"] += f"; {_going_on(list(spared))}, unless you cancel by force"
     return answer
+
+
+async def spared_by_cancel(service: Service, task_id: str) -> list[str]:
+    """The compensations of a task and of its descendants that a cancel lets go on."""
+    with suppress(Problem, QuorateError):  # The cancel has succeeded all the same.
+        found = await preview(service, CountReach(OperationKind.CANCEL, ids=(task_id,)))
+        return found["reach"].get("spared", []) if "reach" in found else []
+    return []
+
+
+def _going_on(names: list[str]) -> str:
+    listed = ", ".join(map(repr, names[:SPARED_MAX])) + " and others" * (len(names) > SPARED_MAX)
+    return (
+        f"the compensations {listed} go on" if names[1:] else f"the compensation {listed} goes on"
+    )
 
 
 def _summary(tasks: int, figures: Counter[Figure], *, is_deletion: bool, is_whole: bool) -> str:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 from prometheus_client.core import Metric
 
@@ -31,7 +31,7 @@ from quorate.cluster.state_machine.tasks.queries import GetCounts, GetTimeline, 
 from quorate.gateway import types
 from quorate.gateway.access.roles import MONITOR, OPERATE, SUBMIT
 from quorate.gateway.access.scopes import unknown_task
-from quorate.gateway.resources.previews import deleted
+from quorate.gateway.resources.previews import deleted, spared_by_cancel
 from quorate.gateway.responses.tasks import (
     shown_task,
 )
@@ -157,11 +157,16 @@ FORCE = Field(
     statuses=[202],
     problems=["task_unknown", "not_cancellable", "upgrade_pending"],
 )
-async def cancel(call: Call, task_id: str, query: Members) -> Reply[types.MovedTask]:
+async def cancel(call: Call, task_id: str, query: Members) -> Reply[types.CancelledTask]:
     """Cancel a task. If the task is running or has steps, its handler is told to stop."""
     if query[FORCE]:
         await call.service.check_rules(STEPS_FROM, "force")
-    return await moved(call, Cancel(task_id, force=bool(query[FORCE])))
+    command = Cancel(task_id, force=bool(query[FORCE]))
+    reply = cast("Reply[types.CancelledTask]", await moved(call, command))
+    may_compensate = reply.value.get("step_counts") and not command.force
+    if may_compensate and (spared := await spared_by_cancel(call.service, task_id)):
+        reply.value["spared"] = spared
+    return reply
 
 
 @resource.route(

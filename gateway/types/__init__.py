@@ -125,6 +125,9 @@ from quorate.gateway.types.tasks import (
     AttemptException,
     Backoff,
     BriefTask,
+    CancelledBriefTask,
+    CancelledTask,
+    CancelledWholeTask,
     Chunk,
     DescribedException,
     Ending,
@@ -179,7 +182,8 @@ from quorate.gateway.types.workers import (
 
 __all__ = [
     "Access", "Appended", "AttemptException", "AuditPage", "AuditRecord", "Backoff", "Breakdown",
-    "BriefTask", "Bucket", "BucketCleared", "BucketPage", "CatchUp", "ChangedKeys",
+    "BriefTask", "Bucket", "BucketCleared", "BucketPage", "CancelledBriefTask", "CancelledTask",
+    "CancelledWholeTask", "CatchUp", "ChangedKeys",
     "ChangedSchedule", "Chunk", "Cluster", "ClusterTime", "Completions", "Count", "Cursor",
     "DeadLetterPage", "Deleted", "DescribedException", "Disowned", "Draining", "EncryptionRule",
     "EncryptionRules", "Ending", "ErasedNode", "Erasure", "Event", "EventKind", "FailureGroup",

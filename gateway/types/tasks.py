@@ -157,6 +157,23 @@ class BriefTask(TypedDict):
 MovedTask = Annotated[Task | BriefTask, Named("MovedTask")]
 
 
+class _Spared(TypedDict):
+    spared: NotRequired[
+        Annotated[list[str], "Up to 5 compensations that go on, at any depth. `force` stops them."]
+    ]
+
+
+class CancelledWholeTask(Task, _Spared):
+    pass
+
+
+class CancelledBriefTask(BriefTask, _Spared):
+    pass
+
+
+CancelledTask = Annotated[CancelledWholeTask | CancelledBriefTask, Named("CancelledTask")]
+
+
 class _Receipt(TypedDict):
     success: Literal[True]
     task_id: Id

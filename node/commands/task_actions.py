@@ -339,7 +339,10 @@ async def each(
             status = 1
             continue
         echo(as_json(told) if wants_json else f"{task_id}  {told['status']}")
-        if told.get("step_counts") and told["cancel_requested"] and not told["finished_at"]:
+        if spared := ", ".join(told.get("spared", ())):
+            advice = f"`quorate cancel --force {task_id}` stops them"
+            echo(f"quorate: these compensations go on: {spared}; {advice}", err=True)
+        elif told.get("step_counts") and told["cancel_requested"] and not told["finished_at"]:
             advice = "`quorate cancel --force` ends it now"
             echo(f"quorate: {task_id} ends after its compensation; {advice}", err=True)
     return status

@@ -27,7 +27,7 @@ from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.rule_versions import TREES_FROM
 from quorate.cluster.state_machine.scope import Hides, Scope, UsesQueue
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import step_retries
+from quorate.cluster.state_machine.tasks import cancellation, step_retries
 
 _TASK_WORK: Final = 5  # The costs of counting a task, and of turning to its children.
 _PARENT_WORK: Final = 25
@@ -68,6 +68,7 @@ class Reach(NamedTuple):
     figures: Counter[Figure]
     counted: tuple[int, ...]  # The numbers to add to `CountReach.counted`.
     next: Place | None
+    spared: tuple[str, ...] = ()  # The names of the compensations that a cancel lets go on.
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,7 +104,7 @@ def count_reach(state: State, query: CountReach) -> Reach:
         if count.is_tired:
             break
     place = Place(cursor, tuple(count.parents)) if count.is_tired else None
-    return Reach(count.figures, tuple(count.counted), place)
+    return Reach(count.figures, tuple(count.counted), place, tuple(count.spared))
 
 
 class _Count:
@@ -112,6 +113,7 @@ class _Count:
     def __init__(self, state: State, query: CountReach) -> None:
         self.figures = Counter[Figure]()
         self.counted: dict[int, None] = {}
+        self.spared: dict[str, None] = {}
         self.parents = list(query.place.parents)
         self.examined = 0
         self._state, self._query = state, query
@@ -176,6 +178,8 @@ class _Count:
         if own is None or not task.spec.has_steps or self._state.machine_version < TREES_FROM:
             return
         self.examined += len(own.by_name) // _TASK_WORK
+        if self._query.action is OperationKind.CANCEL and not is_compensating:
+            self.spared |= dict.fromkeys(cancellation.spared_steps(own))
         undoing = [step for step in own.open_steps() if ancestors.is_compensation(task, step)]
         retried: list[str] = []
         if self._query.action is OperationKind.RETRY:

@@ -8,13 +8,20 @@ from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.model import BLOCKED, LOST, PROCESSING, RETRYING, TaskStatus
-from quorate.cluster.state_machine.records.steps import Step, children_of
+from quorate.cluster.state_machine.records.steps import Step, Steps, children_of
 from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.registry import UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import STEPS_FROM
+from quorate.cluster.state_machine.rule_versions import SPARED_FROM, STEPS_FROM
 from quorate.cluster.state_machine.scope import of_task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import CANCEL, THIRD_REPLAY, StepKind, StepStatus
+from quorate.cluster.state_machine.step_values import (
+    CANCEL,
+    CLEANUP,
+    THIRD_REPLAY,
+    WARNING_CHARACTERS_MAX,
+    StepKind,
+    StepStatus,
+)
 from quorate.cluster.state_machine.tasks import leases, overruns, steps, transitions, warning_texts
 from quorate.cluster.state_machine.tasks.commands import Accepted, Cancel
 from quorate.cluster.state_machine.workflows.records import Cancellation, Workflows
@@ -70,10 +77,29 @@ def add_cancel_step(state: State, task: Task, run: Run) -> None:
     steps.add_ended(state, task, step, StepStatus.COMPLETED, None)
     steps.announce(state, task, step)
     cancel_open_steps(state, task, is_end=False)
+    if state.machine_version >= SPARED_FROM:
+        warn_of_spared(state, task, spared_steps(own))
     if task.status is BLOCKED:
         wait_for_children(state, task)
     elif task.status is RETRYING:
         transitions.make_ready(state, task)
+
+
+def spared_steps(own: Steps) -> list[str]:
+    """The names of the open functions and children that compensate. A cleanup surprises nobody."""
+    marked = [step for step in own.open_steps() if step.compensates not in (None, CLEANUP)]
+    return [step.name for step in marked if step.kind is not StepKind.SLEEP]
+
+
+def warn_of_spared(state: State, task: Task, names: list[str]) -> None:
+    """Only the user knows whether such a step undoes something, or is a fallback."""
+    if names:
+        others = f" and {len(names) - 1:,} more" if names[1:] else ""
+        text = (
+            f"the cancel spares the compensation {names[0]!r}{others}: only a cancel with `force` "
+            "stops it. If it is a fallback, put it inside `context.compensating(False)`"
+        )
+        warning_texts.keep(state, task, (text[:WARNING_CHARACTERS_MAX],))
 
 
 def wait_for_children(state: State, task: Task) -> None:

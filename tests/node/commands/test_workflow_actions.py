@@ -7,11 +7,14 @@ import sys
 
 import pytest
 
-from quorate import BlockingClient
+from quorate import BlockingClient, Context, GiveUp, StepFailed
+from quorate import task as handler
 from quorate.gateway.client.errors import InvalidRequest
 from quorate.gateway.resources import previews
 from quorate.gateway.wire.ids import new_id
 from tests.runs_by_hand import child, refunding_order, run_next
+
+SPARED = "the compensation 'refund#1' goes on, unless you cancel by force"
 
 
 @pytest.fixture
@@ -66,9 +69,11 @@ def test_the_summary_names_workflows_children_and_other_tasks(client, order):
     by_filter, by_id = client.preview("cancel", all=True), client.preview("cancel", order)
 
     assert by_filter["reach"]["summary"] == (
-        "2 workflows, their 4 children and 1 other task; 2 are compensating"
+        f"2 workflows, their 4 children and 1 other task; 2 are compensating; {SPARED}"
     )
-    assert by_id["reach"]["summary"] == "1 workflow and its 2 children; 1 is compensating"
+    assert (
+        by_id["reach"]["summary"] == f"1 workflow and its 2 children; 1 is compensating; {SPARED}"
+    )
     assert client.preview("cancel", type="mail") == {"matching": 1}
 
 
@@ -93,7 +98,10 @@ def test_a_preview_refuses_wrong_ids(client, ids):
 def test_a_dry_run_and_a_deletion_count_the_children(run, client, order):
     dry, done = run("cancel", order, "--dry-run"), run("delete", order)
 
-    assert dry.stdout == "1 workflow and its 2 children would be cancelled; 1 is compensating\n"
+    assert (
+        dry.stdout
+        == f"1 workflow and its 2 children would be cancelled; 1 is compensating; {SPARED}\n"
+    )
     assert (done.returncode, done.stdout) == (0, f"{order}  removed\n")
     assert (
         "deleted 1 workflow and its 3 children; 1 is compensating; 2 are cancelled" in done.stderr
@@ -112,5 +120,39 @@ def test_a_terminal_asks_before_an_id_reaches_children(quorate_cluster, client, 
     os.close(screen)
     os.close(terminal)
 
-    assert b"Cancel 1 workflow and its 2 children (1 is compensating)?" in shown
+    assert f"Cancel 1 workflow and its 2 children (1 is compensating; {SPARED})?" in shown.decode()
     assert not client.task(order)["cancel_requested"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_child", [True, False])
+def test_a_cancel_names_the_fallback_that_it_spares(quorate_cluster, run, client, is_child):
+    def decline():
+        raise GiveUp("declined")
+
+    def put_off():
+        raise OSError("no funds yet")
+
+    @handler("renew", backoff={"initial": 3_600})
+    async def renew(context: Context):
+        try:
+            await context.step("charge", decline)
+        except StepFailed:
+            await context.step("dunning", handler("dun")(put_off) if is_child else put_off)
+
+    @handler("month")
+    async def month(context: Context):
+        await context.step("renew", renew)
+
+    quorate_cluster.serve(month, renew)
+    handle = month.submit()
+    quorate_cluster.advance(1)
+
+    said = run("cancel", handle.id).stderr
+
+    assert f"dunning#1; `quorate cancel --force {handle.id}`" in said
+    assert handle.cancel()["spared"] == ["dunning#1"]
+    (warning,) = next(client.tasks(type="renew"))["warnings"]
+    assert warning.startswith("the cancel spares the compensation 'dunning#1'")
+    assert "spared" not in handle.cancel(force=True)
+    assert set(statuses(client).values()) == {"cancelled"}

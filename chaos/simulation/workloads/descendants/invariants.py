@@ -16,13 +16,15 @@ from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.erasing.erasures import EraseTenant
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import COMPLETED, FINAL
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, Started
 from quorate.cluster.state_machine.operations.records import OperationKind, Operations
 from quorate.cluster.state_machine.queue_patterns import matches
 from quorate.cluster.state_machine.records.tasks import Task, removal_ms, steps_of
-from quorate.cluster.state_machine.rule_versions import TREES_FROM
+from quorate.cluster.state_machine.rule_versions import SPARED_FROM, TREES_FROM
+from quorate.cluster.state_machine.step_values import CANCEL, WARNINGS_MAX
 from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, RemoveDead
 from quorate.cluster.state_machine.workflows.commands import AddSteps, Restart
 from quorate.cluster.state_machine.workflows.records import Deletions, KeptChildren
@@ -32,6 +34,7 @@ Queues = tuple[str, ...]
 COMPENSATIONS_GO_ON = "no bulk action stops a compensation"
 ANCESTORS_FIRST = "a bulk cancel reaches a child through its ancestor"
 DESCENDANTS_FOLLOW = "the descendants of a deleted task follow it"
+SPARED_NAMED = "a cancel warns of the compensation that it spares"
 CHILDREN_KEPT = "a child is kept for as long as its parent keeps its step"
 
 
@@ -226,6 +229,30 @@ class DescendantPromises:
             expected = max(known.ended_ms + known.retention_ms, _kept_until(parent, task))
             if _removal(task) != expected:
                 yield CHILDREN_KEPT, f"{task.id} goes at {_removal(task)}, not at {expected}"
+
+
+class SparedPromises:
+    """Checks the tasks that have just been asked to cancel."""
+
+    def __init__(self, machine: StateMachine) -> None:
+        self._machine = machine
+        self._must_warn = False  # A warning needs the rules, and room to spare.
+
+    def after(self, _answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
+        """Check one entry."""
+        state, before = self._machine.state, self._must_warn
+        has_room = quota.left_for_details(state) > 1 << 20
+        self._must_warn = has_room and state.machine_version >= SPARED_FROM
+        for event in events if before and has_room else ():
+            task = state.task(event.task_id or "") if event.kind == "cancel_requested" else None
+            own = task and steps_of(task)
+            if not own or CANCEL not in own.by_name or len(own.warnings) == WARNINGS_MAX:
+                continue
+            is_warned = any("spares" in text for text in own.warnings)
+            for step in own.open_steps():
+                undoes = step.compensates in ("failure", "exception") and step.kind != "sleep"
+                if undoes and step.added < own.by_name[CANCEL].added and not is_warned:
+                    yield SPARED_NAMED, f"{step.name} of {event.task_id}"
 
 
 def _expose(tasks: list[_Known], *, has_descendants: bool = False) -> None:

@@ -1,7 +1,10 @@
 """What the simulation runs for descendants."""
 
 from quorate.chaos.simulation.workloads.descendants.clients import Pruner
-from quorate.chaos.simulation.workloads.descendants.invariants import DescendantPromises
+from quorate.chaos.simulation.workloads.descendants.invariants import (
+    DescendantPromises,
+    SparedPromises,
+)
 from quorate.chaos.simulation.workloads.workflows.workload import WORKFLOWS
 from quorate.chaos.simulation.workloads.workload import Workload
 
@@ -26,5 +29,5 @@ WORKLOAD = Workload(
     profiles={"pruning": PRUNING},
     knobs={"pruners": 0},
     clients=lambda plan: {Pruner: plan.knobs["pruners"]},
-    invariants=(DescendantPromises,),
+    invariants=(DescendantPromises, SparedPromises),
 )

@@ -31,6 +31,7 @@ _skipped = partial(workflows._skipped, profile=PROFILE)
 
 _overridden(AddSteps, "replays-unversioned", "a workflow keeps its version", replay=FIRST_REPLAY)
 _overridden(AddSteps, "warnings-lost", "a task keeps its warnings", warnings=())
+_skipped(cancellation, "warn_of_spared", "spared-silently", "a cancel warns of what it spares")
 _overridden(Suspend, "seen-forgotten", "a task keeps what its handler has seen", seen=None)
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from quorate.cluster.state_machine.tasks.commands import Cancel, Fail, Retry
 from quorate.cluster.state_machine.workflows.commands import NewStep
-from tests.cluster.state_machine.workflows.conftest import saved
+from tests.cluster.state_machine.workflows.conftest import WorkflowDriver, new, saved
 from tests.cluster.state_machine.workflows.functions import FunctionDriver, undoing
 
 
@@ -48,3 +48,15 @@ def test_a_retry_that_keeps_steps_before_a_compensation_says_so(driver, start, c
 
     expected = "discarded the compensation 'release#1', and kept the steps up to 'reserve#1'"
     assert [expected in each for each in warnings(driver)] == [True] * count
+
+
+@pytest.mark.parametrize(
+    ("version", "kind", "count"), [(7, "failure", 1), (7, "cleanup", 0), (6, "failure", 0)]
+)
+def test_a_cancel_warns_of_the_compensation_that_it_spares(version, kind, count):
+    driver = WorkflowDriver(version)
+    driver.compensate("a", new("dunning"), kind)
+
+    driver.do(Cancel("a"))
+
+    assert ["'dunning'" in each for each in driver.page("a").warnings] == [True] * count

@@ -195,3 +195,17 @@ def test_a_failed_step_is_caught_and_an_own_error_is_compensated(quorate_cluster
 
     assert billing.result(timeout=30).endswith("was declined")
     assert (delivering.status(), page.calls) == ("failed", ["reserve", "release"])
+
+
+@pytest.mark.slow
+def test_a_cancel_stops_a_marked_fallback(quorate_cluster, page):
+    quorate_cluster.serve(page)
+    handle = page.renew.submit(DECLINED)
+    settle(quorate_cluster)
+    assert handle.task()["blocked_on"] == ["dunning#1"]
+
+    answer = handle.cancel()
+    settle(quorate_cluster)
+
+    assert (handle.status(), handle.task()["warnings"]) == ("cancelled", [])
+    assert "spared" not in answer
