@@ -43,6 +43,12 @@ def cancel(state: State, command: Cancel) -> Accepted | Refused:
             f"task {task.id} is {task.status}: it has ended already",
             ("not_cancellable", task.id, task.status),
         )
+    if task.run and task.run.steps and task.run.steps.dormant_at is not None:
+        return Refused(
+            Refusal.NOT_CANCELLABLE,
+            f"task {task.id} is from a backup, and goes on when its workflow is retried: delete "
+            "it, or pause its queue and cancel it after that retry",
+        )
 
     is_repeat = task.status.is_final if command.force else not is_cancellable(task)
     if command.force:

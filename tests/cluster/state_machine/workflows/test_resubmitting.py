@@ -8,6 +8,7 @@ import pytest
 from quorate.chaos.simulation.workloads.resubmits.invariants import bring_back, is_open_root
 from quorate.cluster.state_machine import payloads, timers
 from quorate.cluster.state_machine.archiving.part import SetArchive
+from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance
 from quorate.cluster.state_machine.resubmitting import exporting
@@ -127,6 +128,25 @@ def test_keys_and_resumable_children_of_an_earlier_retry_come_back(driver):
     assert driver.steps("run")["child"].task_id == "child"
 
 
+def test_a_child_that_stops_for_a_retry_is_still_to_be_resumed(driver):
+    driver.block("run", new("child"))
+    driver.start("child")
+    driver.signal("run")
+    driver.give_up("run")
+    retry(driver)
+
+    resubmit(driver)
+
+    assert driver.machine.state.task("run").run.steps.resumable_children() == ["child"]
+
+
+def test_the_log_shows_no_content_of_a_part(driver):
+    driver.block("run", saved("charge"))
+    (part,) = backup(driver)
+
+    assert COMMANDS[type(part)].describe(part) == {"task_id": "run", "tasks": 1, "steps": 1}
+
+
 def test_a_request_to_cancel_stays(driver):
     driver.block("run", new("running"), new("undoing"))
     driver.start("running")
@@ -194,6 +214,13 @@ def test_nothing_else_is_retried_before_the_workflow_goes_on(driver):
 
     for command in (Retry("waiting"), Retry("declined"), Retry("run", from_step="paid")):
         assert "with `quorate retry run`" in driver.do(command).detail
+
+
+def test_a_cancel_that_the_retry_would_undo_is_refused(driver):
+    billing(driver)
+    resubmit(driver)
+
+    assert "cancel it after that retry" in driver.do(Cancel("waiting")).detail
 
 
 def test_a_child_that_has_compensated_since_can_start_anew(driver):
