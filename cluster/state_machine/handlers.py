@@ -42,6 +42,7 @@ import quorate.cluster.state_machine.scheduling.workers
 import quorate.cluster.state_machine.searches.failures
 import quorate.cluster.state_machine.searches.queries
 import quorate.cluster.state_machine.searches.reach
+import quorate.cluster.state_machine.searches.retry_preview
 import quorate.cluster.state_machine.searches.waits
 import quorate.cluster.state_machine.statistics.queries
 import quorate.cluster.state_machine.store.queries

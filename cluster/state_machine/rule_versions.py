@@ -226,3 +226,10 @@ TREES_FROM: Final = 6
 STEP_LIMITS_FROM: Final = 6
 # The result of a function can be an upload.
 LARGE_STEPS_FROM: Final = 6
+
+# Mending one child touches no other:
+# - A child can be retried by itself (`child_retries.py`).
+# - No retry makes an erased child anew (`erased_children.py`).
+# - A child that cannot go on keeps no sibling from resuming, and a retry resumes only the children
+#   in the queues of its token (`resuming.py`).
+CHILD_RETRIES_FROM: Final = 7

@@ -43,6 +43,7 @@ TIMER_PREFIX: Final = "timer:"  # Of a sleep that stands for a timeout in the ha
 BEGUN_PREFIX: Final = "begun:"  # Of what a retry leaves of a step that no run may pass by.
 PATCH_PREFIX: Final = "patch:"  # Of the saved answer of `context.patched`.
 REJECTION_PREFIX: Final = "invalid:"  # Of the step which saves that a signal's data do not fit.
+STOPPED: Final = "retry_stopped"  # The start of the error if a retry cannot resume a child.
 RETRIES_FROM: Final = "from:"  # The key in `StepPage.discarded` for the retries from a step.
 
 

@@ -122,6 +122,7 @@ class BlockingHandle(Generic[R]):
     cancel = blocking(Handle.cancel)
     retry = blocking(Handle.retry)
     wake = blocking(Handle.wake)
+    retry_preview = blocking(Handle.retry_preview)
     later_signals = blocking(Handle.later_signals)
 
 
@@ -308,6 +309,7 @@ class BlockingClient(BlockingSchedules):
     cancel = blocking(Client.cancel)
     retry = blocking(Client.retry)
     wake = blocking(Client.wake)
+    retry_preview = blocking(Client.retry_preview)
     later_signals = blocking(Client.later_signals)
     steps = blocking(Client.steps)
     steps_page = blocking(Client.steps_page)

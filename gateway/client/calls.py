@@ -147,6 +147,17 @@ class DeletionFilters(ActionFilters, total=False):
     damaged: Literal[True]  # Tasks that depend on data which is damaged on all members.
 
 
+class RetryFilters(ActionFilters, total=False):
+    """Filters for a retry of many tasks."""
+
+    children: bool  # The children that match, instead of the other tasks. `parent` implies this.
+    alone: bool  # Also the children for which their parents cannot wait again.
+
+
+class PreviewFilters(DeletionFilters, RetryFilters, total=False):
+    """The filters of any action on many tasks."""
+
+
 _DATES = frozenset(
     {"after", "before", "created_after", "created_before", "finished_after", "finished_before"}
 )
@@ -232,16 +243,22 @@ class Pages(Calls):
             yield task
 
     async def failures(
-        self, *, limit: int = PAGE_LIMIT, **filters: Unpack[FailureFilters]
+        self, *, limit: int = PAGE_LIMIT, children: bool = False, **filters: Unpack[FailureFilters]
     ) -> list[types.FailureGroup]:
         """Return failed tasks in groups of the same type and error, with counts, newest first.
 
         Args:
             limit: the most groups to return, up to 1,000. If even these are not all, it logs a
                 warning: add a filter, or go through `dead_letters`.
+            children: instead of dead letters, the failed children of workflows that are unfinished
+                or have failed.
             **filters: the `FailureFilters` that a task must match.
         """
-        body = {"limit": limit, **as_parameters(filters)}
+        body = {
+            "limit": limit,
+            **as_parameters(filters),
+            **({"children": True} if children else {}),
+        }
         answer = await self.call("failures", body, answer_seconds=SEARCH_SECONDS)
         if answer["others"] and limit >= PAGE_LIMIT:
             log.warning(
@@ -304,6 +321,7 @@ class Pages(Calls):
         signals: SignalChoice | None = None,
         anew: Sequence[str] = (),
         keep_keys: bool = False,
+        alone: bool = False,
     ) -> types.RetriedTask:
         """Queue a failed, cancelled or expired task again. Returns the task.
 
@@ -317,6 +335,7 @@ class Pages(Calls):
                 children that have not completed are resumed.
             keep_keys: whether the functions that have failed keep their `step_key`. Otherwise the
                 task names those that get a new one in `new_keys`.
+            alone: run a child even if its parent cannot wait for it again, and never learns of it.
 
         Raises:
             RequestRefused: the task cannot be retried in its present state (`not_retryable`).
@@ -328,6 +347,8 @@ class Pages(Calls):
         )
         if anew:
             body["anew"] = [anew] if isinstance(anew, str) else list(anew)
+        if alone:
+            body["alone"] = alone
         if keep_keys:
             body["keep_keys"] = keep_keys
         if signals is not None and signals != "keep":  # Nodes of 0.3 do not know the field.
@@ -342,6 +363,25 @@ class Pages(Calls):
                 from_step,
             )
         return task
+
+    async def retry_preview(
+        self, task_id: str, *, from_step: str | None = None, anew: Sequence[str] = ()
+    ) -> types.RetryPreview:
+        """Return what a retry would do with each child, and how many steps it would repeat.
+
+        Args:
+            task_id: the task's id.
+            from_step: as in `retry`.
+            anew: as in `retry`, but up to 100 ids.
+
+        Raises:
+            RequestRefused: the retry would be refused, even with `alone`.
+            TaskUnknown: there is no task with this id, or it is no longer kept.
+        """
+        body = {"id": task_id} if from_step is None else {"id": task_id, "from": from_step}
+        if anew:
+            body["anew"] = anew if isinstance(anew, str) else ",".join(anew)
+        return await self.call("retry_preview", body, answer_seconds=SEARCH_SECONDS)
 
     async def later_signals(self, task_id: str, from_step: str) -> list[str]:
         """Return the step names of the signals that a retry from this step would reuse.
@@ -456,13 +496,14 @@ class Pages(Calls):
             by_name.update((step["name"], step) for step in page["steps"])
         return sorted(by_name.values(), key=lambda step: step["added"])
 
-    async def retry_tasks(self, **filters: Unpack[ActionFilters]) -> str:
+    async def retry_tasks(self, **filters: Unpack[RetryFilters]) -> str:
         """Start an operation that retries all matching failed tasks. Returns the operation's id.
 
-        To retry cancelled or expired tasks instead, set *status* to "cancelled" or "expired".
+        To retry cancelled or expired tasks instead, set *status* to "cancelled" or "expired". To
+        retry children, give their *parent* or `children=True`.
 
         Args:
-            **filters: the `ActionFilters` that a task must match, or `all=True`.
+            **filters: the `RetryFilters` that a task must match, or `all=True`.
 
         Raises:
             InvalidRequest: there is neither a filter nor `all=True`.
@@ -515,7 +556,7 @@ class Pages(Calls):
     async def count_tasks(
         self,
         action: Literal["retry", "cancel", "delete", "wake"],
-        **filters: Unpack[DeletionFilters],
+        **filters: Unpack[PreviewFilters],
     ) -> int:
         """Return how many tasks the *action*, such as that of `retry_tasks`, would change.
 
@@ -532,7 +573,7 @@ class Pages(Calls):
         self,
         action: Literal["retry", "cancel", "delete", "wake"],
         *task_ids: str,
-        **filters: Unpack[DeletionFilters],
+        **filters: Unpack[PreviewFilters],
     ) -> types.Matching:
         """Return what the *action* would reach, including the children of workflows.
 

@@ -367,6 +367,7 @@ class Handle(Generic[R]):
         signals: SignalChoice | None = None,
         anew: Sequence[str] = (),
         keep_keys: bool = False,
+        alone: bool = False,
     ) -> types.RetriedTask:
         """Queue the task again, as `Client.retry` does. Returns the task.
 
@@ -375,11 +376,28 @@ class Handle(Generic[R]):
             signals: whether to "keep" or "discard" the signals that arrived after that step.
             anew: the ids of children, at any depth, that run again from their start.
             keep_keys: whether the functions that have failed keep their `step_key`.
+            alone: run a child even if its parent cannot wait for it again, and never learns of it.
         """
         self._known_index = None
         return await self._client.retry(
-            self.id, from_step=from_step, signals=signals, anew=anew, keep_keys=keep_keys
+            self.id,
+            from_step=from_step,
+            signals=signals,
+            anew=anew,
+            keep_keys=keep_keys,
+            alone=alone,
         )
+
+    async def retry_preview(
+        self, *, from_step: str | None = None, anew: Sequence[str] = ()
+    ) -> types.RetryPreview:
+        """Return what a retry would do with each child, and how many steps it would repeat.
+
+        Args:
+            from_step: as in `retry`.
+            anew: as in `retry`, but up to 100 ids.
+        """
+        return await self._client.retry_preview(self.id, from_step=from_step, anew=anew)
 
     async def wake(self) -> types.MovedTask:
         """Let a blocked workflow replay, as `Client.wake` does. Returns the task.

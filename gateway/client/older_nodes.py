@@ -39,7 +39,8 @@ _OPTIONAL_FROM_1_3: _Members = {
     "offer": frozenset({"replay"}),
     "lease": frozenset({"replay"}),
 }
-_RETRY_FROM_1_4 = frozenset({"anew", "keep_keys"})
+_CALLS_FROM_1_4 = frozenset({"preview", "retry_preview", "send"})
+_RETRY_FROM_1_4 = frozenset({"alone", "anew", "keep_keys"})
 _REPLAY_OF_1_3 = 2  # The newest version of replays.
 
 UPGRADE_PENDING: Body = {
@@ -51,7 +52,7 @@ UPGRADE_PENDING: Body = {
 
 def for_older_node(name: str, body: Body, protocol: str | None) -> Body | None:
     """Return *body* for a node with an earlier *protocol*, or None if the node cannot serve it."""
-    if name in ("preview", "send") or (name == "retry" and not _RETRY_FROM_1_4.isdisjoint(body)):
+    if name in _CALLS_FROM_1_4 or (name == "retry" and not _RETRY_FROM_1_4.isdisjoint(body)):
         return None
     if protocol == PROTOCOL_1_3:
         is_abler = name in _OPTIONAL_FROM_1_3 and body.get("replay", 0) > _REPLAY_OF_1_3

@@ -14,6 +14,7 @@ READS = frozenset({
     "schedules", "task", "task_events", "task_logs", "task_output", "task_path", "tasks",
     "steps", "watch_task", "worker", "workers", "buckets", "key", "keys", "read_keys", "subscribe",
     "later_signals", "maintenance", "operations", "waits", "audit", "erasure", "preview",
+    "retry_preview",
     "task_chunk", "statistics", "type_statistics", "tenant_statistics", "queue_statistics",
     "encryption_rules", "issuer", "issuers",
 })  # fmt: skip

@@ -256,6 +256,11 @@ def _gateway_metrics(service: Service) -> Iterator[Metric]:
         "Tasks that have failed for good, without the children of other tasks.",
         service.notifier.dead_letters,
     )
+    yield counter(
+        "failed_children",
+        "Children of workflows that have failed for good.",
+        service.notifier.event_counts["failed"] - service.notifier.dead_letters,
+    )
     yield counters(
         "tasks_evicted",
         "Finished tasks that were removed before their retention was over, by the limit reached.",

@@ -10,7 +10,7 @@ from quorate.cluster.state_machine.searches.queries import GetStatus, ListDead
 from quorate.cluster.state_machine.tasks.commands import RemoveDead, Retry
 from quorate.gateway import time_slices, types
 from quorate.gateway.access.roles import MONITOR, OPERATE
-from quorate.gateway.resources import searches
+from quorate.gateway.resources import retries, searches
 from quorate.gateway.resources.operations import started
 from quorate.gateway.resources.previews import deleted
 from quorate.gateway.resources.tasks import TASK_ID, moved
@@ -78,7 +78,10 @@ async def retry_dead_letter(call: Call, task_id: str) -> Reply[types.MovedTask]:
     task = (await call.service.read(GetStatus(task_id), FRESH)).value
     if task is not None and task.status is not TaskStatus.FAILED:
         raise Problem("not_retryable", f"task {task_id} is {task.status}, not a dead letter")
-    return await moved(call, Retry(task_id))
+    if task is not None and task.is_child:
+        detail = f"task {task_id} is a child, not a dead letter: quorate retry {task_id}"
+        raise Problem("not_retryable", detail)
+    return await moved(call, await retries.checked(call, Retry(task_id)))
 
 
 @resource.route(
@@ -110,4 +113,4 @@ async def delete_dead_letter(call: Call, task_id: str) -> Reply[types.Deleted]:
 async def retry_dead_letters(call: Call, body: Members) -> Reply[types.Started]:
     """Retry all dead letters, or those of one queue or type."""
     command = RetryDead(new_id(), queue=body.get(QUEUE, None), type=body.get(TYPE, None))
-    return await started(call, command)
+    return await started(call, replace(command, visible=await call.service.retryable_queues()))

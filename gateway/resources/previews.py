@@ -80,12 +80,12 @@ async def deleted(call: Call, command: DeleteTask | RemoveDead) -> Reply[types.D
 
 async def preview(service: Service, query: CountReach, matching: int = 0) -> types.Matching:
     """The answer to a dry run. *matching* is what `CountTasks` has counted for the filter."""
-    until, counted = service.now() + COUNT_SECONDS, set[int]()
+    until, seen = service.now() + COUNT_SECONDS, set[int]()
     answered = await service.read(query, queries.FRESH)
     figures, spared = answered.value.figures, dict.fromkeys(answered.value.spared)
     while answered.value.next is not None and service.now() < until:
-        counted.update(answered.value.counted)
-        query = replace(query, place=answered.value.next, counted=counted)
+        seen.update(answered.value.counted)
+        query = replace(query, place=answered.value.next, counted=seen)
         answered = await next_step(service, query, answered.index, end_of_search())
         figures.update(answered.value.figures)
         spared |= dict.fromkeys(answered.value.spared)
@@ -128,11 +128,11 @@ def _going_on(names: list[str]) -> str:
 
 def _summary(tasks: int, figures: Counter[Figure], *, is_deletion: bool, is_whole: bool) -> str:
     workflows, children = figures["workflows"], figures["children"]
-    first = _number(tasks, "task", "tasks")
+    first = counted(tasks, "task", "tasks")
     if children:
-        own = f"{'its' if workflows == 1 else 'their'} {_number(children, 'child', 'children')}"
-        others = _number(tasks - workflows, "other task", "other tasks")
-        first = _number(workflows, "workflow", "workflows")
+        own = f"{'its' if workflows == 1 else 'their'} {counted(children, 'child', 'children')}"
+        others = counted(tasks - workflows, "other task", "other tasks")
+        first = counted(workflows, "workflow", "workflows")
         first += f", {own} and {others}" if tasks > workflows else f" and {own}"
     stays = ("stays in another queue", "stay in other queues")
     reached = ("is in another queue", "are in other queues")
@@ -143,9 +143,10 @@ def _summary(tasks: int, figures: Counter[Figure], *, is_deletion: bool, is_whol
         (figures["hidden"], f"more child {one}", f"more children {many}"),
         (figures["skipped"], "matching child is skipped", "matching children are skipped"),
     )
-    told = [first, *[_number(*part) for part in parts if part[0]]]
+    told = [first, *[counted(*part) for part in parts if part[0]]]
     return "; ".join(told if is_whole else [*told, "not all children were counted"])
 
 
-def _number(count: int, one: str, many: str) -> str:
+def counted(count: int, one: str, many: str) -> str:
+    """*count*, with the singular or the plural."""
     return f"{count:,} {one if count == 1 else many}"

@@ -1,10 +1,12 @@
-"""`/tasks/{id}/retry`, and the signals that a retry from a step would reuse."""
+"""`/tasks/{id}/retry`, its preview, and the signals that a retry from a step would reuse."""
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import cast
 
 from quorate.cluster.state_machine.rule_versions import (
+    CHILD_RETRIES_FROM,
     DISCARDED_SIGNALS_FROM,
     STEPS_FROM,
     THIRD_REPLAY_FROM,
@@ -19,6 +21,7 @@ from quorate.cluster.state_machine.workflows.queries import (
 from quorate.gateway import types
 from quorate.gateway.access.permits import renewed_caller
 from quorate.gateway.access.roles import OPERATE, READ
+from quorate.gateway.resources import previews, retry_previews
 from quorate.gateway.resources.tasks import TASK_ID, moved
 from quorate.gateway.responses.steps import check_step_name
 from quorate.gateway.routing.calls import Call
@@ -53,6 +56,15 @@ KEEP_KEYS = Field(
     "`true`: the functions that have failed keep their keys, also in children. Not with `from`.",
     default=False,
 )
+ALONE = Field(
+    "alone",
+    field_types.boolean,
+    "`true`: run a child even if its parent cannot wait for it again, and so never learns of it.",
+    default=False,
+)
+PREVIEWED_ANEW = Field(
+    "anew", previews.IDS.check, f"As in a retry: up to {previews.IDS_MAX} ids, separated by commas."
+)
 AFTER_STEP = Field("from", check_step_name, "The step, as in a retry.", is_required=True)
 
 
@@ -64,7 +76,7 @@ AFTER_STEP = Field("from", check_step_name, "The step, as in a retry.", is_requi
     retry=RetrySafety.NEVER,
     is_audited=True,
     body=members_of(
-        Shape("Retry", FROM_STEP, SIGNALS, ANEW, KEEP_KEYS, only_with={"signals": "from"})
+        Shape("Retry", FROM_STEP, SIGNALS, ANEW, KEEP_KEYS, ALONE, only_with={"signals": "from"})
     ),
     statuses=[202],
     problems=["task_unknown", "not_retryable", "upgrade_pending"],
@@ -77,20 +89,35 @@ async def retry(call: Call, task_id: str, body: Members) -> Reply[types.RetriedT
         raise invalid([FieldError(KEEP_KEYS.name, "cannot be combined with from")])
     if anew or keeps_keys:
         await call.service.check_rules(THIRD_REPLAY_FROM, "a retry with anew or keep_keys")
-    if anew:
-        await _check_descendants(call, task_id, anew)
+    if body[ALONE]:
+        await call.service.check_rules(CHILD_RETRIES_FROM, "a retry with alone")
+    command = Retry(task_id, from_step=start, discards_signals=discards, anew=anew)
+    command = await checked(call, replace(command, keeps_keys=keeps_keys, may_be_alone=body[ALONE]))
     if start is None:
-        return await plain_retry(call, Retry(task_id, anew=anew, keeps_keys=keeps_keys))
+        return await plain_retry(call, command)
     await call.service.check_rules(STEPS_FROM, "a retry from a step")
     if discards:
         await call.service.check_rules(DISCARDED_SIGNALS_FROM, "discarding signals")
     # An ended task takes no signals, so the retry finds the same ones.
     later = (await call.service.read(GetLaterSignals(task_id, start), queries.FRESH)).value
     names = [] if later is None else list(later.names)
-    command = Retry(task_id, from_step=start, discards_signals=discards, anew=anew)
     reply = cast("Reply[types.RetriedTask]", await moved(call, command))
     reply.value["discarded_signals" if discards else "reused_signals"] = names
     return reply
+
+
+async def checked(call: Call, command: Retry) -> Retry:
+    """Refuse a retry that names or reaches the wrong children, and add the token's queues.
+
+    The state machine comes to those children only during the replay, and then stops the retry.
+    """
+    caller = renewed_caller()
+    may_be_wrong = command.anew or (caller is not None and caller.queues is not None)
+    if may_be_wrong and (found := await retry_previews.read(call.service, command)):
+        retry_previews.check(command, found)
+    if command.anew:
+        await _check_descendants(call, command.task_id, command.anew)
+    return replace(command, visible=await call.service.retryable_queues())
 
 
 async def plain_retry(call: Call, command: Retry) -> Reply[types.RetriedTask]:
@@ -112,6 +139,26 @@ async def _check_descendants(call: Call, task_id: str, ids: tuple[str, ...]) -> 
     if found is not None and found.names:
         message = f"{found.names[0]} is no uncompleted child or descendant of task {task_id}"
         raise invalid([FieldError(ANEW.name, message)])
+
+
+@resource.get(
+    "/{id}/retry-preview",
+    roles=READ + OPERATE,
+    scope=OWN_QUEUES,
+    query=queries.query_of(lambda members: members, FROM_STEP, PREVIEWED_ANEW),
+    problems=["task_unknown", "not_retryable"],
+)
+async def get_retry_preview(call: Call, task_id: str, query: Members) -> Reply[types.RetryPreview]:
+    """List what a retry would do with the uncompleted children, and count the steps it repeats."""
+    anew = tuple(query.get(PREVIEWED_ANEW, ()))
+    command = Retry(task_id, from_step=query.get(FROM_STEP, None), anew=anew)
+    found = known(await retry_previews.read(call.service, command), "task", task_id, {})
+    if found.refused is not None:
+        raise of_refusal(found.refused, {})
+    retry_previews.check(command, found)
+    if anew:
+        await _check_descendants(call, task_id, anew)
+    return Reply(retry_previews.shown(found))
 
 
 @resource.get(

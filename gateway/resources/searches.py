@@ -22,6 +22,7 @@ from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.error_patterns import pattern_of
 from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
 from quorate.cluster.state_machine.rule_versions import (
+    CHILD_RETRIES_FROM,
     DAMAGED_FROM,
     FILTERS_FROM,
     STEPS_FROM,
@@ -40,6 +41,7 @@ from quorate.gateway.access.roles import MONITOR, OPERATE
 from quorate.gateway.resources import workers
 from quorate.gateway.resources.operations import started
 from quorate.gateway.resources.previews import preview
+from quorate.gateway.resources.retries import ALONE
 from quorate.gateway.resources.search_steps import end_of_search, next_step
 from quorate.gateway.resources.tasks import FORCE
 from quorate.gateway.responses.steps import check_signal_name
@@ -250,8 +252,15 @@ CHILDREN = Field(
     FORCE.check,
     "`false` leaves out the children of other tasks.",
 )
+FAILED_CHILDREN = Field(
+    "children",
+    FORCE.check,
+    "`true`: instead of dead letters, the failed children of unfinished or failed workflows.",
+)
 _TASKS_QUERY = queries.query_shape(*PARAMETERS, CHILDREN, *PAGING.fields)
-_FAILURES_QUERY = queries.query_shape(*WITHOUT_STATUS, queries.LIMIT, *queries.FRESHNESS)
+_FAILURES_QUERY = queries.query_shape(
+    *WITHOUT_STATUS, FAILED_CHILDREN, queries.LIMIT, *queries.FRESHNESS
+)
 
 
 def _listing_of(query: Mapping[str, object]) -> tuple[ListTasks, Reading]:
@@ -285,6 +294,7 @@ async def list_failures(call: Call, members: Members) -> Reply[types.Failures]:
     limit, reading = queries.limit_of(members), queries.reading_of(members)
     until_ms = (wall_ms() // FAILURE_STEP_MS + 1) * FAILURE_STEP_MS
     query = ListFailures(_filter_of(members)._replace(status=TaskStatus.FAILED), until_ms=until_ms)
+    query = replace(query, of_children=members.get(FAILED_CHILDREN, False))
     until = end_of_search()
     answered = await call.service.read(query, reading)
     groups: dict[tuple[str, str], FailureGroup] = {}
@@ -302,7 +312,7 @@ async def list_failures(call: Call, members: Members) -> Reply[types.Failures]:
             break
         query = replace(query, cursor=answered.value.next)
         answered = await next_step(call.service, query, answered.index, until)
-    failures = [_shown_group(group) for group in groups.values()]
+    failures = [_shown_group(each) for each in sorted(groups.values(), key=lambda e: -e.last_ms)]
     listed: types.Failures = {
         "failures": failures,
         "count": len(failures),
@@ -383,6 +393,12 @@ OPERATION_ID = Field(
     field_types.uuid,
     "A UUID of your choice for the operation; with it, the request can be repeated safely.",
 )
+ONLY_CHILDREN = Field(
+    "children",
+    field_types.boolean,
+    "`true`: retry the children that match, instead of the other tasks. `parent` implies this.",
+    default=False,
+)
 
 
 class _Action(NamedTuple):
@@ -392,7 +408,12 @@ class _Action(NamedTuple):
     is_dry_run: bool
 
 
-def _action_shape(name: str, *statuses: TaskStatus, more: tuple[Field[Any], ...] = ()) -> Shape:
+def _action_shape(
+    name: str,
+    *statuses: TaskStatus,
+    more: tuple[Field[Any], ...] = (),
+    options: tuple[Field[Any], ...] = (),
+) -> Shape:
     """Build the request schema for a bulk action on tasks with these *statuses*.
 
     The body must contain either filters or `all`.
@@ -405,7 +426,7 @@ def _action_shape(name: str, *statuses: TaskStatus, more: tuple[Field[Any], ...]
             {"not": some, "required": [ALL.name], "properties": {ALL.name: {"const": True}}},
         ]
     }
-    return Shape(name, *fields, ALL, DRY_RUN, OPERATION_ID, rule=rule)
+    return Shape(name, *fields, *options, ALL, DRY_RUN, OPERATION_ID, rule=rule)
 
 
 def _action_of(members: Members, kind: OperationKind) -> _Action:
@@ -421,7 +442,10 @@ def _action_of(members: Members, kind: OperationKind) -> _Action:
     elif kind is OperationKind.WAKE:  # An index finds these.
         wanted = wanted._replace(status=TaskStatus.BLOCKED)
     operation_id = members.get(OPERATION_ID, "") or new_id()
-    return _Action(ActOnTasks(operation_id, kind, wanted), members[DRY_RUN])
+    command = ActOnTasks(operation_id, kind, wanted)
+    if kind is OperationKind.RETRY and (members[ONLY_CHILDREN] or wanted.parent is not None):
+        command = replace(command, action=OperationKind.RETRY_CHILDREN, may_be_alone=members[ALONE])
+    return _Action(command, members[DRY_RUN])
 
 
 def _action_route(
@@ -445,7 +469,13 @@ def _action_route(
     )
 
 
-_RETRY = _action_shape("TaskRetry", TaskStatus.FAILED, TaskStatus.CANCELLED, TaskStatus.EXPIRED)
+_RETRY = _action_shape(
+    "TaskRetry",
+    TaskStatus.FAILED,
+    TaskStatus.CANCELLED,
+    TaskStatus.EXPIRED,
+    options=(ONLY_CHILDREN, ALONE),
+)
 _CANCELLATION = _action_shape("TaskCancellation", *(s for s in TaskStatus if not s.is_final))
 _DELETION = _action_shape(
     "TaskDeletion", *(s for s in TaskStatus if s != TaskStatus.PROCESSING), more=(DAMAGED,)
@@ -458,7 +488,10 @@ async def retry_tasks(call: Call, action: _Action) -> Reply[types.TaskActionStar
     """Retry the failed tasks that match the filters. To retry cancelled or expired tasks, set
     `status`.
     """
-    return await _act(call, action)
+    if action.command.action is OperationKind.RETRY_CHILDREN:
+        await call.service.check_rules(CHILD_RETRIES_FROM, "retrying children")
+    command = replace(action.command, visible=await call.service.retryable_queues())
+    return await _act(call, action._replace(command=command))
 
 
 @_action_route("/cancel", OperationKind.CANCEL, _CANCELLATION)
@@ -485,8 +518,7 @@ async def _act(call: Call, action: _Action) -> Reply[types.TaskActionStarted]:
     """Start the operation. A dry run only counts its tasks, which works under all rules."""
     command, is_dry_run = action
     if is_dry_run:
-        query = CountTasks(command.action, command.filter, lost=call.service.replica.reads.lost)
-        return await _count(call.service, query)
+        return await _count(call.service, command)
     await call.service.check_rules(FILTERS_FROM, "this action")
     if command.filter.origin is not None:
         await call.service.check_rules(OPTIONS["origin"].since, "an action with the filter origin")
@@ -501,7 +533,8 @@ async def _act(call: Call, action: _Action) -> Reply[types.TaskActionStarted]:
     return await started(call, command)
 
 
-async def _count(service: Service, query: CountTasks) -> Reply[types.Matching]:
+async def _count(service: Service, command: ActOnTasks) -> Reply[types.Matching]:
+    query = CountTasks(command.action, command.filter, lost=service.replica.reads.lost)
     until = end_of_search()
     answered = await service.read(query, FRESH)
     matching = answered.value.matching
@@ -512,6 +545,7 @@ async def _count(service: Service, query: CountTasks) -> Reply[types.Matching]:
     answer: types.Matching = {"matching": matching}
     if matching and query.action is not OperationKind.WAKE:
         reach = CountReach(query.action, query.filter, lost=query.lost)
+        reach = replace(reach, may_be_alone=command.may_be_alone, visible=command.visible)
         answer = await preview(service, reach, matching)
     return Reply(answer, headers=read_headers(answered))
 

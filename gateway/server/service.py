@@ -21,6 +21,7 @@ from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.rule_versions import (
     AUDIT_FROM,
+    CHILD_RETRIES_FROM,
     FIRST_VERSION,
     SIGNED_FROM,
     TREES_FROM,
@@ -209,6 +210,15 @@ class Service:
         caller = renewed_caller()
         queues = ("*",) if caller is None or caller.queues is None else caller.queues
         return queues if self.rules >= TREES_FROM else None
+
+    async def retryable_queues(self) -> tuple[str, ...] | None:
+        """The value of `visible` for a retry by the current caller."""
+        caller = renewed_caller()
+        if caller is None or caller.queues is None:
+            return None
+        if self.rules < CHILD_RETRIES_FROM:
+            await self.learn_rules()
+        return caller.queues if self.rules >= CHILD_RETRIES_FROM else None
 
     async def allowed(self, command: Command[R]) -> Command[R]:
         """Return *command* as `propose` would commit it for a token with some queues only.

@@ -5,7 +5,9 @@ from typing import Annotated, Literal, NotRequired, TypedDict
 from quorate.gateway.types.tasks import Task
 from quorate.gateway.types.values import Count, Cursor, Id, Keywords, Named, Time
 
-OperationKind = Literal["purge", "retry_dead", "retry", "cancel", "delete", "wake", "erase"]
+OperationKind = Literal[
+    "purge", "retry_dead", "retry", "cancel", "delete", "wake", "erase", "retry_children"
+]
 
 
 class TaskPage(TypedDict):
@@ -79,7 +81,7 @@ class Operation(TypedDict):
             Count,
             "Set if matching tasks are left: a deletion skips those that run or have ended since "
             "the request, and a purge skips started workflows. Both, and a cancel, skip "
-            "compensations.",
+            "compensations. A retry of children skips those that a retry by id would refuse.",
         ]
     ]
     children: NotRequired[Annotated[Count, "For a deletion: how many of `done` were children."]]

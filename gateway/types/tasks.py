@@ -221,6 +221,27 @@ class RetriedBriefTask(BriefTask, RetriedSignals):
 RetriedTask = Annotated[RetriedWholeTask | RetriedBriefTask, Named("RetriedTask")]
 
 
+class PreviewedChild(TypedDict):
+    id: Id
+    step: Annotated[str, "The path of its step, such as `order#1/charge#1`."]
+    type: str | None
+    tenant: str | None
+    status: Annotated[str, "That of the task, or `gone`, `erased` or `hidden`."]
+    action: Literal["resume", "anew", "stop", "stay"]
+    completed_steps: Annotated[Count, "Its own, which run again if it starts anew."]
+    error: Annotated[str | None, "The first line of its step's error."]
+
+
+class RetryPreview(TypedDict):
+    summary: Annotated[str, "All of this in words."]
+    children: Annotated[list[PreviewedChild], "Up to 1,000 uncompleted or erased descendants."]
+    others: Annotated[Count, "How many more there are."]
+    discarded_steps: Annotated[Count, "The completed steps that run again, also of descendants."]
+    ancestors: Annotated[list[Id], "For a child: the failed ancestors that go on with it."]
+    needs_alone: Annotated[str | None, "For a child: why the retry is refused without `alone`."]
+    complete: Annotated[bool, "False if there was no time to examine all descendants."]
+
+
 class LaterSignals(TypedDict):
     signals: Annotated[list[str], "The names of their steps, oldest first."]
 

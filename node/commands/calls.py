@@ -102,6 +102,8 @@ def confirm(question: str, *, cluster: str | None) -> None:
 
 
 SKIPPED = {
+    "retry_children": "their parents cannot wait for them again; `quorate retry ID --dry-run` says "
+    "why, and whether --alone helps",
     "cancel": "a compensation is not cancelled by a filter; to stop it, cancel it by its id",
     "delete": "a task that is running is not deleted, nor are its children or a compensation; "
     "cancel it or wait, and delete again",

@@ -27,12 +27,14 @@ from quorate.node.commands.calls import (
 )
 from quorate.node.commands.filters import filter_options
 from quorate.node.commands.options import client_options
-from quorate.node.commands.output import Row, as_json
+from quorate.node.commands.output import Row, as_json, table_lines
 from quorate.node.terminal import echo
 
 ActionName = Literal["cancel", "retry", "wake", "delete"]
 
 _PREVIEWED_MAX = 100  # The ids in one request.
+_ASKED_MAX = 20  # The children that a question lists.
+_CHILD_COLUMNS = ("id", "type", "tenant", "status", "action", "completed_steps", "step")
 
 _ids = click.argument("task_ids", metavar="[ID]...", nargs=-1)
 _all = click.option("--all", is_flag=True, help="Select all tasks that this command can change.")
@@ -48,6 +50,7 @@ class _Action(NamedTuple):
     done: str
     one: Callable[[Client, str], Awaitable[Row]]
     many: Callable[..., Awaitable[str]]
+    dry: Callable[[Client, tuple[str, ...]], Awaitable[int]] | None = None  # For a dry run by ids.
 
 
 _CANCEL = _Action("cancel", "cancelled", Client.cancel, Client.cancel_tasks)
@@ -108,6 +111,17 @@ def cancel(*, force: bool, **given: Any) -> int:
     is_flag=True,
     help="With IDs: let the functions that have failed keep their step keys, also in children.",
 )
+@click.option(
+    "--children",
+    is_flag=True,
+    help="With filters: retry the children that match, instead of the other tasks. --parent "
+    "implies this.",
+)
+@click.option(
+    "--alone",
+    is_flag=True,
+    help="Run a child even if its parent cannot wait for it again, and so never learns of it.",
+)
 @filter_options()
 @_all
 @_dry_run
@@ -120,12 +134,14 @@ def retry(
     signals: SignalChoice | None,
     anew: tuple[str, ...],
     keep_keys: bool,
+    children: bool,
+    alone: bool,
     **given: Any,
 ) -> int:
     """Run the tasks with the given IDs again, or all failed tasks that match the filters.
 
     With IDs or --status, cancelled and expired tasks can be retried too. A task keeps its completed
-    steps, and so do its children. To run a child again, retry its parent.
+    steps, and so do its children. The retry of a child leaves its siblings as they are.
     """
     if from_step is not None and not given["task_ids"]:
         raise click.UsageError("--from requires IDs")
@@ -135,27 +151,88 @@ def retry(
         raise click.UsageError("--anew requires one ID")
     if keep_keys and (from_step is not None or not given["task_ids"]):
         raise click.UsageError("--keep-keys requires IDs, and cannot be combined with --from")
+    if alone and not (given["task_ids"] or children or "parent" in given["filters"]):
+        raise click.UsageError("--alone requires IDs, --parent or --children")
+    if not given["task_ids"] and (given["filters"] or given["all"]):
+        given["filters"] |= dict.fromkeys(["children"] * children + ["alone"] * alone, True)
+    preview = _RetryPreview(from_step, anew, alone, given["wants_json"])
+    asks = not given["yes"] and _is_terminal()
 
     async def one(client: Client, task_id: str) -> types.RetriedTask:
         choice = signals or (await _ask_about_signals(client, task_id, from_step))
-        task = await client.retry(
-            task_id, from_step=from_step, signals=choice or "keep", anew=anew, keep_keys=keep_keys
-        )
-        if renewed := ", ".join(task.get("new_keys", ())):
-            echo(f"quorate: {task_id} runs these with a new step key: {renewed}", err=True)
-        if reused := ", ".join(task.get("reused_signals", ())):
-            advice = "" if choice else "; choose with --signals keep or --signals discard"
-            echo(f"quorate: {task_id} reuses {reused}{advice}", err=True)
-        if discarded := ", ".join(task.get("discarded_signals", ())):
-            echo(f"quorate: {task_id} has discarded {discarded}", err=True)
+        if asks or from_step or anew:
+            await preview.announce(client, task_id, asks=asks)
+        options: Any = {"anew": anew, "keep_keys": keep_keys, "alone": alone}
+        task = await client.retry(task_id, from_step=from_step, signals=choice or "keep", **options)
+        _tell_of_retry(task, has_chosen=choice is not None)
         return task
 
-    is_plain = from_step is None and not anew
-    if given["dry_run"] and not is_plain:
-        raise click.UsageError("--dry-run cannot be combined with --from or --anew")
-    # Only a terminal is asked, and only about the children of a plain retry.
-    given["yes"] |= not (is_plain and _is_terminal())
-    return _run(_RETRY._replace(one=one), **given)
+    given["yes"] = bool(given["task_ids"]) or not asks
+    return _run(_RETRY._replace(one=one, dry=preview.show), **given)
+
+
+def _tell_of_retry(task: types.RetriedTask, *, has_chosen: bool) -> None:
+    task_id = task["id"]
+    if renewed := ", ".join(task.get("new_keys", ())):
+        echo(f"quorate: {task_id} runs these with a new step key: {renewed}", err=True)
+    if reused := ", ".join(task.get("reused_signals", ())):
+        advice = "" if has_chosen else "; choose with --signals keep or --signals discard"
+        echo(f"quorate: {task_id} reuses {reused}{advice}", err=True)
+    if discarded := ", ".join(task.get("discarded_signals", ())):
+        echo(f"quorate: {task_id} has discarded {discarded}", err=True)
+
+
+class _RetryPreview(NamedTuple):
+    """Says what a retry by id with these options would do."""
+
+    from_step: str | None
+    anew: tuple[str, ...]
+    is_alone: bool
+    wants_json: bool
+
+    async def announce(self, client: Client, task_id: str, *, asks: bool) -> None:
+        """Speak up if the retry concerns other tasks, or repeats steps."""
+        try:
+            found = await client.retry_preview(task_id, from_step=self.from_step, anew=self.anew)
+        except RequestRefused:  # The retry reports the reason, unless the node is only too old.
+            return
+        is_refused = found["needs_alone"] and not self.is_alone
+        if is_refused or not (found["children"] or found["discarded_steps"]):
+            return
+        if not asks:
+            echo(f"quorate: {task_id}: {found['summary']}", err=True)
+            return
+        for line in _child_lines(found, _ASKED_MAX):
+            echo(line, err=True)
+        confirm(f"Retry {task_id} ({found['summary']})?", cluster=await cluster_name(client))
+
+    async def show(self, client: Client, task_ids: tuple[str, ...]) -> int:
+        """Print the answer of a dry run."""
+        previews = {}
+        for each in task_ids:
+            try:
+                found = await client.retry_preview(each, from_step=self.from_step, anew=self.anew)
+            except RequestRefused as error:
+                echo(f"quorate: {error}", err=True)
+                continue
+            if found["needs_alone"] and not self.is_alone:
+                echo(f"quorate: {found['needs_alone']}", err=True)
+            else:
+                previews[each] = found
+        if self.wants_json:
+            echo(as_json({**await client.preview("retry", *task_ids), "retries": previews}))
+        elif not previews:
+            echo("0 tasks would be retried")
+        for each, found in () if self.wants_json else previews.items():
+            echo(f"{each} would be retried: {found['summary']}", *_child_lines(found, None))
+        return 0
+
+
+def _child_lines(found: types.RetryPreview, most: int | None) -> list[str]:
+    rows = found["children"][:most]
+    lines = table_lines(rows, _CHILD_COLUMNS, least_first=(), width=None) if rows else []
+    more = len(found["children"]) - len(rows) + found["others"]
+    return [*lines, f"and {more:,} more"] if more else lines
 
 
 async def _ask_about_signals(client: Client, task_id: str, step: str | None) -> SignalChoice | None:
@@ -258,6 +335,8 @@ def _run(
 async def _dry(
     client: Client, action: _Action, task_ids: tuple[str, ...], filters: Any, *, wants_json: bool
 ) -> int:
+    if task_ids and action.dry is not None:
+        return await action.dry(client, task_ids)
     found = await client.preview(action.name, *task_ids, **filters)
     if action is _DELETE and not task_ids:
         await _warn_of_running(client, filters)

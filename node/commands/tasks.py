@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import partial
 from itertools import groupby
 from operator import itemgetter
@@ -13,7 +14,7 @@ import click
 from quorate.gateway import types
 from quorate.gateway.client.calls import PAGE_LIMIT, SEARCH_SECONDS, as_parameters
 from quorate.gateway.client.client import Client
-from quorate.gateway.client.errors import RequestRefused
+from quorate.gateway.client.errors import InvalidRequest, RequestRefused
 from quorate.node.checking.exports import write_export
 from quorate.node.checking.saved_tasks import read_task
 from quorate.node.commands.calls import with_client
@@ -186,19 +187,44 @@ def list_tasks(*, filters: Any, limit: int, url: str, patience: float, wants_jso
 
 @click.command("failures")
 @filter_options(has_status=False)
+@click.option("--children", is_flag=True, help="List only the failed children of workflows.")
 @limit_options("groups", most=PAGE_LIMIT)
 @client_options
-def list_failures(*, filters: Any, limit: int, url: str, patience: float, wants_json: bool) -> int:
-    """List failed tasks in groups of the same type and error, newest failure first."""
+def list_failures(
+    *, filters: Any, children: bool, limit: int, url: str, patience: float, wants_json: bool
+) -> int:
+    """List failed tasks in groups of the same type and error, newest failure first.
 
-    async def work(client: Client) -> int:
-        body = {"limit": limit, **as_parameters(filters)}
+    A second table has the failed children of workflows that are unfinished or have failed. With
+    --json, only --children lists those.
+    """
+
+    async def show(client: Client, *, of_children: bool) -> None:
+        body = {
+            "limit": limit,
+            **as_parameters(filters),
+            **({"children": True} if of_children else {}),
+        }
         answer = await client.call("failures", body, answer_seconds=SEARCH_SECONDS)
         rows = answer["failures"]
+        if of_children and not children:
+            if not rows:
+                return
+            echo(
+                "",
+                "Children of workflows (retry them with `quorate retry --children --type TYPE`):",
+            )
         print_table(rows, FAILURE_COLUMNS, least_first=FAILURE_LEAST_FIRST, wants_json=wants_json)
         if answer["others"]:
-            advice = "add a filter, or list the tasks with `quorate dlq --all`"
+            command = "tasks --status failed" if of_children else "dlq"
+            advice = f"add a filter, or list the tasks with `quorate {command} --all`"
             note_more_groups(len(rows), tasks=answer["others"], otherwise=advice)
+
+    async def work(client: Client) -> int:
+        await show(client, of_children=children)
+        if not (children or wants_json):
+            with suppress(InvalidRequest):  # Nodes of 0.5 and earlier cannot list children.
+                await show(client, of_children=True)
         return 0
 
     return with_client(url, patience, work)

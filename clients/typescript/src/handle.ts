@@ -36,6 +36,8 @@ export interface RetryOptions extends Abortable {
 	/** The ids of children that run again from their start. */
 	anew?: readonly string[];
 	keep_keys?: boolean;
+	/** Run a child even if its parent cannot wait for it again, and so never learns of it. */
+	alone?: boolean;
 }
 
 type SignalOptions = Abortable & { id?: string };

@@ -4,7 +4,7 @@ Once the archive may have a match, the leader does the operation's search, in me
 proposes the next tasks with their rows. The state machine checks each of them again.
 
 Only the leader knows which bodies no member has, so it also searches for the filter `is_damaged`.
-It always searches for an erasure.
+It always searches for an erasure and for a retry of children, which need the ancestors too.
 """
 
 from __future__ import annotations
@@ -13,10 +13,10 @@ from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
 from typing import Any, ClassVar, Final
 
-from quorate.cluster.state_machine.archive import lookups
+from quorate.cluster.state_machine.archive import lookups, rows
 from quorate.cluster.state_machine.archive.commands import WithRows
 from quorate.cluster.state_machine.archive.records import Archive, Found
-from quorate.cluster.state_machine.archive.search import Search, classes_of
+from quorate.cluster.state_machine.archive.search import BLOCK_WORK, Search, classes_of
 from quorate.cluster.state_machine.commands import Command, Noted
 from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.operations import ancestors
@@ -33,23 +33,33 @@ from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.task_index import Look
-from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.records.text_search import with_text
 from quorate.cluster.state_machine.registry import UPKEEP, answers, handles
-from quorate.cluster.state_machine.rule_versions import ARCHIVE_FROM, TREES_FROM
+from quorate.cluster.state_machine.rule_versions import ARCHIVE_FROM, CHILD_RETRIES_FROM, TREES_FROM
 from quorate.cluster.state_machine.scope import Hides, all_queues
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import restoring
+from quorate.cluster.state_machine.tasks import (
+    child_retries,
+    dormancy,
+    erased_children,
+    restoring,
+    retries,
+)
+from quorate.cluster.state_machine.tasks.child_retries import Obstacle, Relatives
+from quorate.cluster.state_machine.tasks.commands import Retry
 
 BYTES_MAX: Final = 400_000  # Of the tasks that one command changes: about 400 small ones.
 ROWS_BYTES_MAX: Final = 4 << 20  # Of their rows, which repeat what tasks share in memory.
+_WITH_ANCESTORS: Final = (OperationKind.ERASE, OperationKind.RETRY_CHILDREN)
+_STEPS_A_LOOK: Final = 10
 _REMOVING: Final = (OperationKind.DELETE, OperationKind.ERASE)
 
 
 def may_match(state: State, operation: Operation) -> bool:
     """Whether the archive may have a task that *operation* would change."""
-    is_erasure = operation.kind is OperationKind.ERASE
-    if is_erasure or (operation.filter is not None and operation.filter.is_damaged):
+    is_damaged = operation.filter is not None and operation.filter.is_damaged
+    if is_damaged or operation.kind in _WITH_ANCESTORS:
         return True
     if not state.of(Archive).tasks or operation.kind is OperationKind.PURGE:
         return False
@@ -85,13 +95,16 @@ def act_on_found(state: State, command: ActOnFound) -> Noted:
         return Noted(is_news=False)
     # One may have been archived since the search. The leader then searches again.
     lookups.require(state, [task_id for task_id, _ in command.tasks])
-    end = command.end
+    end, relatives = command.end, Relatives(state)
+    for task_id, _ in command.tasks if _needs_ancestors(state, operation) else ():
+        if task := lookups.known_task(state, task_id):
+            list(relatives.lineage(task))  # This may ask for rows, so it comes before any change.
+    relatives.find = lookups.known_task
     state.actor = operation.by
     for task in _targets(state, operation, command):
-        if operation.kind not in _REMOVING and restoring.refuse_retry(state, task):
+        if not _change(state, operation, relatives, task):
             operation.is_cut_short, end = True, None
             break
-        change(state, operation, task)
     state.actor = None
     if end is None and awaits_children(state):
         end = 0  # The next search finds nothing, and ends the operation.
@@ -102,6 +115,38 @@ def act_on_found(state: State, command: ActOnFound) -> Noted:
     else:
         state.of(Operations).finish(operation, state.now.cluster_ms)
     return Noted(is_news=True)
+
+
+def _needs_ancestors(state: State, operation: Operation) -> bool:
+    return operation.kind in _WITH_ANCESTORS and state.machine_version >= CHILD_RETRIES_FROM
+
+
+def _change(state: State, operation: Operation, relatives: Relatives, task: Task) -> bool:
+    """Return False if the cluster has no room for *task*."""
+    if operation.kind is OperationKind.RETRY_CHILDREN:
+        return _retry_child(state, operation, relatives, task)
+    if operation.kind not in _REMOVING and restoring.refuse_retry(state, task):
+        return False
+    if _needs_ancestors(state, operation):
+        erased_children.note(state, list(relatives.lineage(task)))
+        relatives.archived[task.id] = None
+    change(state, operation, task)
+    return True
+
+
+def _retry_child(state: State, operation: Operation, relatives: Relatives, child: Task) -> bool:
+    if dormancy.objection(state, child):
+        operation.skipped += 1
+        return True
+    visible = operation.visible
+    path = child_retries.plan(state, relatives, child, visible, may_be_alone=operation.may_be_alone)
+    if isinstance(path, Obstacle):
+        operation.skipped += not path.is_resumed
+        return True
+    if retries.carry_out(state, relatives, child, path, Retry(child.id, visible=visible)):
+        return False
+    operation.count(child)
+    return True
 
 
 def _targets(state: State, operation: Operation, command: ActOnFound) -> Iterator[Task]:
@@ -142,6 +187,8 @@ class Selection:
         self.examined = 0
         self._newest_block = state.of(Archive).newest_block
         self._size = self._carried = 0
+        self._relatives = Relatives(state, self._read_ancestor)
+        self._ancestors: dict[Task, None] = {}
 
     def add(self, task: Task, search: Search) -> None:
         """Add a task that *search* has found, or one that is in memory."""
@@ -152,6 +199,21 @@ class Selection:
             )
             self._size += sizes.task_bytes(task)
             self._carried += _carried_bytes(self.found[-1])
+
+    def add_lineage(self, task: Task) -> None:
+        """Add the rows of the archived ancestors of *task*, and count the work for all of them."""
+        for each in list(self._relatives.lineage(task))[1:]:
+            self.examined += ancestors.LOOKS_AN_ANCESTOR
+            if each not in self._ancestors and (own := steps_of(each)):
+                self._ancestors[each] = None
+                self.examined += len(own.by_name) // _STEPS_A_LOOK
+
+    def _read_ancestor(self, state: State, task_id: str) -> Task | None:
+        found = lookups.read(state, task_id)
+        self.found.append(found)
+        self._carried += _carried_bytes(found)
+        self.examined += BLOCK_WORK
+        return rows.unpack(found.rows[-1][2]) if found.rows else None
 
     @property
     def is_full(self) -> bool:
@@ -181,6 +243,8 @@ def plan_action(state: State, query: PlanAction) -> Command[Noted] | None:
         if look.task is not None and concerns(state, operation, look.task):
             selection.add(look.task, search)
             _add_ancestors(state, operation, look.task, search, selection)
+            if _needs_ancestors(state, operation):
+                selection.add_lineage(look.task)
         selection.examined += look.examined + look.surcharge
         if selection.is_full:
             end = look.cursor

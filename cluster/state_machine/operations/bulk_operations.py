@@ -42,6 +42,7 @@ from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import (
+    CHILD_RETRIES_FROM,
     DEBOUNCE_FROM,
     ERASING_FROM,
     FILTERS_FROM,
@@ -100,6 +101,7 @@ def retry_dead(state: State, command: RetryDead) -> Started | Refused:
             cursor=0,
             end=state.newest_arrival,
             total=dead.count(queue=command.queue, type_=command.type),
+            visible=command.visible,
         ),
     )
 
@@ -129,6 +131,11 @@ def act_on_tasks(state: State, command: ActOnTasks) -> Started | Refused:
         )
     if command.action is OperationKind.WAKE and state.machine_version < WAKING_FROM:
         return too_early(state.machine_version, "waking", WAKING_FROM)
+    if (
+        command.action is OperationKind.RETRY_CHILDREN
+        and state.machine_version < CHILD_RETRIES_FROM
+    ):
+        return too_early(state.machine_version, "retrying children", CHILD_RETRIES_FROM)
     wanted = command.filter
     is_deletion = command.action is OperationKind.DELETE
     reaches_children = is_deletion and state.machine_version >= TREES_FROM
@@ -146,6 +153,8 @@ def act_on_tasks(state: State, command: ActOnTasks) -> Started | Refused:
             total=0,
             filter=wanted,
             descendants_in=command.descendants_in if reaches_children else None,
+            may_be_alone=command.may_be_alone,
+            visible=command.visible,
         ),
     )
 
@@ -269,7 +278,7 @@ def _advance(state: State, operation: Operation) -> None:
             # `total` may grow: a task that was running at the start may be waiting by now.
             operation.count(task)
             # `scan.act` modifies the collection that this loop iterates over, so return afterwards.
-            scan.act(state, task)
+            scan.act(state, operation, task)
             return
         if looks == LOOKS_A_UNIT_MAX:
             return
@@ -282,7 +291,7 @@ class _Scan(NamedTuple):
     # Each step examines one record. It yields the new cursor, and the task if it matches or else
     # None.
     looks: Callable[[State, Operation], Iterator[tuple[int, Task | None]]]
-    act: Callable[[State, Task], None]
+    act: Callable[[State, Operation, Task], None]
 
 
 def _waiting(state: State, operation: Operation) -> Iterator[tuple[int, Task | None]]:
@@ -310,9 +319,17 @@ def _dead(state: State, operation: Operation) -> Iterator[tuple[int, Task | None
         yield task.sort_key, task if is_meant else None
 
 
+def _purge(state: State, _operation: Operation, task: Task) -> None:
+    transitions.delete(state, task)
+
+
+def _retry(state: State, operation: Operation, task: Task) -> None:
+    retries.begin_anew(state, task, visible=operation.visible)
+
+
 _SCANS: Mapping[OperationKind, _Scan] = MappingProxyType(
     {
-        OperationKind.PURGE: _Scan(_waiting, transitions.delete),
-        OperationKind.RETRY_DEAD: _Scan(_dead, retries.begin_anew),
+        OperationKind.PURGE: _Scan(_waiting, _purge),
+        OperationKind.RETRY_DEAD: _Scan(_dead, _retry),
     }
 )

@@ -52,6 +52,7 @@ class RetryDead(Command[Started | Refused]):
     queue: str | None = None
     type: str | None = None
     namespace: str = DEFAULT_NAMESPACE
+    visible: tuple[str, ...] | None = field(default=None, metadata={"since": 7})  # As in `Retry`.
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,11 +64,14 @@ class ActOnTasks(Command[Started | Refused]):
 
     op: ClassVar[str] = "act_on_tasks"
     operation_id: str
-    action: OperationKind  # RETRY, CANCEL, DELETE or, since version 5, WAKE.
+    action: OperationKind  # RETRY, CANCEL, DELETE, since version 5 WAKE, since 7 RETRY_CHILDREN.
     filter: TaskFilter  # The times in the filter are calendar time.
     namespace: str = DEFAULT_NAMESPACE
     # For a deletion, as in `DeleteTask`.
     descendants_in: tuple[str, ...] | None = field(default=None, metadata={"since": 6})
+    # For retries, as in `Retry`.
+    may_be_alone: bool = field(default=False, metadata={"since": 7})
+    visible: tuple[str, ...] | None = field(default=None, metadata={"since": 7})
 
     def described(self) -> dict[str, Any]:
         """The fields for `/cluster/log`, without the text that is searched for."""

@@ -127,7 +127,10 @@ def change(state: State, operation: Operation, task: Task) -> None:
     deletion = deleting.requested(state, operation.descendants_in, operation.id)
     if deletion is None:
         restoring.restore(state, task)
-        action_of(operation).act(state, task)
+        if operation.visible is None:
+            action_of(operation).act(state, task)
+        else:  # Only a retry has these queues.
+            retries.begin_anew(state, task, visible=operation.visible)
     elif _must_end_first(state, operation, task):
         deleting.doom(state, task, deletion)
         return
@@ -215,6 +218,13 @@ ACTIONS: Mapping[OperationKind, Action] = MappingProxyType(
             retries.is_retryable,
             retries.begin_anew,
             lambda of: of.status in retries.RETRYABLE and not of.is_child,
+            is_oldest_first=True,
+        ),
+        # `archived_tasks.py` carries this out, because it needs the ancestors too.
+        OperationKind.RETRY_CHILDREN: Action(
+            lambda _state, task: task.status in retries.RETRYABLE and task.spec.is_child,
+            retries.begin_anew,
+            lambda of: of.status in retries.RETRYABLE and of.is_child,
             is_oldest_first=True,
         ),
         OperationKind.CANCEL: Action(

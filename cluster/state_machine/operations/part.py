@@ -24,7 +24,7 @@ from quorate.cluster.state_machine.state import State
 
 _OPERATIONS = Layout(
     Operation,
-    last={2: "finished_ms", 3: "by", 4: "is_cut_short", 5: "erase_before"},
+    last={2: "finished_ms", 3: "by", 4: "is_cut_short", 5: "erase_before", 6: "hidden"},
     namespace_at=1,
 )
 

@@ -30,6 +30,7 @@ class OperationKind(StrEnum):
     DELETE = "delete"
     WAKE = "wake"
     ERASE = "erase"  # See `erasing/`.
+    RETRY_CHILDREN = "retry_children"
 
 
 @dataclass(slots=True, eq=False)
@@ -74,6 +75,8 @@ class Operation:
     children: int = 0  # How many of `done` were children.
     unfinished: int = 0  # How many children go once they have ended.
     hidden: int = 0  # How many stay, because they are in other queues.
+    may_be_alone: bool = False  # As in `Retry`, like the next.
+    visible: tuple[str, ...] | None = None
 
     def count(self, task: Task) -> None:
         """Count a task that the operation has changed."""

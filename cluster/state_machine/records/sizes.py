@@ -204,6 +204,7 @@ def tables_bytes(own: Steps) -> int:
     size = STEPS_BYTES + READER_BYTES * len(own.readers) + names_bytes(own.discarded)
     size += names_bytes(own.signal_counts) + names_bytes(own.signal_ids)
     size += names_bytes(own.former_children) + names_bytes(own.warnings) + names_bytes(own.anew)
+    size += names_bytes(own.visible)
     if own.resumable:
         size += sum([resumable_bytes(name, each) for name, each in own.resumable.items()])
     return size if own.wait is None else size + own.wait.memory

@@ -24,11 +24,11 @@ _OF_STEPS: Final = (
     "discarded", "signal_counts", "signal_ids", "former_children",
     "warnings", "seen", "failed_token", "was_cut_off",
     "resumable", "resumed_at", "anew", "keeps_keys", "hand_overs", "next_task",
-    "source", "dormant_at",
+    "source", "dormant_at", "visible", "is_alone", "is_withdrawn",
 )  # fmt: skip
 _OF_STEP: Final = (
     "finished_ms", "shared", "added", "changed", "position", "task_id", "is_dated", "code_version",
-    "inputs", "compensates", "attempts", "stake", "is_uncertain", "is_message",
+    "inputs", "compensates", "attempts", "stake", "is_uncertain", "is_message", "fate",
 )  # fmt: skip
 _values_of_steps: Final = attrgetter(*_OF_STEPS)
 _values_of_step: Final = attrgetter(*_OF_STEP)

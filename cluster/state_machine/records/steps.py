@@ -70,6 +70,15 @@ NO_ATTEMPTS: Final = Attempts()
 NO_STAKE: Final = 0
 ID_AT_STAKE: Final = 1  # It has run, and may have used its id as a key for other systems.
 STEPS_AT_STAKE: Final = 2
+ERASURE_AT_STAKE: Final = 3  # A new task would make an erased descendant anew.
+ERASED: Final = 4
+
+# The *fate* of a child, since version 7.
+NO_FATE: Final = 0
+ABANDONED: Final = 1  # Its parent has cancelled it.
+WITHDRAWN: Final = 2  # Somebody else has cancelled or deleted it.
+RETRIED: Final = 3  # It was retried by itself.
+DETACHED: Final = 4  # No plain retry of its parent discards its step.
 
 
 class Resumable(NamedTuple):
@@ -125,6 +134,7 @@ class Step:
         "code_version",
         "compensates",
         "created_ms",
+        "fate",
         "finished_ms",
         "inputs",
         "is_dated",
@@ -165,6 +175,7 @@ class Step:
         self.compensates: str | None = None  # `AFTER_FAILURE`, `AFTER_EXCEPTION` or `CLEANUP`.
         self.attempts: Attempts | None = None
         self.stake = NO_STAKE  # That of its child.
+        self.fate = NO_FATE
         self.is_uncertain = False  # Whether an attempt that has failed may have had its effect.
         self.is_message = False  # Whether it is a message, until a completion has named it as read.
 
@@ -218,6 +229,13 @@ class Wait:
         """For each list, how many of its steps have not ended."""
         return [1] if self._missing is None else self._missing
 
+    def add(self, name: str, memory: int) -> None:
+        """Add a step to the only list."""
+        lists, missing = self.lists, self.missing
+        lists[name] = (0,)
+        self._store(lists, [missing[0] + 1])
+        self.memory += memory
+
     def is_ended_by(self, name: str) -> bool:
         """Count the end of a step. Return whether it completes a list."""
         lists, missing = self.lists, self.missing
@@ -250,6 +268,8 @@ class Steps:
         "hand_overs",
         "has_restarted_cancelled",
         "horizon",
+        "is_alone",
+        "is_withdrawn",
         "keeps_keys",
         "memory",
         "next_task",
@@ -265,6 +285,7 @@ class Steps:
         "size",
         "source",
         "stored",
+        "visible",
         "wait",
         "warnings",
         "was_cut_off",
@@ -308,6 +329,9 @@ class Steps:
         # The options of retries, which apply to all descendants. See `Retry`.
         self.anew: tuple[str, ...] = ()
         self.keeps_keys = False
+        self.visible: tuple[str, ...] | None = None
+        self.is_alone = False  # Whether it is a child that was retried without its parent.
+        self.is_withdrawn = False  # Whether it is a child that has had the fate `WITHDRAWN`.
         self.hand_overs = 0  # How many next tasks its messages may still cause: see `messages/`.
         self.next_task: str | None = None  # The task that has got its unread messages.
         self.source = 0  # That of `Resubmit`, until the task is whole.

@@ -20,11 +20,12 @@ RESUBMITTED: Final = "resubmitted:"
 OF_STEPS: Final = (
     "ended", "horizon", "restarts", "seen", "resumed_at", "hand_overs", "keeps_keys",
     "has_restarted_cancelled", "was_cut_off", "warnings", "anew", "dormant_at",
+    "is_alone", "is_withdrawn",
 )  # fmt: skip
 # Those of `SavedStep` that `Step` has too.
 OF_STEP: Final = (
     "position", "task_id", "is_dated", "code_version", "inputs", "compensates", "stake",
-    "is_uncertain", "is_message",
+    "is_uncertain", "is_message", "fate",
 )  # fmt: skip
 
 
@@ -55,6 +56,8 @@ class SavedRun(NamedTuple):
     warnings: tuple[str, ...] = ()
     anew: tuple[str, ...] = ()
     dormant_at: int | None = None
+    is_alone: bool = False
+    is_withdrawn: bool = False
 
     @classmethod
     def of_plain(cls, values: tuple[Any, ...]) -> SavedRun:
@@ -88,6 +91,7 @@ class SavedStep(NamedTuple):
     stake: int = 0
     is_uncertain: bool = False
     is_message: bool = False
+    fate: int = 0
 
     @classmethod
     def of_plain(cls, values: tuple[Any, ...]) -> SavedStep:

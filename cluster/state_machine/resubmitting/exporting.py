@@ -169,7 +169,7 @@ def _interrupted(saved: SavedStep, step: Step, position: int) -> SavedStep:
     return saved._replace(
         status=StepStatus.CANCELLED,
         position=position,
-        stake=STEPS_AT_STAKE if children_of([step]) else step.stake,
+        stake=max(step.stake, STEPS_AT_STAKE) if children_of([step]) else step.stake,
         is_uncertain=step.kind is StepKind.FUNCTION,
     )
 

@@ -1,10 +1,11 @@
-"""The query that groups dead letters by their errors, and its answer.
+"""The query that groups dead letters or failed children by their errors, and its answer.
 
 Like the queries in `queries.py`, it examines a limited number of tasks and returns a cursor.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 from operator import add
 from typing import ClassVar, NamedTuple
@@ -20,6 +21,7 @@ from quorate.cluster.state_machine.records.error_patterns import (
     surcharge_of_pattern,
 )
 from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
+from quorate.cluster.state_machine.records.task_index import Look
 from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.records.text_search import (
     is_in_error,
@@ -70,20 +72,28 @@ class ListFailures(Query[Failures]):
     cursor: int | None = None  # The `next` cursor of the previous answer.
     # The end of the last time bucket, in calendar time. Later failures also count in that bucket.
     until_ms: int = 0
+    # Instead of dead letters: the children of workflows that are unfinished or dead letters.
+    of_children: bool = False
 
 
 @answers(ListFailures, scope=lambda query: (UsesQueue(query.filter.queue),), hides=Hides.NOTHING)
 def list_failures(state: State, query: ListFailures) -> Failures:
     """Group a batch of dead letters, newest first.
 
-    The cursor is the sort key of the last task examined.
+    The cursor is the sort key of the last task examined, or the number of a child.
     """
-    bound = state.newest_arrival + 1 if query.cursor is None else query.cursor
+    newest = state.newest_number if query.of_children else state.newest_arrival
+    bound = newest + 1 if query.cursor is None else query.cursor
     wanted = query.filter.in_wall_time(state.calendar_offset_ms)
     groups: dict[tuple[str, str], list[Task]] = {}
     following = None
     examined = passed = 0  # The work for the tasks that match the simple filters, and for these.
-    for look in Search(state, wanted).dead(bound, -1):
+    looks = (
+        _children(state, wanted, bound)
+        if query.of_children
+        else Search(state, wanted).dead(bound, -1)
+    )
+    for look in looks:
         if max(examined, passed) >= EXAMINED_MAX:
             following = bound
             break
@@ -107,21 +117,28 @@ def list_failures(state: State, query: ListFailures) -> Failures:
     return Failures(tuple(found), following)
 
 
-def joined(later: FailureGroup, earlier: FailureGroup) -> FailureGroup:
-    """Join two groups with the same pattern.
-
-    The tasks in *earlier* must have failed before those in *later*.
-    """
+def joined(one: FailureGroup, other: FailureGroup) -> FailureGroup:
+    """Join two groups with the same pattern."""
+    later, earlier = sorted((one, other), key=lambda group: -group.last_ms)
     return later._replace(
         error=later.error if later.error == earlier.error else later.pattern,
         failures=later.failures + earlier.failures,
-        first_ms=earlier.first_ms,
+        first_ms=min(earlier.first_ms, later.first_ms),
         steps=tuple(map(add, later.steps, earlier.steps)),
     )
 
 
+def _children(state: State, wanted: TaskFilter, bound: int) -> Iterator[Look]:
+    """Exactly these children are kept without an end: see `kept_children.py`."""
+    search = Search(state, wanted._replace(error=None), among=lambda of: of.is_child)
+    for look in search.newest_first(bound):
+        is_kept = look.task is not None and _run_of(look.task).is_kept
+        yield look if is_kept else look._replace(task=None)
+
+
 def _group(state: State, pattern: str, tasks: list[Task], until_ms: int) -> FailureGroup:
-    """Build one group from *tasks*, which are sorted from the newest failure to the oldest."""
+    """Build one group from *tasks*."""
+    tasks.sort(key=lambda task: -task.sort_key)
     dates = [calendar.date_ms(state, _run_of(task).finished_at_ms or 0) for task in tasks]
     steps = [0] * FAILURE_STEPS
     for date_ms in dates:

@@ -114,6 +114,7 @@ class StatusView(NamedTuple):
 
     queue: str
     status: TaskStatus
+    is_child: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,7 +131,7 @@ def get_status(state: State, query: GetStatus) -> StatusView | None:
     task = state.task(query.task_id)
     if task is None and not query.skips_archive:
         task = lookups.read_task(state, query.task_id)
-    return None if task is None else StatusView(task.spec.queue, task.status)
+    return None if task is None else StatusView(task.spec.queue, task.status, task.spec.is_child)
 
 
 class TaskPage(NamedTuple):

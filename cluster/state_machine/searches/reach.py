@@ -18,6 +18,7 @@ from quorate.cluster.state_machine.operations import ancestors, filtered_actions
 from quorate.cluster.state_machine.operations.records import Operation, OperationKind
 from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query, Sees
+from quorate.cluster.state_machine.queue_patterns import Patterns
 from quorate.cluster.state_machine.records.steps import children_of
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.task_index import Look
@@ -27,10 +28,18 @@ from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.rule_versions import TREES_FROM
 from quorate.cluster.state_machine.scope import Hides, Scope, UsesQueue
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import cancellation, step_retries
+from quorate.cluster.state_machine.tasks import (
+    cancellation,
+    child_retries,
+    retries,
+    step_retries,
+    steps,
+)
+from quorate.cluster.state_machine.tasks.commands import Retry
 
 _TASK_WORK: Final = 5  # The costs of counting a task, and of turning to its children.
 _PARENT_WORK: Final = 25
+_RETRIES: Final = (OperationKind.RETRY, OperationKind.RETRY_CHILDREN)
 
 Figure = Literal[
     "named",  # Tasks with the given ids to which the action applies.
@@ -83,6 +92,8 @@ class CountReach(Query[Reach]):
     counted: Container[int] = ()  # Tasks that earlier steps have counted, and that may come again.
     lost: Callable[[], Collection[Stored]] = tuple  # The bodies that no member has.
     sees: Sees | None = None
+    may_be_alone: bool = False  # As in `Retry`, like the next.
+    visible: Patterns = None
 
 
 def _scope(query: CountReach) -> Scope:
@@ -117,6 +128,7 @@ class _Count:
         self.parents = list(query.place.parents)
         self.examined = 0
         self._state, self._query = state, query
+        self._relatives = child_retries.Relatives(state, lookups.read_task)
         self._action = filtered_actions.ACTIONS[query.action]
         self._wanted = query.filter and query.filter.in_wall_time(state.calendar_offset_ms)
         self._operation = Operation("", query.action, None, None, 0, NEVER, 0)
@@ -126,7 +138,9 @@ class _Count:
 
     @property
     def is_tired(self) -> bool:
-        return self.examined >= EXAMINED_MAX
+        relatives = self._relatives
+        work = relatives.scanned // steps.STEPS_A_UNIT + BLOCK_WORK * len(relatives.archived)
+        return self.examined + work >= EXAMINED_MAX
 
     def candidates(self, cursor: int) -> Iterator[Look]:
         state, wanted = self._state, self._wanted
@@ -144,6 +158,7 @@ class _Count:
         if self._wanted is None:
             # A task that is being cancelled can still be cancelled by force.
             applies |= self._query.action is OperationKind.CANCEL and not task.status.is_final
+            applies |= self._query.action is OperationKind.RETRY and self._is_retryable(task)
             if applies and self._is_new(task):
                 self.figures["named"] += 1
                 self._turn_to(task, is_uncounted=True, is_compensating=False)
@@ -163,6 +178,10 @@ class _Count:
             return False
         if not filtered_actions.concerns(state, operation, child):
             return False
+        if operation.kind is OperationKind.RETRY_CHILDREN:
+            is_retryable = self._is_retryable(child)
+            self.figures["skipped"] += not is_retryable
+            return is_retryable
         line = ancestors.lineage(state, operation, child)
         selected = iter([Look(0, 0, each) for each in ancestors.selected(wanted, line[:-1])])
         looks = list(with_text(selected, wanted.text, state.read))
@@ -173,6 +192,12 @@ class _Count:
         self.figures["skipped"] += target.is_skipped
         return target.task is child
 
+    def _is_retryable(self, task: Task) -> bool:
+        self.examined += ancestors.LOOKS_AN_ANCESTOR
+        retry = Retry(task.id, may_be_alone=self._query.may_be_alone, visible=self._query.visible)
+        path = retries.check(self._state, self._relatives, task, retry)
+        return isinstance(path, child_retries.Path)
+
     def _turn_to(self, task: Task, *, is_uncounted: bool, is_compensating: bool) -> None:
         own = steps_of(task)
         if own is None or not task.spec.has_steps or self._state.machine_version < TREES_FROM:
@@ -182,7 +207,7 @@ class _Count:
             self.spared |= dict.fromkeys(cancellation.spared_steps(own))
         undoing = [step for step in own.open_steps() if ancestors.is_compensation(task, step)]
         retried: list[str] = []
-        if self._query.action is OperationKind.RETRY:
+        if self._query.action in _RETRIES:
             retried = children_of(step_retries.lost_steps(own, None)) + own.resumable_children()
         ids = dict.fromkeys(children_of(undoing)), dict.fromkeys(retried)
         self.parents.append(Parent(task.id, task.number, is_uncounted, is_compensating, *ids))
@@ -204,7 +229,7 @@ class _Count:
 
     def _is_reached(self, parent: Parent, child: Task) -> bool:
         action = self._query.action
-        if action is OperationKind.RETRY:
+        if action in _RETRIES:
             is_meant = child.id in parent.retried and child.status is not COMPLETED
         else:
             is_meant = action is OperationKind.DELETE or not child.status.is_final

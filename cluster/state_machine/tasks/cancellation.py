@@ -8,10 +8,16 @@ from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.model import BLOCKED, LOST, PROCESSING, RETRYING, TaskStatus
-from quorate.cluster.state_machine.records.steps import Step, Steps, children_of
+from quorate.cluster.state_machine.records.steps import (
+    ABANDONED,
+    DETACHED,
+    Step,
+    Steps,
+    children_of,
+)
 from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.registry import UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import SPARED_FROM, STEPS_FROM
+from quorate.cluster.state_machine.rule_versions import CHILD_RETRIES_FROM, SPARED_FROM, STEPS_FROM
 from quorate.cluster.state_machine.scope import of_task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
@@ -125,10 +131,19 @@ def cancel_open_steps(state: State, task: Task, *, is_end: bool) -> None:
         return
     steps.spend(state, len(own.by_name))
     still_open = [step for step in own.open_steps() if is_end or not step.compensates]
-    cancel_children(state, task, children_of(still_open), force=False)
+    abandon(state, task, still_open)
     for step in still_open:
         if step.owner is not None or (is_end and step.needs_worker):
             steps.end(state, task, step, StepStatus.CANCELLED)
+
+
+def abandon(state: State, task: Task, still_open: list[Step]) -> None:
+    """Have the children of these steps cancelled, because *task* no longer needs them."""
+    if state.machine_version >= CHILD_RETRIES_FROM:
+        for step in still_open:
+            if step.task_id is not None and step.fate != DETACHED:
+                step.fate = ABANDONED
+    cancel_children(state, task, children_of(still_open), force=False)
 
 
 def cancel_children(state: State, task: Task, children: list[str], *, force: bool) -> None:

@@ -205,6 +205,10 @@ class Retry(Command[Accepted | Refused]):
     anew: tuple[str, ...] = field(default=(), metadata={"since": 6})
     # Whether the functions that have raised keep their keys, also in the children that resume.
     keeps_keys: bool = field(default=False, metadata={"since": 6})
+    # Whether a child runs even if its parent cannot wait for it again.
+    may_be_alone: bool = field(default=False, metadata={"since": 7})
+    # The patterns of the queues whose ancestors and descendants it may change. None means all.
+    visible: tuple[str, ...] | None = field(default=None, metadata={"since": 7})
 
 
 class Removed(NamedTuple):

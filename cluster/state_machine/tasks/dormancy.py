@@ -8,7 +8,13 @@ failed stays failed. Their children follow a few in each log entry (`workflows/r
 from __future__ import annotations
 
 from quorate.cluster.state_machine.model import BLOCKED, TaskStatus
-from quorate.cluster.state_machine.records.steps import NO_STAKE, Steps
+from quorate.cluster.state_machine.records.steps import (
+    DETACHED,
+    ERASURE_AT_STAKE,
+    NO_STAKE,
+    Step,
+    Steps,
+)
 from quorate.cluster.state_machine.records.tasks import Task, ends_cancelled, steps_of
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import CANCEL, DEPENDENCY_PREFIX, StepStatus
@@ -58,19 +64,24 @@ def revive(state: State, task: Task, own: Steps) -> None:
         steps.wake(state, task)
 
 
-def _reopen_steps(state: State, task: Task, own: Steps) -> dict[str, str]:
-    """Returns the dependencies to wait for: see `dependencies.begin`."""
-    anew = dict.fromkeys(steps.of(state, family.lineage(state, task)[-1]).anew)
-    awaited = [step for step in own.interrupted_steps() if step.is_dependency]
-    replaced = [
+def replaced_steps(own: Steps, anew: dict[str, None]) -> list[Step]:
+    """The steps that a dormant task loses, because their children start *anew*."""
+    return [
         step
         for step in own.by_name.values()
         if step.task_id in anew and not step.is_dependency
         if step.status is not StepStatus.COMPLETED and step.position > own.horizon
+        if step.stake < ERASURE_AT_STAKE and step.fate != DETACHED
     ]
-    steps.discard(state, task, awaited + replaced)
+
+
+def _reopen_steps(state: State, task: Task, own: Steps) -> dict[str, str]:
+    """Returns the dependencies to wait for: see `dependencies.begin`."""
+    anew = dict.fromkeys(steps.of(state, family.lineage(state, task)[-1]).anew)
+    awaited = [step for step in own.interrupted_steps() if step.is_dependency]
+    steps.discard(state, task, awaited + replaced_steps(own, anew))
     for step in own.interrupted_steps():
-        step.stake = NO_STAKE
+        step.stake = NO_STAKE if step.stake < ERASURE_AT_STAKE else step.stake
         steps.revive(state, task, step)
         if step.task_id is not None:
             state.of(Workflows).revivals.append((task.id, step.name))

@@ -8,13 +8,15 @@ from quorate.cluster.state_machine.archive.records import NEVER
 from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 from quorate.cluster.state_machine.debounce.records import DebounceKeys
 from quorate.cluster.state_machine.descriptions import all_fields
-from quorate.cluster.state_machine.model import BLOCKED, TaskStatus
+from quorate.cluster.state_machine.model import BLOCKED, COMPLETED, TaskStatus
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
-from quorate.cluster.state_machine.records import disk_use, sizes
+from quorate.cluster.state_machine.queue_patterns import Patterns
+from quorate.cluster.state_machine.records import disk_use, keys, sizes
 from quorate.cluster.state_machine.records.steps import Step
-from quorate.cluster.state_machine.records.tasks import Run, Task, ends_cancelled, steps_of
+from quorate.cluster.state_machine.records.tasks import Run, Task, ends_cancelled, key_of, steps_of
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.rule_versions import (
+    CHILD_RETRIES_FROM,
     DISCARDED_SIGNALS_FROM,
     THIRD_REPLAY_FROM,
 )
@@ -24,24 +26,31 @@ from quorate.cluster.state_machine.scope import (
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import CANCEL
 from quorate.cluster.state_machine.tasks import (
+    child_retries,
     dependencies,
     dormancy,
     exceptions,
+    family,
+    holds,
     later_signals,
     leases,
     outcomes,
+    reopening,
     restoring,
     step_retries,
     steps,
     suspects,
     transitions,
+    warning_texts,
 )
+from quorate.cluster.state_machine.tasks.child_retries import Path, Relatives
 from quorate.cluster.state_machine.tasks.commands import (
     Accepted,
     Retry,
 )
 
 RETRYABLE: tuple[TaskStatus, ...] = (TaskStatus.FAILED, TaskStatus.CANCELLED, TaskStatus.EXPIRED)
+_ALONE = "the child was retried alone, so its parent does not learn its outcome"
 
 
 @handles(Retry, code=11, since=1, traffic=UPKEEP, scope=of_task, describe=all_fields)
@@ -51,21 +60,37 @@ def retry(state: State, command: Retry) -> Accepted | Refused:
         return too_early(state.machine_version, "discarding signals", DISCARDED_SIGNALS_FROM)
     if (command.anew or command.keeps_keys) and state.machine_version < THIRD_REPLAY_FROM:
         return too_early(state.machine_version, "this option of a retry", THIRD_REPLAY_FROM)
+    if (command.may_be_alone or command.visible) and state.machine_version < CHILD_RETRIES_FROM:
+        return too_early(state.machine_version, "this option of a retry", CHILD_RETRIES_FROM)
     task = lookups.named_task(state, command.task_id)
     if task is None:
         return leases.unknown(command.task_id)
+    relatives = Relatives(state)
+    path = check(state, relatives, task, command)
+    if isinstance(path, Refused):
+        return path
+    return carry_out(state, relatives, task, path, command) or Accepted(task.id, task.status)
+
+
+def check(state: State, relatives: Relatives, task: Task, command: Retry) -> Path | Refused:
+    """Decide whether *task* can be retried, room aside. This changes nothing."""
     if task.status not in RETRYABLE:
+        own, advice = steps_of(task), ""
+        if own is not None and own.failed and own.children:
+            advice = f". To retry its failed children: quorate retry --parent {task.id}"
         return Refused(
             Refusal.NOT_RETRYABLE,
-            f"task {task.id} is {task.status}: only a failed, cancelled or expired one is retried",
+            f"task {task.id} is {task.status}: only a failed, cancelled or expired one is retried"
+            + advice,
             ("not_retryable", task.id, task.status),
         )
     if objection := dormancy.objection(state, task, command.from_step):
         return Refused(Refusal.NOT_RETRYABLE, objection)
-    if task.spec.is_child:
-        parent = (task.extras or NO_EXTRAS).parent
+    if task.spec.is_child and state.machine_version < CHILD_RETRIES_FROM:
         return Refused(
-            Refusal.NOT_RETRYABLE, f"task {task.id} is a child: retry its parent {parent}"
+            Refusal.NOT_RETRYABLE,
+            f"task {task.id} is a child: retry its parent {(task.extras or NO_EXTRAS).parent}, "
+            "or retry the child after `quorate cluster upgrade`",
         )
     if state.of(DebounceKeys).may_be_outdated(task):
         return Refused(
@@ -73,20 +98,49 @@ def retry(state: State, command: Retry) -> Accepted | Refused:
             f"task {task.id} is debounced, and its key has newer data or is no longer remembered: "
             "submit the current data instead",
         )
-    own, name = steps_of(task), command.from_step
-    start = None if own is None or name is None else own.named(name)
-    if name is not None and start is None:
-        return unknown_step(task, name)
+    if command.from_step is not None and start_of(task, command) is None:
+        return unknown_step(task, command.from_step)
+    path = child_retries.plan(
+        state, relatives, task, command.visible, may_be_alone=command.may_be_alone
+    )
+    return path if isinstance(path, Path) else Refused(Refusal.NOT_RETRYABLE, path.message(task.id))
 
-    if refused := restoring.refuse_retry(state, task):
-        return refused
-    restoring.restore(state, task)
-    if own is not None and command.anew:
+
+def start_of(task: Task, command: Retry) -> Step | None:
+    """The step from which *command* retries."""
+    own, name = steps_of(task), command.from_step
+    return None if own is None or name is None else own.named(name)
+
+
+def carry_out(
+    state: State, relatives: Relatives, task: Task, path: Path, command: Retry
+) -> Refused | None:
+    """Retry a task that has passed `check`, unless the cluster has no room for it."""
+    line = [*path.ancestors[::-1], task]
+    for each in line:
+        if refused := restoring.refuse_retry(state, each):
+            return refused
+    for each in line:
+        restoring.restore(state, each)
+    if task.spec.is_child and not path.ancestors:
+        _detach(state, relatives, task)
+    for at in range(1, len(line)):
+        _await_again(state, relatives, line[at - 1], line[at])
+    own = steps_of(task)
+    if own is not None:
+        own.resumed_at, own.is_withdrawn = None, False
         step_retries.note_anew(state, task, own, command.anew)
     begin_anew(
-        state, task, start, discards_signals=command.discards_signals, keeps_keys=command.keeps_keys
+        state,
+        task,
+        start_of(task, command),
+        discards_signals=command.discards_signals,
+        keeps_keys=command.keeps_keys,
+        visible=command.visible,
     )
-    return Accepted(task.id, task.status)
+    for at in range(1, len(line)):
+        holds.add_children(state, line[at - 1], [line[at]])
+    return None
 
 
 def unknown_step(task: Task, name: str) -> Refused:
@@ -106,7 +160,7 @@ def _suggestion(task: Task, name: str) -> str:
 
 
 def is_retryable(state: State, task: Task) -> bool:
-    """Whether `retry` would accept *task*."""
+    """Whether `retry` would accept *task*, and it is no child."""
     return (
         task.status in RETRYABLE
         and not task.spec.is_child
@@ -122,6 +176,7 @@ def begin_anew(
     *,
     discards_signals: bool = False,
     keeps_keys: bool = False,
+    visible: Patterns = None,
 ) -> None:
     """Return an ended task to its queue, as if it had just been submitted.
 
@@ -131,25 +186,18 @@ def begin_anew(
     if run.steps is not None and run.steps.dormant_at is not None:
         _revive(state, task, run)
         return
-    has_kept_children = transitions.keeps_children(task)
     awaited: dict[str, str] = {}
     stopping: list[str] = []  # The steps of children that must end before they can be resumed.
     if run.steps is not None:
         run.steps.keeps_keys = keeps_keys
+        step_retries.note_visible(state, task, run.steps, visible)
         later_signals.remember_places(state, run.steps)
         signals = later_signals.since(run.steps, start) if start and discards_signals else []
         awaited = step_retries.discard(state, task, run.steps, start)
         if signals:
             later_signals.discard(state, task, run.steps, signals)
-        steps.count_shared(state, task, users=0, unfinished=1)
         stopping = [step.name for step in run.steps.open_steps()]
-    _count_as_unfinished(state, task)
-    _forget_attempts(state, run)
-    if not task.spec.has_steps:
-        _forget_work(state, task, run)
-    state.task_opened(task)
-    if not has_kept_children:
-        transitions.keep_children_until(state, task, NEVER, is_retryable=True)
+    _open(state, task, run)
     if not (awaited or stopping):
         transitions.make_ready(state, task)
         return
@@ -161,6 +209,51 @@ def begin_anew(
         dependencies.begin(state, task, awaited)
     else:
         steps.block(state, task, [stopping])
+
+
+def _await_again(state: State, relatives: Relatives, parent: Task, child: Task) -> None:
+    """Let *parent* wait for *child*. If it has failed, it replays only after the child's end."""
+    step = family.step_of(parent, child)
+    assert step is not None, "a path must have the step of each child"
+    reopening.reopen(state, parent, step, relatives.cancelled_by(parent).others)
+    if not parent.status.is_final:
+        reopening.tell(state, parent, step)
+        return
+    own, key = steps.of(state, parent), key_of(parent)
+    own.resumed_at = None
+    reopening.hide_stops(state, parent, own)
+    _open(state, parent, transitions.run_of(state, parent))
+    transitions.move(state, parent, BLOCKED)
+    state.happened(BLOCKED, parent)
+    steps.block(state, parent, [[step.name]])
+    if key is not None:
+        keys.claim(parent.spec.queue_record, parent, key)
+
+
+def _detach(state: State, relatives: Relatives, child: Task) -> None:
+    if child_retries.is_alone(child):
+        return
+    steps.of(state, child).is_alone = True
+    warning_texts.keep(state, child, (_ALONE,))
+    parent = relatives.parent_of(child)
+    step = None if parent is None else family.step_of(parent, child)
+    if parent is not None and step is not None and parent.status is not COMPLETED:
+        restoring.restore(state, parent)
+        reopening.detach(state, parent, step)
+
+
+def _open(state: State, task: Task, run: Run) -> None:
+    """Count an ended task as unfinished. The caller must give it its new status."""
+    has_kept_children = transitions.keeps_children(task)
+    if run.steps is not None:
+        steps.count_shared(state, task, users=0, unfinished=1)
+    _count_as_unfinished(state, task)
+    _forget_attempts(state, run)
+    if not task.spec.has_steps:
+        _forget_work(state, task, run)
+    state.task_opened(task)
+    if not has_kept_children:
+        transitions.keep_children_until(state, task, NEVER, is_retryable=True)
 
 
 def _revive(state: State, task: Task, run: Run) -> None:

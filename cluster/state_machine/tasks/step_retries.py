@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final
 
+from quorate.cluster.state_machine.queue_patterns import Patterns
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.steps import (
+    DETACHED,
+    ERASED,
     ID_AT_STAKE,
     NO_STAKE,
     STEPS_AT_STAKE,
@@ -14,6 +18,7 @@ from quorate.cluster.state_machine.records.steps import (
     Steps,
 )
 from quorate.cluster.state_machine.records.tasks import Run, Task, steps_of
+from quorate.cluster.state_machine.rule_versions import CHILD_RETRIES_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
     ANEW_MAX,
@@ -38,6 +43,7 @@ from quorate.cluster.state_machine.workflows.records import KeptChildren, Releas
 
 _DISCARDED_NAMES_MAX: Final = 2 * STEPS_MAX
 _TRACES_MAX: Final = 100  # Without a patch. One for each child could fill the steps.
+_NOTES: Final = (BEGUN_PREFIX, DEPENDENCY_PREFIX, PATCH_PREFIX, "skipped:")
 _WORK: Final = (StepKind.FUNCTION, StepKind.TASK)
 
 
@@ -86,6 +92,11 @@ def discard_unseen(state: State, task: Task, own: Steps) -> None:
     if lost:
         _keep_children(state, task, own, lost, None)
         _discard(state, task, own, lost, None)
+
+
+def discard_cancelled(state: State, task: Task, own: Steps, cancelled: list[Step]) -> None:
+    """Discard these steps, which have no children, as a plain retry would."""
+    _discard(state, task, own, cancelled, None)
 
 
 def discard_timers(state: State, task: Task, run: Run, counts: bool) -> None:
@@ -138,6 +149,29 @@ def note_anew(state: State, task: Task, own: Steps, ids: tuple[str, ...]) -> Non
     steps.grow(state, task, own, sizes.names_bytes(own.anew) - before)
 
 
+def note_visible(state: State, task: Task, own: Steps, visible: Patterns) -> None:
+    """Set the queues in which the retry may resume or replace children."""
+    steps.grow(state, task, own, sizes.names_bytes(visible) - sizes.names_bytes(own.visible))
+    own.visible = visible
+
+
+def options_of(state: State, lineage: list[Task]) -> Steps:
+    """The record with the options of the retry that has reached the first task of *lineage*."""
+    return steps.of(state, lineage[0 if state.machine_version >= CHILD_RETRIES_FROM else -1])
+
+
+def completed_work(found: Iterable[Step]) -> int:
+    """How many of these steps are completed functions or children, which could have an effect."""
+    done = [e for e in found if e.status is StepStatus.COMPLETED and e.kind in _WORK]
+    return len([step for step in done if not step.name.startswith(_NOTES)])
+
+
+def place_of(own: Steps, start: Step | None) -> int:
+    """Like `Resumable.place`, for *start*."""
+    others = [step for step in own.by_name.values() if step.kind is not StepKind.SIGNAL]
+    return len([step for step in others if start is None or step.added < start.added])
+
+
 def stake_of(child: Task) -> int:
     """What would be lost if a new task replaced *child*, which has ended."""
     own = steps_of(child)
@@ -173,8 +207,7 @@ def _review_children(state: State, task: Task, own: Steps, start: Step | None) -
     """Of the children that an earlier retry has left waiting, those after *start* begin anew."""
     if not own.resumable:
         return
-    others = [step for step in own.by_name.values() if step.kind is not StepKind.SIGNAL]
-    last = len([step for step in others if start is None or step.added < start.added])
+    last = place_of(own, start)
     later = []
     for name, child in list(own.resumable.items()):
         step = own.by_name.get(name)
@@ -197,7 +230,7 @@ def _keep_children(
             return
         if step.name not in names:
             place += step.kind is not StepKind.SIGNAL
-        elif not (step.stake or own.resumable or step.status is OPEN):
+        elif not (step.stake or own.resumable or own.visible or step.status is OPEN):
             continue
         elif step.task_id is not None and not step.is_dependency:
             before = (own.resumable or {}).get(step.name)
@@ -208,7 +241,7 @@ def _keep_children(
                 place,
                 None if before is None else before.stop,
             )
-            is_kept = step.stake != NO_STAKE or step.status is OPEN
+            is_kept = step.stake != NO_STAKE or step.status is OPEN or own.visible is not None
             set_resumable(state, task, own, step.name, child if is_kept else None)
 
 
@@ -322,6 +355,8 @@ def _is_lost(step: Step, horizon: int, start: Step | None) -> bool:
     # An ended task has open steps only for children that are being cancelled.
     if step.status is OPEN or (start is not None and step.added >= start.added):
         return True
+    if step.stake == ERASED or step.fate == DETACHED:
+        return False
     # A step that the handler added after a failure may have undone earlier steps. The failure must
     # then stay, or the retry would go on as if they still had their effect.
     return not is_success and step.position > horizon

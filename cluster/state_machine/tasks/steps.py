@@ -102,6 +102,17 @@ def end(
     _close(state, task, own, step, status, outcome)
 
 
+def reopen(state: State, task: Task, step: Step) -> None:
+    """Open the ended step of a child again. Readers must then start from the beginning."""
+    own = of(state, task)
+    _count(state, task, own, step, -1)
+    step.status, step.position = OPEN, 0
+    step.outcome = step.finished_ms = None
+    _count(state, task, own, step, 1)
+    grow(state, task, own, -sizes.READER_BYTES * len(own.readers))
+    own.epoch, own.readers = max(state.now.index, own.epoch + 1), ()
+
+
 def change(
     state: State,
     task: Task,

@@ -21,7 +21,6 @@ from quorate.cluster.state_machine.records.steps import (
     StepOutcome,
     Steps,
     body_weight,
-    children_of,
 )
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.registry import UPKEEP, handles
@@ -108,8 +107,13 @@ def add_steps(state: State, command: AddSteps) -> Accepted | Refused:
             return planned
         plan = planned
     objection = _objection(state, news)
-    if plan.stops or objection:  # Nothing may start, but what has happened is saved.
-        news = [new for new in news if new.cancel or new.result or new.error is not None]
+    siblings = resuming.siblings(state, plan, news) if plan.stops and not objection else {}
+    if plan.stops or objection:  # Nothing else may start, but what has happened is saved.
+        news = [
+            new
+            for new in news
+            if new.cancel or new.result or new.error is not None or new.name in siblings
+        ]
     if news and (reply := _save(state, task, command, news, plan.resumed)):
         return reply
     names = [new.name for new in command.steps if new.cancel]
@@ -119,10 +123,8 @@ def add_steps(state: State, command: AddSteps) -> Accepted | Refused:
     outcomes.hear_owner(state, task, run)
     if objection:
         cancellation.abort(state, task, FAILED, objection)
-    elif plan.stops:
-        resuming.stop(state, task, plan.stops)
-    elif plan.replaced:
-        resuming.warn_of_replaced(state, task, plan.replaced)
+    elif plan.stops or plan.replaced:
+        resuming.follow_up(state, task, plan, has_siblings=bool(siblings))
     return _new(
         Accepted, (task.id, task.status, not (news or cancelled or plan.stops or objection))
     )
@@ -371,5 +373,5 @@ def _cancel(state: State, task: Task, names: list[str]) -> int:
         if not (awaits_children and step.task_id is not None and not step.is_dependency):
             steps.end(state, task, step, StepStatus.CANCELLED)
             steps.announce(state, task, step)
-    cancellation.cancel_children(state, task, children_of(cancelled), force=False)
+    cancellation.abandon(state, task, cancelled)
     return len(cancelled)

@@ -13,8 +13,15 @@ from quorate.cluster.state_machine.new_task import (
     as_child,
 )
 from quorate.cluster.state_machine.queue_patterns import Patterns
-from quorate.cluster.state_machine.records.steps import Step, StepOutcome
+from quorate.cluster.state_machine.records.steps import (
+    ERASED,
+    ERASURE_AT_STAKE,
+    Step,
+    StepOutcome,
+    Steps,
+)
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, key_of, tenant_of
+from quorate.cluster.state_machine.rule_versions import CHILD_RETRIES_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import StepStatus
 from quorate.cluster.state_machine.submitting import origins
@@ -22,6 +29,7 @@ from quorate.cluster.state_machine.submitting.adding import add_unchecked
 from quorate.cluster.state_machine.submitting.triage import require_looked_up
 from quorate.cluster.state_machine.tasks import (
     dependencies,
+    erased_children,
     forwarding,
     holds,
     restoring,
@@ -59,6 +67,8 @@ def add(
     """
     parent = ancestors[0]
     own = steps.of(state, parent)
+    if own.resumable:
+        wanted = [(step, new) for step, new in wanted if not _end_erased(state, parent, step)]
     if state.of(Maintenance).refused_types:
         wanted = [
             (step, new) for step, new in wanted if not _fail_refused(state, parent, step, new)
@@ -66,7 +76,7 @@ def add(
     news = origins.recorded(state, state.of(OptionsByType).apply(_inheriting(parent, wanted)))
     accepted, again, replaced = [], [], []
     for (step, _), new in zip(wanted, news, strict=True):
-        error = _deadlock(state, ancestors, new) or _erasure(state, parent, new)
+        error = _deadlock(state, ancestors, new) or _erasure(state, ancestors, step, new)
         error = error or _too_many_copies(state, parent, new)
         if error is None and step.name in resumed:
             again.append(resumed[step.name])
@@ -86,16 +96,32 @@ def add(
         step_retries.give_up_children(state, parent, own, replaced)
         step_output.replace_children(state, parent, replaced)
     for child in again:
-        _resume(state, child, keeps_keys=steps.of(state, ancestors[-1]).keeps_keys)
+        _resume(state, child, step_retries.options_of(state, ancestors))
     holds.add_children(state, parent, again + add_unchecked(state, accepted))
 
 
-def _resume(state: State, child: Task, *, keeps_keys: bool) -> None:
+def _resume(state: State, child: Task, options: Steps) -> None:
     restoring.restore(state, child)
-    retries.begin_anew(state, child, keeps_keys=keeps_keys)
+    retries.begin_anew(state, child, keeps_keys=options.keeps_keys, visible=options.visible)
     if child.spec.has_steps:
         own = steps.of(state, child)
         own.resumed_at = own.ended
+
+
+def _end_erased(state: State, parent: Task, step: Step) -> bool:
+    """Add *step* as ended if its earlier child was erased. Return whether it was."""
+    own = steps.of(state, parent)
+    earlier = (own.resumable or {}).get(step.name)
+    if earlier is None or earlier.stake < ERASURE_AT_STAKE:
+        return False
+    step.stake = earlier.stake
+    if earlier.stake != ERASED:
+        return False
+    step.task_id, outcome = earlier.task_id, erased_children.outcome_of(earlier.task_id)
+    step_retries.set_resumable(state, parent, own, step.name, None)
+    steps.add_ended(state, parent, step, StepStatus.CANCELLED, outcome)
+    steps.announce(state, parent, step)
+    return True
 
 
 def _fail_refused(state: State, parent: Task, step: Step, new: NewTask) -> bool:
@@ -108,10 +134,13 @@ def _fail_refused(state: State, parent: Task, step: Step, new: NewTask) -> bool:
     return True
 
 
-def _erasure(state: State, parent: Task, new: NewTask) -> str | None:
+def _erasure(state: State, ancestors: list[Task], step: Step, new: NewTask) -> str | None:
     """A parent that is being erased itself gets its child, because a failure would compensate."""
     is_erased = bool(state.of(Maintenance).erasing) and origins.is_being_erased(state, new)
-    if is_erased and tenant_of(new) != tenant_of(parent):
+    if is_erased and tenant_of(new) != tenant_of(ancestors[0]):
+        if state.machine_version >= CHILD_RETRIES_FROM:
+            step.stake = ERASED
+            erased_children.note(state, ancestors, ERASURE_AT_STAKE)
         return "tenant_erasing: the child's tenant is being erased"
     return None
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from quorate.cluster.state_machine.model import due_ms
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.operations import deleting
-from quorate.cluster.state_machine.records.steps import Step
+from quorate.cluster.state_machine.records.steps import ERASED, Step
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.rule_versions import TREES_FROM
 from quorate.cluster.state_machine.state import State
@@ -17,6 +17,7 @@ from quorate.cluster.state_machine.step_values import OPEN, StepStatus
 from quorate.cluster.state_machine.tasks import (
     cancellation,
     dependencies,
+    erased_children,
     family,
     holds,
     step_attempts,
@@ -58,7 +59,10 @@ def _tell_parent(state: State, child: Task) -> None:
     step = None if parent is None else family.step_of(parent, child)
     was_open = step is not None and step.status is OPEN
     if parent is not None and step is not None and was_open:
-        dependencies.copy_ending(state, parent, step, dependencies.ending_of(state, child))
+        ending = dependencies.ending_of(state, child)
+        if step.stake == ERASED:
+            ending = ending._replace(outcome=erased_children.outcome_of(child.id))
+        dependencies.copy_ending(state, parent, step, ending)
         resuming.child_ended(state, parent, step, child)
         steps.announce(state, parent, step)
     if state.machine_version >= TREES_FROM:

@@ -13,7 +13,7 @@ from quorate.cluster.state_machine.records.steps import SUPERSEDED, Steps
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import OPEN
-from quorate.cluster.state_machine.tasks import cancellation, family
+from quorate.cluster.state_machine.tasks import cancellation, child_retries, family
 from quorate.cluster.state_machine.workflows.records import Workflows
 
 
@@ -97,6 +97,8 @@ def _orphans(state: State) -> Iterator[str]:
     doomed = {id_: None for each in state.of(Workflows).cancellations for id_ in each.children}
     for task in state.all_tasks():
         if not task.spec.is_child or not cancellation.is_cancellable(task) or task.id in doomed:
+            continue
+        if child_retries.is_alone(task):
             continue
         parent = family.parent_of(state, task)
         own = None if parent is None or parent.status.is_final else steps_of(parent)

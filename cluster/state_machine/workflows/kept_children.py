@@ -51,7 +51,7 @@ from quorate.cluster.state_machine.rule_versions import CHILDREN_KEPT_FROM, TREE
 from quorate.cluster.state_machine.scope import Hides, all_queues
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import StepStatus
-from quorate.cluster.state_machine.tasks import family, restoring, transitions
+from quorate.cluster.state_machine.tasks import child_retries, family, restoring, transitions
 from quorate.cluster.state_machine.type_options.records import OptionsByType
 from quorate.cluster.state_machine.workflows.records import KeptChildren, Release
 
@@ -64,8 +64,11 @@ _USUAL_RETENTION_MS: Final = Policy().retention_ms
 
 
 def keep(state: State, parent: Task | None, child: Task) -> None:
-    """Set for how long a child is kept, if it has just ended."""
-    if child.status.is_final:
+    """Set for how long a child is kept, if it has just ended.
+
+    The parent of one that ran alone may be archived. The time that it has told then stays.
+    """
+    if child.status.is_final and not (parent is None and child_retries.is_alone(child)):
         _set(state, child, 0 if parent is None else _time_by_parent(state, parent, child))
 
 
@@ -172,7 +175,9 @@ def _release_next(state: State) -> bool:
         return False
     release = state.of(KeptChildren).released.popleft()
     child = lookups.known_task(state, release.child)
-    if child and child.status.is_final and (child.extras or NO_EXTRAS).parent == release.parent:
+    if child is None or (child.extras or NO_EXTRAS).parent != release.parent:
+        return True
+    if child.status.is_final or child_retries.is_alone(child):
         _release(state, child, release)
     return True
 
@@ -190,7 +195,8 @@ def _release(state: State, child: Task, release: Release) -> None:
     was_archived = state.task(child.id) is None
     restoring.restore(state, child)
     _set(state, child, until_ms)
-    transitions.pass_on_retention(state, child)
+    if child.status.is_final:
+        transitions.pass_on_retention(state, child)
     if has_trees and was_archived and blocks.expiry_of(child) > state.now.wall_ms:
         sealing.stage(state, child)
 

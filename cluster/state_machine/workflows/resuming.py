@@ -17,15 +17,21 @@ from quorate.cluster.state_machine.commands import NotLookedUp, Refusal, Refused
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import BLOCKED, COMPLETED, FAILED, PROCESSING
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask, spec_as_submitted
+from quorate.cluster.state_machine.queue_patterns import matches
 from quorate.cluster.state_machine.records import disk_use, sizes
 from quorate.cluster.state_machine.records.steps import (
+    ABANDONED,
+    ERASED,
+    ERASURE_AT_STAKE,
     STEPS_AT_STAKE,
+    WITHDRAWN,
     Resumable,
     Step,
     StepOutcome,
     Steps,
 )
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
+from quorate.cluster.state_machine.rule_versions import CHILD_RETRIES_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
     CANCEL,
@@ -33,13 +39,16 @@ from quorate.cluster.state_machine.step_values import (
     OPEN,
     PATCH_PREFIX,
     STEPS_MAX,
+    STOPPED,
     THIRD_REPLAY,
     TIMER_PREFIX,
+    WARNING_CHARACTERS_MAX,
     StepKind,
     StepStatus,
 )
 from quorate.cluster.state_machine.tasks import (
     cancellation,
+    child_retries,
     family,
     leases,
     step_retries,
@@ -47,11 +56,13 @@ from quorate.cluster.state_machine.tasks import (
     transitions,
     warning_texts,
 )
+from quorate.cluster.state_machine.type_options.records import OptionsByType
 from quorate.cluster.state_machine.workflows.commands import NewStep
 
-STOPPED: Final = "retry_stopped"  # The start of the error.
 RESUMED_MAX: Final = 500  # For one command. That takes about as long as adding 1,000 new children.
 _OPTION: Final = " --anew "
+_REPEATS: Final = "; `anew` would repeat "  # In the reason of each stop for which that is advised.
+_HIDDEN: Final = "is in a queue that the retry's token may not use: retry with another token"
 _NAMED_MAX: Final = 10  # The children in one error.
 
 
@@ -82,12 +93,14 @@ def plan(
     Raises:
         NotLookedUp: the archive may have some of them.
     """
-    root, table = steps.of(state, family.lineage(state, task)[-1]), own.resumable or {}
-    anew = dict.fromkeys(root.anew)
+    lineage, table = family.lineage(state, task), own.resumable or {}
+    anew = {id_: None for each in lineage for id_ in steps.of(state, each).anew}
+    keeps_keys = step_retries.options_of(state, lineage).keeps_keys
     wanted = [
         (new, given[new.task], table[new.name])
         for new in news
-        if new.task is not None and new.name in table and table[new.name].task_id not in anew
+        if new.task is not None and new.name in table and table[new.name].stake != ERASED
+        if own.visible or not _starts_anew(table[new.name], anew)
     ]
     if len(wanted) > RESUMED_MAX:
         return _too_many("children", len(wanted), RESUMED_MAX)
@@ -100,27 +113,58 @@ def plan(
         child = lookups.known_task(state, earlier.task_id)
         if child is not None and (child.extras or NO_EXTRAS).parent != task.id:
             child = None
-        may_be_replaced = earlier.stake != STEPS_AT_STAKE and not root.keeps_keys
-        if may_be_replaced and (child is None or not _is_alike(child, earlier, new, submitted)):
+        may_be_replaced = earlier.stake < STEPS_AT_STAKE and not keeps_keys
+        if own.visible and not matches(own.visible, _queue_of(state, child, submitted)):
+            found.stops.append(Stop(new, earlier.task_id, _HIDDEN))
+        elif (own.visible and not earlier.stake) or _starts_anew(earlier, anew):
+            continue
+        elif may_be_replaced and (child is None or not _is_alike(child, earlier, new, submitted)):
             found.replaced.append(new.name)
         elif child is None:
-            found.stops.append(Stop(new, earlier.task_id, "is gone, with its saved steps"))
+            reason = _explained(state, None, earlier.stake, "is gone, with its saved steps")
+            found.stops.append(Stop(new, earlier.task_id, reason))
         elif earlier.stop is not None:
             found.stops.append(Stop(new, earlier.stop[0], earlier.stop[1]))
-        elif reason := _difference(child, earlier, new, submitted):
-            found.stops.append(Stop(new, child.id, reason))
+        elif change := _difference(child, earlier, new, submitted):
+            found.stops.append(Stop(new, child.id, _explained(state, child, earlier.stake, change)))
         else:
             found.resumed[new.name] = child
-    return found if found.stops else _refusal(state, list(found.resumed.values())) or found
+    if found.stops and state.machine_version < CHILD_RETRIES_FROM:
+        return found
+    return _refusal(state, list(found.resumed.values())) or found
+
+
+def siblings(state: State, planned: Plan, news: list[NewStep]) -> dict[str, None]:
+    """The steps of the children that start although others in their request cannot go on."""
+    if state.machine_version < CHILD_RETRIES_FROM:
+        return {}
+    stopped = {each.step.name: None for each in planned.stops}
+    return {new.name: None for new in news if new.task is not None and new.name not in stopped}
+
+
+def follow_up(state: State, task: Task, planned: Plan, *, has_siblings: bool) -> None:
+    """Warn or stop, after the steps of a request are saved."""
+    if planned.replaced and (has_siblings or not planned.stops):
+        warn_of_replaced(state, task, planned.replaced)
+    if planned.stops and not has_siblings:
+        stop(state, task, planned.stops)
+    elif planned.stops and task.status is PROCESSING:
+        # Further siblings may not have fitted into the request. The next run sends those.
+        cancellation.let_overrun(state, task)
+        leases.give_back(state, task, why="a child cannot go on as it is")
 
 
 def stop(state: State, task: Task, stops: list[Stop]) -> None:
     """Fail a running task. Its end would cancel its other children, so it waits for them first."""
     own, lineage = steps.of(state, task), family.lineage(state, task)
-    error = _error(lineage[-1], stops)
+    shows_all = state.machine_version >= CHILD_RETRIES_FROM
+    root = next(filter(child_retries.is_alone, lineage), lineage[-1])
+    error = _error(root, stops) if shows_all else _former_error(root, stops)
     steps.spend(state, len(own.by_name))
     if others := [step.name for step in own.open_steps() if step.kind is StepKind.TASK]:
-        warning_texts.keep(state, task, (error,))
+        warning_texts.keep(state, task, (_warning(stops) if shows_all else error,))
+        for each in stops if shows_all else []:  # Their entries hide them from the next run.
+            _show(state, task, own, each)
         cancellation.let_overrun(state, task)
         run = transitions.run_of(state, task)
         worker, run.worker_id = leases.take_back(state, task), None
@@ -128,8 +172,9 @@ def stop(state: State, task: Task, stops: list[Stop]) -> None:
         state.happened(BLOCKED, task, worker.id, run.attempts + 1, STOPPED)
         steps.block(state, task, [others])
         return
-    for each in stops[:_NAMED_MAX]:
+    for each in stops if shows_all else stops[:_NAMED_MAX]:
         _show(state, task, own, each)
+        step_retries.set_resumable(state, task, own, each.step.name, None)
     if lineage[1:]:
         _pass_up(state, lineage[1], task, stops[0].task_id, stops[0].reason)
     cancellation.abort(state, task, FAILED, error)
@@ -153,9 +198,14 @@ def child_ended(state: State, parent: Task, step: Step, child: Task) -> None:
         if own.resumable:
             step_retries.set_resumable(state, parent, own, step.name, None)
         return
-    step.stake = step_retries.stake_of(child)
-    if step.name not in (own.resumable or ()) and _has_compensated(child):
-        _note_stop(state, parent, step, child.id, "has compensated, so it cannot go on")
+    step.stake = max(step.stake, step_retries.stake_of(child))
+    if step.status is StepStatus.CANCELLED and state.machine_version >= CHILD_RETRIES_FROM:
+        _note_withdrawal(step, child)
+    # A child with an erased descendant cannot start anew, so its failure is final.
+    may_stop = step.stake < ERASURE_AT_STAKE and step.name not in (own.resumable or ())
+    if may_stop and _has_compensated(child):
+        reason = _explained(state, child, step.stake, "has compensated, so it cannot go on")
+        _note_stop(state, parent, step, child.id, reason)
     if step.name in (own.resumable or ()) and parent.status is PROCESSING:
         cancellation.let_overrun(state, parent)
         leases.give_back(state, parent, why="a child cannot go on as it is")
@@ -165,6 +215,39 @@ def child_ended(state: State, parent: Task, step: Step, child: Task) -> None:
 def named_in(error: str | None) -> list[str]:
     """The ids that the error of a stopped task tells its reader to start anew."""
     return error.split(_OPTION)[1:] if error is not None and error.startswith(STOPPED) else []
+
+
+def _starts_anew(earlier: Resumable, anew: dict[str, None]) -> bool:
+    return earlier.task_id in anew and earlier.stake < ERASURE_AT_STAKE
+
+
+def _queue_of(state: State, child: Task | None, submitted: NewTask) -> str:
+    if child is not None:
+        return child.spec.queue
+    return state.of(OptionsByType).apply((submitted,))[0].spec.queue
+
+
+def _note_withdrawal(step: Step, child: Task) -> None:
+    if step.fate != ABANDONED:
+        step.fate, own = WITHDRAWN, steps_of(child)
+        if own is not None and not _has_compensated(child):  # Otherwise the request is an old one.
+            own.is_withdrawn = True
+
+
+def _explained(state: State, child: Task | None, stake: int, reason: str) -> str:
+    """Add what `anew` would do. This names no tenant, because the text outlasts an erasure."""
+    if state.machine_version < CHILD_RETRIES_FROM:
+        return reason
+    if stake == ERASURE_AT_STAKE:
+        return f"{reason}; it cannot start anew, because one of its descendants was erased"
+    if child is None:
+        return f"{reason}{_REPEATS}all that it has done"
+    own, told = steps_of(child) or Steps(0), f"({child.spec.type}, {child.status}) {reason}"
+    if own.is_withdrawn:
+        return f"{told}; it was not its parent that cancelled it, so it may not be meant to run"
+    count = step_retries.completed_work(own.by_name.values())
+    below = ", and those of its children" if own.children else ""
+    return f"{told}{_REPEATS}{count:,} completed {'step' if count == 1 else 'steps'}{below}"
 
 
 def _is_alike(child: Task, earlier: Resumable, new: NewStep, submitted: NewTask) -> bool:
@@ -219,7 +302,34 @@ def _has_compensated(child: Task) -> bool:
     return own.failed > 0 or any(each is not None and each != CLEANUP for each in marks)
 
 
+def _told(stops: list[Stop], named_max: int) -> str:
+    lines = [
+        f"the child {each.task_id}, under the step {each.step.name!r}, {each.reason}."
+        for each in stops[:named_max]
+    ]
+    if stops[named_max:]:
+        lines.append(f"{len(stops) - named_max:,} more cannot go on either.")
+    return f"{STOPPED}: " + "\n".join(lines)
+
+
+def _warning(stops: list[Stop]) -> str:
+    text = f"{_told(stops, 1)} The task fails when its other children have ended"
+    return text.replace("\n", " ")[:WARNING_CHARACTERS_MAX]
+
+
 def _error(root: Task, stops: list[Stop]) -> str:
+    text = (
+        f"{_told(stops, _NAMED_MAX)}\n`quorate retry {root.id} --dry-run` lists all uncompleted "
+        "children. One that is not gone can be retried by its own id, with the data that it has, "
+        "and also from a step."
+    )
+    if advised := [each.task_id for each in stops[:_NAMED_MAX] if _REPEATS in each.reason]:
+        options = "".join([_OPTION + each for each in advised])
+        text += f"\nTo repeat those steps in new tasks: quorate retry {root.id}{options}"
+    return text
+
+
+def _former_error(root: Task, stops: list[Stop]) -> str:
     first, count = stops[0], len(stops) - 1
     others = f" {count:,} more cannot go on either." if count else ""
     options = "".join([_OPTION + each.task_id for each in stops[:_NAMED_MAX]])
@@ -236,7 +346,6 @@ def _show(state: State, task: Task, own: Steps, stopped: Stop) -> None:
     earlier, step = (own.resumable or {})[name], Step(name, StepKind.TASK, state.now.wall_ms)
     step.task_id, step.inputs, step.stake = earlier.task_id, earlier.inputs, earlier.stake
     step.compensates = stopped.step.compensates
-    step_retries.set_resumable(state, task, own, name, None)
     outcome = StepOutcome(None, None, f"{STOPPED}: task {stopped.task_id} {stopped.reason}")
     steps.add_ended(state, task, step, StepStatus.FAILED, outcome)
     steps.announce(state, task, step)

@@ -152,7 +152,7 @@ def test_offers_statuses_and_held_leases_need_no_bodies(driver):
 
     assert offered.leases == (HeldLease("a", 1, cancel_requested=False),)
     assert driver.machine.answer(HeldLeases("w")) == offered.leases
-    assert driver.machine.answer(GetStatus("a")) == ("default", "processing")
+    assert driver.machine.answer(GetStatus("a")) == ("default", "processing", False)
 
 
 @pytest.mark.parametrize(

@@ -63,6 +63,8 @@ def draw(rng, machine, new_task):
         if machine.version < 6:
             return command
         return workload_attempts.vary_third(rng, _resuming(rng, machine, command, new_task))
+    if machine.version >= 7 and rng.random() < 0.3 and (retry := _child_retry(rng, tasks)):
+        return retry
     if machine.version >= 6 and rng.random() < 0.4 and (retry := _tree_retry(rng, tasks)):
         return retry
     task_id = rng.choice([task.id for task in tasks if task.run and task.run.steps] or ["task0"])
@@ -126,6 +128,15 @@ def uploading(rng, machine):
         *(AddChunk("", upload_id, *each, result_of, kept_ms=900) for each in enumerate(chunks)),
         AddSteps(task.id, task.run.lease_token, steps, replay=3),
     ]
+
+
+def _child_retry(rng, tasks):
+    """A retry of one ended child, or of all."""
+    ids = [task.id for task in tasks if task.spec.is_child and task.status.is_final]
+    options = {"may_be_alone": rng.random() < 0.5, "visible": rng.choice((None, ("default",)))}
+    if ids and rng.random() < 0.2:
+        return ActOnTasks(str(rng.random()), OperationKind.RETRY_CHILDREN, TaskFilter(), **options)
+    return ids and Retry(rng.choice(ids), **options)
 
 
 def _tree_retry(rng, tasks):

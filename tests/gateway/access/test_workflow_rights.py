@@ -156,3 +156,23 @@ async def test_a_worker_of_one_queue_waits_for_a_limit_and_a_monitor_sees_which(
     assert page["steps"][1]["limits"] == seen["steps"][1]["limits"] == {queue: 1}
     assert task["status"] == "blocked"
     assert "secret" not in str([seen, task])
+
+
+async def test_a_retry_reaches_no_relative_in_another_queue(session, http, queue):
+    run = await Run(http, queue).start()
+    _, page = await run.add(run.child(queue="secret"))
+    child = page["steps"][0]["task_id"]
+    await run.post("fail", error="no", retry=False)
+    parent = (await run.get(""))["id"]
+    own = session("read operate", queue)
+
+    answers = [
+        await call(own, "POST", f"/tasks/{parent}/retry"),
+        await call(own, "POST", f"/tasks/{parent}/retry", anew=[child]),
+        await call(own, "POST", f"/dlq/failed-tasks/{parent}/retry"),
+        await call(own, "GET", f"/tasks/{parent}/retry-preview"),
+        await call(session("operate", "secret"), "POST", f"/tasks/{child}/retry", alone=True),
+    ]
+
+    assert [status for status, _ in answers] == [403, 403, 403, 403, 409]
+    assert "secret" not in str(answers)

@@ -131,7 +131,7 @@ def test_a_retry_from_a_step_names_the_later_signals(run, client, ids, flags, to
 
     retried = run("retry", ids.order, "--from", "reserve#1", *flags)
 
-    assert retried.stderr == f"quorate: {ids.order} {told}\n"
+    assert retried.stderr.endswith(f"1 completed step runs again\nquorate: {ids.order} {told}\n")
 
 
 @pytest.mark.slow
@@ -156,7 +156,7 @@ def test_a_terminal_asks_before_a_retry_reuses_a_signal(quorate_cluster, client,
 def test_a_failed_child_is_no_dead_letter(run, ids):
     refused = run("dlq", "retry", ids.pay)
 
-    assert (refused.returncode, f"retry its parent {ids.order}" in refused.stderr) == (1, True)
+    assert (refused.returncode, f"quorate retry {ids.pay}" in refused.stderr) == (1, True)
     assert cells(run("dlq")) == []
 
 

@@ -20,6 +20,8 @@ class Step:
     is_handled: bool = False  # Whether the handler has added a step since this one ended.
     is_hidden: bool = False  # Whether the next run loses it, unless it completes.
     has_stake: bool = False  # Whether its child had steps to lose when it ended.
+    is_retried: bool = False  # Whether its child was retried by itself.
+    is_stop: bool = False
     has_run: bool = False  # Whether its child had run by then.
 
     @property
@@ -107,20 +109,24 @@ class Reference:
                 child.resumed_with = set(child.steps.values()) if child.has_steps else None
         self.tasks |= {step.task.id: step.task for step in steps.values() if step.task}
 
-    def stop_at(self, task, names):
+    def stop_at(self, task, steps):
         """Stop a task if a child of these new steps cannot go on. Return whether one cannot."""
-        earlier = {name: task.earlier[name] for name in names if name in task.earlier}
+        earlier = {name: task.earlier[name] for name in steps if name in task.earlier}
         for name in [name for name, e in earlier.items() if e.is_deleted and e.may_be_replaced]:
             del earlier[name], task.earlier[name]
         stuck = {name: each for name, each in earlier.items() if each.is_stuck or each.is_deleted}
         waiting = tuple(name for name, step in task.open_steps().items() if step.kind == "child")
+        siblings = {name: step for name, step in steps.items() if step.task and name not in stuck}
+        if stuck and siblings:
+            self.add(task, siblings)
+            task.status = "pending"
+            return True
+        for name in stuck:
+            step = task.steps[name] = Step("child", "failed", task=task.earlier.pop(name))
+            step.has_stake, step.is_stop, step.is_hidden = True, True, bool(waiting)
         if stuck and waiting:
             task.status, task.until = "blocked", (waiting,)
         elif stuck:
-            for name in stuck:
-                task.steps[name] = Step(
-                    "child", "failed", task=task.earlier.pop(name), has_stake=True
-                )
             self.end(task, "failed")
             task.is_stuck = True
         return bool(stuck)
@@ -135,6 +141,7 @@ class Reference:
             if not (self.is_third and step.task):
                 step.status = "cancelled"
             if step.task:
+                step.is_retried = False
                 self.cancel(step.task)
 
     def suspend(self, task, until):
@@ -193,6 +200,36 @@ class Reference:
         if not task.parent and task.status in {"failed", "cancelled"}:
             self._retry(task, start)
 
+    def retry_child(self, task, start, steps_of):
+        """This has no order of endings, so *steps_of* says which cancelled sleeps stay."""
+        child, has_ended = task, True
+        while has_ended and (parent := child.parent):
+            ((name, step),) = [pair for pair in parent.steps.items() if pair[1].task is child]
+            assert not step.is_handled
+            assert parent.status not in {"completed", "cancelled"}
+            step.status, step.is_retried = "open", True
+            step.is_hidden = step.is_stop = child.is_stuck = False
+            child.resumed_with = None
+            for lost in parent.steps.keys() - steps_of(parent.id):
+                assert parent.steps.pop(lost).status == "cancelled"
+                self._note_children(parent)
+            has_ended = parent.status == "failed"
+            self._await_again(parent, name)
+            child = parent
+        self._retry(task, start)
+
+    def _await_again(self, task, name):
+        awaited = [e for names in task.until for e in names if e != name and not task.has_ended(e)]
+        first = task.steps.get(awaited[0]) if awaited and len(task.until) == 1 else None
+        if task.status == "failed":
+            task.status, task.until, task.is_stuck = "blocked", ((name,),), False
+            for step in [each for each in task.steps.values() if each.is_stop]:
+                step.is_hidden, step.task.is_stuck = True, False
+        elif task.status == "blocked" and first and first.is_retried:
+            task.until = ((*awaited, name),)
+        elif all(step.kind != "dependency" for step in task.open_steps().values()):
+            task.status = "pending"
+
     def _retry(self, task, start):
         for child in task.earlier.values():
             child.is_stuck = False
@@ -243,6 +280,7 @@ class Reference:
     def _stop_steps(self, task):
         for step in task.open_steps().values():
             if step.kind == "child":
+                step.is_retried = False
                 self.cancel(step.task)
             else:
                 step.status = "cancelled"
@@ -254,7 +292,8 @@ class Reference:
             if step.task and step.task.status in ENDED:
                 step.status, step.result = step.task.status, step.task.result
                 if self.is_third and step.kind == "child" and step.status != "completed":
-                    step.has_stake, step.has_run = step.task.has_steps_to_lose(), step.task.has_run
+                    step.has_stake |= step.task.has_steps_to_lose()
+                    step.has_run = step.task.has_run
                     step.is_hidden |= step.task.is_stuck
                     if step.is_hidden and task.status == "processing":
                         task.status = "pending"

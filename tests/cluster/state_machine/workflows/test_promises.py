@@ -165,7 +165,7 @@ class History:
         command = AddSteps(
             task.id, token, tuple(news), tuple(children), cursor=self.read[task.id][0]
         )
-        if self.model.stop_at(task, kinds):
+        if self.model.stop_at(task, steps):
             only_children = tuple(each for each in news if each.task is not None)
             self.send(replace(command, steps=only_children), may_repeat=False)
         elif self.rng.random() < 0.1:
@@ -204,7 +204,9 @@ class History:
         start = self.rng.choice([None, *own[: 1 if "cancel" in own else None]])
         if self.model.is_third and (task.earlier or self.rng.random() < 0.6):
             start = None
-        self.driver.do(Retry(task.id, from_step=start))
+        reply = self.driver.do(Retry(task.id, from_step=start))
+        if task.parent and not isinstance(reply, Refused):
+            self.model.retry_child(task, start, self.driver.steps)
         self.model.retry(task, start)
 
     def step(self):

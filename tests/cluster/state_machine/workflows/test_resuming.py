@@ -12,6 +12,7 @@ from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.new_task import forwarding_output
 from quorate.cluster.state_machine.output.commands import Emit
 from quorate.cluster.state_machine.output.queries import GetOutput
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.scheduling.commands import Leave
 from quorate.cluster.state_machine.tasks import dependencies
 from quorate.cluster.state_machine.tasks.commands import Cancel, Fail, Retry, Submit
@@ -36,8 +37,8 @@ RAISED = failed("ship")._replace(exception=b"1")
 class Family(Leader):
     """Its workers have version 3 of replays."""
 
-    def __init__(self):
-        super().__init__()
+    def __init__(self, version=NEWEST_VERSION):
+        super().__init__(version)
         self.replay = 3
 
     def break_down(self, task_id, *steps):
@@ -179,13 +180,15 @@ def test_data_with_other_bytes_count_as_equal_if_their_inputs_are(driver):
     assert driver.replay_child(inputs="digest", payload=b"encrypted") == child
 
 
-def test_a_child_that_is_gone_stops_the_retry_and_finished_work_is_saved(driver):
+@pytest.mark.parametrize(("rules", "others"), [(6, [new("c")]), (7, [])])
+def test_a_child_that_is_gone_stops_the_retry_and_finished_work_is_saved(rules, others):
+    driver = Family(rules)
     driver.fail_both()
     driver.delete("b")
     driver.do(Retry("a"))
     driver.start("a")
 
-    driver.add("a", saved("f"), sleep("nap"), new("b2", type="b"), new("c"))
+    driver.add("a", saved("f"), sleep("nap"), new("b2", type="b"), *others)
 
     assert driver.ends("a") == {"f": "completed", "begun:b": "completed", "b": "failed"}
     assert "is gone" in driver.task("a").error

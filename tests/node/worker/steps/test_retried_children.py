@@ -147,7 +147,7 @@ def test_changed_data_stop_the_retry_unseen_and_one_child_can_start_anew(quorate
     error, before = handle.task()["error"], list(effects)
     retried(quorate_cluster, handle, anew=[pen])
 
-    assert (before, f"--anew {pen}" in error) == ([], True)
+    assert (before, f"--anew {pen}" in error) == (["ship book"], True)
     assert sorted(effects) == ["charge ink", "ship book", "ship ink"]
 
 
@@ -181,7 +181,7 @@ def test_a_stop_waits_for_the_other_children_and_interrupts_a_running_parent(quo
         client.signal(next(s["task_id"] for s in handle.steps() if s["name"] == "waits#1"), "go")
     settle(quorate_cluster)
 
-    assert (waiting["status"], "--anew" in waiting["warnings"][0]) == ("blocked", True)
+    assert (waiting["status"], "cannot go on" in waiting["warnings"][0]) == ("blocked", True)
     assert effects == ["reserve", "release", "ask", "answer"]
     assert "--anew" in handle.task()["error"]
 

@@ -1,0 +1,180 @@
+"""Lists what a retry would do with each uncompleted descendant. It changes nothing.
+
+It knows only what is stored, and not what changed code will do. Each query examines a limited
+number of tasks. The caller asks again with the answer's `next`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from typing import Final, Literal, NamedTuple
+
+from quorate.cluster.state_machine.archive import lookups
+from quorate.cluster.state_machine.archive.search import BLOCK_WORK
+from quorate.cluster.state_machine.commands import Refused
+from quorate.cluster.state_machine.new_task import NO_EXTRAS
+from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query
+from quorate.cluster.state_machine.queue_patterns import matches
+from quorate.cluster.state_machine.records.error_patterns import first_line
+from quorate.cluster.state_machine.records.steps import (
+    ERASED,
+    ERASURE_AT_STAKE,
+    STEPS_AT_STAKE,
+    Step,
+    Steps,
+)
+from quorate.cluster.state_machine.records.tasks import Task, steps_of, tenant_of
+from quorate.cluster.state_machine.registry import answers
+from quorate.cluster.state_machine.scope import Hides, no_queue
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.step_values import OPEN, THIRD_REPLAY, StepStatus
+from quorate.cluster.state_machine.tasks import dormancy, retries, step_retries
+from quorate.cluster.state_machine.tasks.child_retries import Relatives
+from quorate.cluster.state_machine.tasks.commands import Retry
+
+Action = Literal["resume", "anew", "stop", "stay"]
+
+_TASK_WORK: Final = 20
+_ERROR_CHARACTERS_MAX: Final = 300
+
+
+class Child(NamedTuple):
+    """A descendant. Its parent's steps give the fields up to `error`."""
+
+    id: str
+    parent: str
+    step: str  # Its path, such as `order#1/charge#1`.
+    stake: int
+    action: Action
+    is_completed: bool = False
+    error: str | None = None
+    status: str = "gone"  # That of the task, or `erased` or `hidden`.
+    type: str | None = None
+    tenant: str | None = None
+    completed_steps: int = 0
+
+
+class Place(NamedTuple):
+    """Where the preview goes on."""
+
+    queue: str
+    anew: dict[str, None]
+    pending: tuple[Child, ...]  # The last one is next.
+
+
+class RetryPreview(NamedTuple):
+    """What one query has found. Only the first has the fields after `next`."""
+
+    queue: str
+    children: tuple[Child, ...] = ()
+    discarded: int = 0  # Completed steps.
+    next: Place | None = None
+    refused: Refused | None = None
+    alone: str | None = None  # The refusal that only `may_be_alone` overcomes.
+    ancestors: tuple[str, ...] = ()  # Those that have failed, and would go on too.
+
+
+@dataclass(frozen=True, slots=True)
+class PreviewRetry(Query[RetryPreview | None]):
+    """What this retry would do; None if the task does not exist."""
+
+    retry: Retry
+    place: Place | None = None
+
+
+@answers(PreviewRetry, scope=no_queue, hides=Hides.ANSWER)
+def preview_retry(state: State, query: PreviewRetry) -> RetryPreview | None:
+    """The task itself, or else the next descendants, each before its own."""
+    if query.place is None:
+        task = lookups.read_task(state, query.retry.task_id)
+        return None if task is None else _begin(state, task, query.retry)
+    queue, anew, pending = query.place.queue, query.place.anew, list(query.place.pending)
+    found, discarded, examined = [], 0, 0
+    while pending and examined < EXAMINED_MAX:
+        child = pending.pop()
+        examined += BLOCK_WORK if state.task(child.id) is None else _TASK_WORK
+        task = lookups.read_task(state, child.id)
+        if task is None or (task.extras or NO_EXTRAS).parent != child.parent:
+            found.append(_gone(child))
+        elif not matches(query.retry.visible, task.spec.queue):
+            found.append(child._replace(status="hidden"))
+        else:
+            own = steps_of(task) or Steps(0)
+            examined += len(own.by_name)
+            count = step_retries.completed_work(own.by_name.values())
+            discarded += count if child.action == "anew" else 0
+            found.append(Child(*child[:7], task.status, task.spec.type, tenant_of(task), count))
+            pending += list(_below(task, own, child, anew))[::-1]
+    following = Place(queue, anew, tuple(pending)) if pending else None
+    return RetryPreview(queue, tuple(found), discarded, following)
+
+
+def _begin(state: State, task: Task, retry: Retry) -> RetryPreview:
+    queue, relatives = task.spec.queue, Relatives(state, lookups.read_task)
+    path = retries.check(state, relatives, task, replace(retry, may_be_alone=True))
+    if isinstance(path, Refused):
+        return RetryPreview(queue, refused=path)
+    plain = retries.check(state, relatives, task, replace(retry, may_be_alone=False))
+    remembered = [own.anew for own in map(steps_of, relatives.lineage(task)) if own is not None]
+    anew = {id_: None for ids in (retry.anew, *remembered) for id_ in ids}
+    own, start = steps_of(task) or Steps(0), retries.start_of(task, retry)
+    pending = tuple(_children(task, own, start, anew))[::-1]
+    return RetryPreview(
+        queue,
+        discarded=step_retries.completed_work(step_retries.lost_steps(own, start)),
+        next=Place(queue, anew, pending) if pending else None,
+        alone=plain.detail if isinstance(plain, Refused) else None,
+        ancestors=tuple([each.id for each in path.ancestors if each.status.is_final]),
+    )
+
+
+def _below(task: Task, own: Steps, above: Child, anew: dict[str, None]) -> Iterator[Child]:
+    start = next(iter(own.by_name.values()), None) if above.action == "anew" else None
+    for child in () if above.action == "stay" else _children(task, own, start, anew):
+        action = "anew" if above.action == "anew" else child.action
+        yield child._replace(step=f"{above.step}/{child.step}", action=action)
+
+
+def _children(task: Task, own: Steps, start: Step | None, anew: dict[str, None]) -> Iterator[Child]:
+    """The children that have not completed, and those that a retry from *start* discards."""
+    lost = dict.fromkeys(step_retries.lost_steps(own, start))
+    is_revived = start is None and own.dormant_at is not None
+    if is_revived:
+        lost = dict.fromkeys(own.interrupted_steps() + dormancy.replaced_steps(own, anew))
+    for step in own.by_name.values():
+        is_completed = step.status is StepStatus.COMPLETED
+        if step.task_id is None or step.is_dependency or (is_completed and step not in lost):
+            continue
+        action: Action = "stay"
+        if start is not None and step.added >= start.added:
+            action = "anew"
+        elif step in lost and is_revived and step.task_id not in anew and step.stake != ERASED:
+            action = "resume"
+        elif step in lost:
+            action = _action(task, step.task_id, max(step.stake, step.status is OPEN), anew)
+        error = first_line(step.outcome.error)[:_ERROR_CHARACTERS_MAX] if step.outcome else ""
+        yield Child(
+            step.task_id, task.id, step.name, step.stake, action, is_completed, error or None
+        )
+    last = step_retries.place_of(own, start)
+    for name, each in (own.resumable or {}).items():
+        if name not in own.by_name:
+            is_later = start is not None and each.place > last
+            action = "anew" if is_later else _action(task, each.task_id, each.stake, anew)
+            yield Child(each.task_id, task.id, name, each.stake, action)
+
+
+def _action(parent: Task, child_id: str, stake: int, anew: dict[str, None]) -> Action:
+    if stake >= ERASURE_AT_STAKE:
+        return "stay" if stake == ERASED else "resume"
+    is_replaced = child_id in anew or not stake or parent.spec.plain.replay < THIRD_REPLAY
+    return "anew" if is_replaced else "resume"
+
+
+def _gone(child: Child) -> Child:
+    if child.stake == ERASED:
+        return child._replace(status="erased", error=None)
+    if child.action != "resume":
+        return child
+    return child._replace(action="stop" if child.stake >= STEPS_AT_STAKE else "anew")

@@ -1,0 +1,52 @@
+"""Notes in the steps of its ancestors that a child is erased, so that no retry makes it anew.
+
+The note is a stake. It must not name the tenant.
+"""
+
+from __future__ import annotations
+
+from itertools import pairwise
+
+from quorate.cluster.state_machine.model import COMPLETED
+from quorate.cluster.state_machine.new_task import NO_EXTRAS
+from quorate.cluster.state_machine.records.steps import (
+    DETACHED,
+    ERASED,
+    ERASURE_AT_STAKE,
+    Resumable,
+    StepOutcome,
+)
+from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.step_values import RETRIES_FROM, THIRD_REPLAY
+from quorate.cluster.state_machine.tasks import family, restoring, step_retries, steps
+
+
+def note(state: State, lineage: list[Task], stake: int = ERASED) -> None:
+    """Give the first task of *lineage* this *stake*, and tell the others that it is below them."""
+    for child, parent in pairwise(lineage):
+        if parent.status is not COMPLETED:
+            restoring.restore(state, parent)
+            _raise_stake(state, parent, child, stake)
+        stake = ERASURE_AT_STAKE
+
+
+def outcome_of(task_id: str) -> StepOutcome:
+    """How the step of an erased child ends."""
+    return StepOutcome(None, None, f"task {task_id} was erased, and no plain retry runs it again")
+
+
+def _raise_stake(state: State, parent: Task, child: Task, stake: int) -> None:
+    own, name = steps.of(state, parent), (child.extras or NO_EXTRAS).step or ""
+    step, earlier = family.step_of(parent, child), (own.resumable or {}).get(name)
+    if step is not None:
+        step.stake = stake
+        if parent.spec.plain.replay < THIRD_REPLAY:  # Its retry would replace the child.
+            step.fate = DETACHED
+    elif earlier is not None:
+        if earlier.task_id == child.id:
+            step_retries.set_resumable(state, parent, own, name, earlier._replace(stake=stake))
+    elif not (name in own.by_name or own.restarts or RETRIES_FROM in (own.discarded or ())):
+        # A plain retry has discarded the step, and its replay is about to replace the child.
+        earlier = Resumable(child.id, None, ERASED, len(own.by_name))
+        step_retries.set_resumable(state, parent, own, name, earlier)

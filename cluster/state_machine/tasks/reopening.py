@@ -1,0 +1,81 @@
+"""Lets a workflow wait again for a child that is retried. `child_retries.py` decides whether.
+
+It leaves the other children alone, and its cost does not grow with their number.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from quorate.cluster.state_machine.model import PROCESSING
+from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.steps import DETACHED, RETRIED, Resumable, Step, Steps
+from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.step_values import STOPPED
+from quorate.cluster.state_machine.tasks import (
+    cancellation,
+    leases,
+    step_output,
+    step_retries,
+    steps,
+    transitions,
+    waking,
+)
+
+_WHY: Final = "a child is retried"
+
+
+def reopen(state: State, parent: Task, step: Step, cancelled: list[Step]) -> None:
+    """Open *step* again. Those of the *cancelled* steps that ended after it will start again.
+
+    They may have lost a race against the failure, or were cut off by the end that it has caused.
+    """
+    own = steps.of(state, parent)
+    later = []
+    while cancelled and cancelled[-1].position > step.position:
+        later.append(cancelled.pop())
+    if later:
+        step_retries.discard_cancelled(state, parent, own, later)
+    step_retries.set_resumable(state, parent, own, step.name, None)
+    step_output.retried(transitions.run_of(state, parent), [step])
+    steps.reopen(state, parent, step)
+    step.fate = RETRIED
+
+
+def tell(state: State, parent: Task, step: Step) -> None:
+    """Keep an unfinished *parent* from acting on the former outcome of *step*."""
+    own = steps.of(state, parent)
+    state.happened("step", parent, None, None, step.name)
+    transitions.run_of(state, parent).late_token = None
+    if parent.status is PROCESSING:
+        cancellation.let_overrun(state, parent)
+        leases.give_back(state, parent, why=_WHY)
+    elif own.wait is not None and _awaits_retried_children(own):
+        own.wait.add(step.name, sizes.AWAITED_BYTES)
+        steps.grow(state, parent, own, sizes.AWAITED_BYTES)
+    elif waking.is_wakeable(parent):
+        waking.request(state, parent, step.name)
+
+
+def hide_stops(state: State, task: Task, own: Steps) -> None:
+    """Keep the next run of a failed task from seeing the steps at which its retry has stopped."""
+    for step in own.by_name.values():
+        error = None if step.outcome is None else step.outcome.error
+        is_stop = error is not None and error.startswith(STOPPED) and not step.is_dependency
+        if is_stop and step.fate != DETACHED and step.name not in (own.resumable or ()):
+            earlier = Resumable(step.task_id or "", step.inputs, step.stake)
+            step_retries.set_resumable(state, task, own, step.name, earlier)
+
+
+def detach(state: State, parent: Task, step: Step) -> None:
+    """Keep the outcome of *step* through each plain retry of *parent*."""
+    step.fate = DETACHED
+    step_retries.set_resumable(state, parent, steps.of(state, parent), step.name, None)
+
+
+def _awaits_retried_children(own: Steps) -> bool:
+    """A replay might see the failure of another child, end the task, and so cancel these."""
+    assert own.wait is not None, "the task must be blocked"
+    first = own.by_name.get(next(iter(own.wait.lists)))
+    return len(own.wait.missing) == 1 and first is not None and first.fate == RETRIED

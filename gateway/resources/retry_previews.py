@@ -1,0 +1,108 @@
+"""What one retry would do with the children of a workflow, and which steps it would repeat.
+
+The dashboard and the command line show the `summary`, so that both use the same words.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import replace
+
+from quorate.cluster.state_machine.records.steps import ERASED, ERASURE_AT_STAKE
+from quorate.cluster.state_machine.searches.retry_preview import Child, PreviewRetry, RetryPreview
+from quorate.cluster.state_machine.tasks.commands import Retry
+from quorate.gateway import types
+from quorate.gateway.access.permits import renewed_caller
+from quorate.gateway.resources.previews import COUNT_SECONDS, counted
+from quorate.gateway.resources.search_steps import end_of_search, next_step
+from quorate.gateway.schema import queries
+from quorate.gateway.schema.problems import FieldError, Problem, invalid
+from quorate.gateway.server.service import Service
+
+LISTED_MAX = 1_000
+
+_ACTIONS = {
+    "resume": ("is resumed", "are resumed"),
+    "anew": ("starts anew", "start anew"),
+    "stop": ("stops the retry", "stop the retry"),
+    "stay": ("stays as it is", "stay as they are"),
+}
+
+
+async def read(service: Service, retry: Retry) -> RetryPreview | None:
+    """The preview for the current caller. It has a `next` if the time was too short."""
+    caller, until = renewed_caller(), service.now() + COUNT_SECONDS
+    query = PreviewRetry(replace(retry, visible=None if caller is None else caller.queues))
+    answered = await service.read(query, queries.FRESH)
+    first = answered.value
+    if first is None:
+        return None
+    children, discarded, place = list[Child](), first.discarded, first.next
+    while place is not None and service.now() < until:
+        query = replace(query, place=place)
+        answered = await next_step(service, query, answered.index, end_of_search())
+        if answered.value is None:  # The token has lost the queue.
+            return None
+        children += answered.value.children
+        discarded, place = discarded + answered.value.discarded, answered.value.next
+    return first._replace(children=tuple(children), discarded=discarded, next=place)
+
+
+def check(retry: Retry, found: RetryPreview) -> None:
+    """Refuse a retry that reaches a hidden child, or that would make an erased one anew."""
+    anew = frozenset(retry.anew)
+    for child in found.children:
+        if child.status == "hidden" and (child.action != "stay" or child.id in anew):
+            detail = f"the retry would reach the child of the step {child.step!r}"
+            raise Problem("forbidden", f"{detail}, which is in a queue that the token may not use")
+        if child.id in anew and child.stake >= ERASURE_AT_STAKE:
+            what = "was erased" if child.stake == ERASED else "has a descendant that was erased"
+            raise invalid([FieldError("anew", f"{child.id} {what}, so it cannot start anew")])
+
+
+def shown(found: RetryPreview) -> types.RetryPreview:
+    """The response. The children that may surprise come before those that have simply failed."""
+    children = [e for e in found.children if not e.is_completed or e.status == "erased"]
+    children.sort(key=lambda each: (each.status, each.action) == ("failed", "resume"))
+    return {
+        "summary": _summary(found, children),
+        "children": [_shown_child(each) for each in children[:LISTED_MAX]],
+        "others": len(children[LISTED_MAX:]),
+        "discarded_steps": found.discarded,
+        "ancestors": list(found.ancestors),
+        "needs_alone": found.alone,
+        "complete": found.next is None,
+    }
+
+
+def _shown_child(child: Child) -> types.PreviewedChild:
+    return {
+        "id": child.id,
+        "step": child.step,
+        "type": child.type,
+        "tenant": child.tenant,
+        "status": str(child.status),
+        "action": child.action,
+        "completed_steps": child.completed_steps,
+        "error": child.error,
+    }
+
+
+def _summary(found: RetryPreview, children: list[Child]) -> str:
+    parts = []
+    for (status, action), count in Counter([(e.status, e.action) for e in children]).items():
+        word, (one, many) = "missing" if status == "gone" else status, _ACTIONS[action]
+        parts.append(counted(count, f"{word} child {one}", f"{word} children {many}"))
+    if count := len(found.ancestors):
+        parts.append(counted(count, "failed ancestor goes on too", "failed ancestors go on too"))
+    if found.alone is not None:
+        parts.append("its parent does not learn the outcome")
+    if found.discarded:
+        parts.append(
+            counted(found.discarded, "completed step runs again", "completed steps run again")
+        )
+    if any(each.type is None and each.action == "anew" for each in found.children):
+        parts.append("what the children that are gone have done is repeated")
+    elif not found.discarded and found.next is None:
+        parts.append("no completed step runs again")
+    return "; ".join(parts if found.next is None else [*parts, "not all children were examined"])

@@ -1,0 +1,142 @@
+"""A billing run is mended as its errors advise, and each customer is charged once."""
+
+import asyncio
+import re
+
+import pytest
+
+from quorate import BlockingClient, GiveUp, InvalidRequest, StepFailed, task
+from tests.node.worker.steps.trail import settle
+from tests.waiting import until
+
+pytestmark = pytest.mark.slow
+
+
+class Billing:
+    """One child for each customer. That of `slow` waits for a signal."""
+
+    def __init__(self, cluster, client):
+        self.cluster, self.client = cluster, client
+        self.charged, self.broken, self.prices = [], {"ann", "bob"}, {}
+
+        def mail(customer):
+            if customer in self.broken:
+                raise GiveUp("no address")
+
+        @task("bill")
+        async def bill(context, customer, _price):
+            if customer == "slow":
+                await context.signal("go")
+            await context.step("charge", lambda: self.charged.append(customer))
+            await context.step("mail", mail, customer)
+
+        @task("month")
+        async def month(context, customers, style):
+            steps = [
+                context.step(each, bill.using(tenant=each), each, self.prices.get(each, 1))
+                for each in customers
+            ]
+            try:
+                await (asyncio.gather(*steps) if style == "gather" else context.all(steps))
+            except StepFailed:
+                if style != "catch":
+                    raise
+
+        cluster.serve(bill, month)
+        self.month = month
+
+    def begin(self, *customers, style="all"):
+        self.id = self.month.submit(list(customers), style).id
+        settle(self.cluster)
+        self.ids = {each["tenant"]: each["id"] for each in self.client.tasks(parent=self.id)}
+        self.broken.clear()
+
+    def statuses(self):
+        settle(self.cluster)
+        found = {each["tenant"] or "run": each["status"] for each in self.client.tasks()}
+        return " ".join(f"{name}:{status}" for name, status in sorted(found.items()))
+
+
+@pytest.fixture
+def billing(quorate_cluster):
+    with BlockingClient(quorate_cluster.url) as client:
+        yield Billing(quorate_cluster, client)
+
+
+@pytest.fixture
+def run(quorate_cluster, command_line):
+    return lambda *arguments: command_line.run(*arguments, "--url", quorate_cluster.url)
+
+
+def advice_in(text):
+    return re.search(r": quorate (retry[-\w ]+)", text)[1].split()
+
+
+def test_failed_children_are_seen_and_retried_while_a_sibling_waits(billing, run):
+    billing.begin("ann", "bob", "slow")
+    assert re.search(r"2 .*bill .*no address", run("failures").stdout)
+
+    done = run(*advice_in(run("retry", billing.id).stderr))
+
+    assert done.stdout == "2 tasks retried\n"
+    assert billing.statuses() == "ann:completed bob:completed run:blocked slow:blocked"
+    billing.client.signal(billing.ids["slow"], "go")
+    assert "run:completed" in billing.statuses()
+    assert sorted(billing.charged) == ["ann", "bob", "slow"]
+
+
+def test_a_failed_run_completes_when_its_children_are_retried_one_by_one(billing):
+    billing.begin("ann", "bob")
+
+    billing.client.retry(billing.ids["ann"])
+    assert billing.statuses() == "ann:completed bob:failed run:failed"
+    billing.client.retry(billing.ids["bob"])
+
+    assert billing.statuses() == "ann:completed bob:completed run:completed"
+    assert sorted(billing.charged) == ["ann", "bob"]
+
+
+@pytest.mark.parametrize(
+    ("customers", "style", "statuses"),
+    [
+        (["ann"], "catch", "ann:completed run:completed"),
+        (["ann", "slow"], "gather", "ann:completed run:blocked slow:blocked"),
+    ],
+)
+def test_the_refusal_of_a_child_names_the_retry_that_helps(
+    billing, run, customers, style, statuses
+):
+    billing.begin(*customers, style=style)
+
+    run(*advice_in(run("retry", billing.ids["ann"]).stderr))
+
+    assert (billing.statuses(), billing.charged) == (statuses, ["ann"])
+
+
+def test_a_child_with_other_data_keeps_no_sibling_back(billing, run):
+    billing.begin("ann", "bob")
+    billing.prices["ann"] = 2
+
+    billing.client.retry(billing.id)
+
+    assert billing.statuses() == "ann:failed bob:completed run:failed"
+    preview = run(*advice_in(billing.client.task(billing.id)["error"]), "--dry-run").stdout
+    assert "1 failed child starts anew; 1 completed step runs again" in preview
+    billing.client.retry(billing.ids["ann"])
+    assert ("run:completed" in billing.statuses(), len(billing.charged)) == (True, 2)
+
+
+def test_a_retry_for_one_customer_does_not_bill_an_erased_one(billing):
+    billing.begin("ann", "slow")
+    erasure = billing.client.erase_tenant("slow")
+    until(lambda: billing.client.erasure(erasure)["stage"] != "tasks")
+    assert billing.statuses() == "ann:failed run:failed"
+    listed = billing.client.retry_preview(billing.id)["children"]
+    with pytest.raises(InvalidRequest, match="was erased"):
+        billing.client.retry(billing.id, anew=[billing.ids["slow"]])
+
+    billing.client.retry(billing.id)
+
+    assert [(e["tenant"], e["status"]) for e in listed] == [(None, "erased"), ("ann", "failed")]
+    assert billing.statuses() == "ann:completed run:failed"
+    assert "was erased" in billing.client.task(billing.id)["error"]
