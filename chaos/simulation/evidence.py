@@ -71,6 +71,7 @@ def evidence_of(
     machine = max(machines, key=lambda each: each.applied_index, default=None)
     rows = [row for number, each in enumerate(attempts) for row in _rows(number, each)]
     rows += _bulk_retries(attempts, events)
+    rows += _revivals(changes)
     bodies = cluster.bodies.contents() if changes or cluster.plan.block_rows else {}
     return Evidence(
         rows=rows,
@@ -155,6 +156,15 @@ def _bulk_retries(attempts: Sequence[Attempt], events: Sequence[Event]) -> Itera
             args = {"id": event.task_id}
             yield Row(first.process, "retry", args, first.tag, first.invoked, FOREVER, Type.INFO)
         ended[event.task_id] = event.status in FINAL
+
+
+def _revivals(changes: Sequence[Change]) -> Iterator[Row]:
+    """Likewise for each failed task that has gone on because a descendant was retried."""
+    for change in changes:
+        for task_id, old in change.before.items():
+            if old.status.is_final and change.reopened(task_id):
+                tag = f"child-{change.log_index}"
+                yield Row(tag, "retry", {"id": task_id}, tag, 0.0, FOREVER, Type.INFO)
 
 
 def _is_bulk_retry(asked: object) -> bool:

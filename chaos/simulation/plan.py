@@ -42,7 +42,7 @@ WITH_WORKFLOWS = 0.4  # That share of the ordinary plans.
 WITH_BODIES = 0.3  # The share of their ordinary plans that have large bodies and small packs.
 WITH_STORE = 0.2  # The share of their ordinary plans that have users of the store.
 WITH_ARCHIVE = (0.2, 0.6)  # The shares with small blocks, without and with large bodies.
-FORMER_VERSIONS = (3, 4, 5, 5)  # The released rules from which their clusters are upgraded.
+FORMER_VERSIONS = (3, 4, 5, 6)  # The released rules from which their clusters are upgraded.
 UPGRADE_SECONDS = (1.5, 4.0)  # The range of the times at which nodes are upgraded.
 
 

@@ -55,6 +55,7 @@ _CHANGED_BY = {
     OperationKind.RETRY: _ENDED,
     OperationKind.CANCEL: WAITING,
     OperationKind.WAKE: (),  # `workflows/waking.py` checks it.
+    OperationKind.RETRY_CHILDREN: (),  # So does `workflows/mending.py`.
     OperationKind.DELETE: (*WAITING, *_ENDED, TaskStatus.COMPLETED),
 }
 _STARTING = PurgeQueue | RetryDead | ActOnTasks  # The commands that start a bulk operation.

@@ -15,6 +15,7 @@ from quorate.cluster.state_machine.erasing.erasures import EraseTenant
 from quorate.cluster.state_machine.event_history import ERASED
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.operations.archived_tasks import ActOnFound
 from quorate.cluster.state_machine.operations.commands import Started
 from quorate.cluster.state_machine.rule_versions import ERASING_FROM
 from quorate.cluster.state_machine.snapshot.writer import dump
@@ -44,10 +45,12 @@ class ErasurePromises:
         self._machine = machine
         self._open: set[str] = set()  # Tenants.
         self._with_texts: set[str | None] = set()  # Tasks.
+        self._erased: set[str] = set()  # The tasks of other clients that an erasure has found.
+        self._others: set[str] = set()  # Those erasures.
 
     def removes(self, task_id: str) -> bool:
         """Whether an unfinished erasure selects this task."""
-        return tenant_in(task_id) in self._open
+        return tenant_in(task_id) in self._open or task_id in self._erased
 
     def after(self, answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
@@ -57,7 +60,12 @@ class ErasurePromises:
             if isinstance(command, EraseTenant) and reply == Started(
                 command.operation_id, is_duplicate=False
             ):
-                self._open.add(command.tenant)
+                if command.tenant == tenant_in(command.operation_id):
+                    self._open.add(command.tenant)
+                else:
+                    self._others.add(command.operation_id)
+            elif isinstance(command, ActOnFound) and command.operation_id in self._others:
+                self._erased.update(task_id for task_id, _ in command.tasks)
             elif isinstance(command, Submit) and not isinstance(reply, Refused):
                 tenants = {each.spec.tenant or "" for each in command.tasks}
                 ended -= tenants  # It came just after the end.

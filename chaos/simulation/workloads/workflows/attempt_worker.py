@@ -30,12 +30,12 @@ from quorate.cluster.state_machine.step_values import (
     OPEN,
     PATCH_PREFIX,
     SECOND_REPLAY,
+    STOPPED,
     THIRD_REPLAY,
     TIMER_PREFIX,
 )
 from quorate.cluster.state_machine.tasks.commands import Fail
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewAttempt, NewStep, Suspend
-from quorate.cluster.state_machine.workflows.resuming import STOPPED
 
 OUTDATED = 0.25  # The share of workers that have only the first version. As many lack the third.
 CHANGED = 0.08  # The share of first children that a run gives other data.

@@ -274,7 +274,7 @@ def _checkpoints_lost(original: Any, state: Any, run: Any) -> None:
     run.progress = run.progress and bytes(len(run.progress))
 
 
-@_handling(Retry, "children-retried", "a child cannot be retried")
+@_handling(Retry, "children-retried", "a retried child has a parent that waits for it")
 def _children_retried(original: Any, state: Any, command: Retry) -> Any:
     task = state.task(command.task_id)
     if task is None or not task.spec.is_child or task.status not in retries.RETRYABLE:

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from typing import Any
 
-from quorate.chaos.simulation.clients.clients import QUEUES, Client
+from quorate.chaos.simulation.clients.clients import QUEUES, TENANTS, Client
 from quorate.chaos.simulation.history import RequestKind
 from quorate.chaos.simulation.workloads.workflows.programs import (
     DELIVERY,
@@ -18,6 +18,7 @@ from quorate.chaos.simulation.workloads.workflows.programs import (
     some_limits,
 )
 from quorate.cluster.state_machine.commands import Command
+from quorate.cluster.state_machine.erasing.erasures import EraseTenant
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import NewTask, Notify, TypeOptions, Unique, UniqueAmong
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
@@ -25,6 +26,7 @@ from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.output.queries import GetOutput
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.rule_versions import (
+    CHILD_RETRIES_FROM,
     DISCARDED_SIGNALS_FROM,
     STEPS_FROM,
     THIRD_REPLAY_FROM,
@@ -62,6 +64,8 @@ class WorkflowUser(Client):
         pauses[self._wake] = 0.8
         if self.plan.knobs["has_trees"]:
             pauses |= {self._submit: 2.0, self._signal: 2.0, self._retry: 0.15, self._delete: 6.0}
+        if self.plan.knobs["has_mending"]:
+            pauses |= {self._submit: 1.0, self._retry: 0.3, self._mend: 0.15, self._erase: 2.0}
         await asyncio.gather(*(self._repeat(job, seconds) for job, seconds in pauses.items()))
 
     async def _repeat(self, job: Callable[[], Awaitable[None]], pause_seconds: float) -> None:
@@ -140,7 +144,24 @@ class WorkflowUser(Client):
         task = (await self.read(GetTask(retry.task_id), kind=RequestKind.STALE)).value
         anew = named_in(task.error) if task is not None and self.dice.random() < 0.7 else []
         keeps_keys = retry.from_step is None and self.dice.random() < 0.4
+        if self.plan.knobs["has_mending"] and self.knows(CHILD_RETRIES_FROM):
+            retry = replace(retry, visible=self.dice.choice((None, None, QUEUES[:1])))
         return replace(retry, anew=tuple(anew), keeps_keys=keeps_keys)
+
+    async def _mend(self) -> None:
+        """Retry a task that is usually a child, or all failed children."""
+        if not self.knows(CHILD_RETRIES_FROM):
+            return
+        is_alone = self.dice.random() < 0.2
+        if self.dice.random() < 0.1:
+            kind, wanted = OperationKind.RETRY_CHILDREN, TaskFilter(TaskStatus.FAILED)
+            await self._send(ActOnTasks(self._new_name(), kind, wanted))
+        for task_id in await self._some_task(_RETRYABLE):
+            await self._send(await self._with_choices(Retry(task_id, may_be_alone=is_alone)))
+
+    async def _erase(self) -> None:
+        if self.knows(CHILD_RETRIES_FROM) and (tenant := self.dice.choice(TENANTS)):
+            await self._send(EraseTenant(self._new_name(), tenant))
 
     async def _delete(self) -> None:
         for task_id in await self._some_task(_RETRYABLE):

@@ -115,7 +115,10 @@ def new_workflow(
             Backoff(initial_ms=200),
             roll.choice((None, 400)),
         )
-        return NewTask.of(task_id, WORKFLOW, payload, "text/plain", queue=QUEUES[0], policy=policy)
+        place: dict[str, Any] = {"queue": QUEUES[0]}
+        if depth and client.plan.knobs["has_mending"]:
+            place = {"queue": roll.choice(QUEUES), "tenant": roll.choice(TENANTS)}
+        return NewTask.of(task_id, WORKFLOW, payload, "text/plain", policy=policy, **place)
     new = NewTask.of(
         task_id,
         WORKFLOW,

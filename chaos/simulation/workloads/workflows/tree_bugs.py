@@ -9,7 +9,13 @@ from quorate.chaos.simulation.workloads.workflows import bugs as workflows
 from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.records import step_rows
 from quorate.cluster.state_machine.records.steps import NO_STAKE
-from quorate.cluster.state_machine.step_values import AFTER_FAILURE, CLEANUP, OPEN, StepStatus
+from quorate.cluster.state_machine.step_values import (
+    AFTER_FAILURE,
+    CLEANUP,
+    OPEN,
+    STOPPED,
+    StepStatus,
+)
 from quorate.cluster.state_machine.tasks import (
     cancellation,
     leases,
@@ -105,7 +111,7 @@ def _stopping_children_replaced(original: Any, *given: Any) -> None:
 def _stops_cancel_siblings(original: Any, state: Any, task: Any, stops: Any) -> None:
     original(state, task, stops)
     if not task.status.is_final:
-        cancellation.abort(state, task, FAILED, resuming.STOPPED)
+        cancellation.abort(state, task, FAILED, STOPPED)
 
 
 @_around(step_rows, "of_head", "children-lost-in-snapshots", "a snapshot has the waiting children")

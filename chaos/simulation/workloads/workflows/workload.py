@@ -55,6 +55,10 @@ TREES = SAGAS._replace(
         "block_rows": (0, 0, 4),
     },
 )
+MENDING = TREES._replace(
+    why="children are retried by themselves, are erased, or lie outside the queues of a retry",
+    shape={**TREES.shape, "has_mending": (True,), "former_version": (6,)},
+)
 FULL_WORKFLOWS = SMALL_QUOTAS._replace(
     why="children end after the disk quota has shrunk below what is in use",
     shape={
@@ -70,9 +74,10 @@ WORKLOAD = Workload(
         "workflows": WORKFLOWS,
         "sagas": SAGAS,
         "trees": TREES,
+        "mending": MENDING,
         "full-workflows": FULL_WORKFLOWS,
     },
-    knobs={"has_sagas": False, "has_trees": False},
+    knobs={"has_sagas": False, "has_trees": False, "has_mending": False},
     clients=lambda plan: {WorkflowUser: plan.workflow_users, AttemptWorker: plan.step_workers},
     at_end=lambda run: judge_workflows(run.changes),
 )

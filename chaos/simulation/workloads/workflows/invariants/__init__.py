@@ -8,6 +8,7 @@ from quorate.chaos.simulation.invariants.entries import Finding
 from quorate.chaos.simulation.workloads.workflows.invariants.attempts import AttemptPromises
 from quorate.chaos.simulation.workloads.workflows.invariants.changes import Change, changes_of
 from quorate.chaos.simulation.workloads.workflows.invariants.families import FamilyPromises
+from quorate.chaos.simulation.workloads.workflows.invariants.mending import MendingPromises
 from quorate.chaos.simulation.workloads.workflows.invariants.output import OutputPromises
 from quorate.chaos.simulation.workloads.workflows.invariants.replays import ReplayPromises
 from quorate.chaos.simulation.workloads.workflows.invariants.runs import RunPromises
@@ -31,6 +32,7 @@ def judge_workflows(changes: Iterable[Change]) -> Iterator[Finding]:
         AttemptPromises(),
         ReplayPromises(),
         TreePromises(),
+        MendingPromises(),
     )
     for change in changes:
         for checker in checkers:

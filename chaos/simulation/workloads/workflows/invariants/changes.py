@@ -16,22 +16,25 @@ from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, Extras, TaskSpec
+from quorate.cluster.state_machine.operations.archived_tasks import ActOnFound
 from quorate.cluster.state_machine.output.queries import GetOutput, OutputPage
-from quorate.cluster.state_machine.records.steps import Steps
+from quorate.cluster.state_machine.records.steps import DETACHED, ERASED, Steps
 from quorate.cluster.state_machine.records.tasks import Run
+from quorate.cluster.state_machine.rule_versions import CHILD_RETRIES_FROM
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.step_values import (
     BEGUN_PREFIX,
+    DEPENDENCY_PREFIX,
     OPEN,
+    STOPPED,
     StepCursor,
     StepKind,
     StepView,
 )
 from quorate.cluster.state_machine.tasks import step_space
-from quorate.cluster.state_machine.tasks.commands import Accepted
+from quorate.cluster.state_machine.tasks.commands import Accepted, Retry
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep
 from quorate.cluster.state_machine.workflows.queries import GetSteps
-from quorate.cluster.state_machine.workflows.resuming import STOPPED
 
 _NO_RUN = Run()
 _READERS_MAX = 10
@@ -69,6 +72,8 @@ class TaskCopy(NamedTuple):
     code_version: str | None
     was_cut_off: bool  # Whether a run has ended without a report since its last step.
     doubts_code: bool  # Its `other_code_was_cut_off`.
+    is_alone: bool  # Whether it is a child that was retried without its parent.
+    lasting: frozenset[str]  # The steps of erased and of such children. `mending.py` checks them.
 
     def functions(self) -> dict[str, StepView]:
         """The functions that are open steps."""
@@ -110,6 +115,7 @@ class Change(NamedTuple):
     version: int  # Of the rules.
     is_last: bool  # Whether it ends its entry.
     reply: Any = None
+    erased: tuple[str, ...] = ()  # The tasks that an erasure has removed.
 
     @property
     def accepted(self) -> Command[Any] | None:
@@ -121,7 +127,19 @@ class Change(NamedTuple):
     def stored(self) -> Sequence[NewStep]:
         """The steps of a worker's command that the cluster must have stored."""
         given = self.command.steps if isinstance(self.command, AddSteps) else ()
-        return [e for e in given if not self.is_stop or e.cancel or e.result or e.error]
+        if not self.is_stop:
+            return given
+        return [e for e in given if e.cancel or e.result or e.error or self._is_sibling(e)]
+
+    def _is_sibling(self, new: NewStep) -> bool:
+        """Whether *new* is a child that must start, although another one stops the run."""
+        if new.task is None or self.version < CHILD_RETRIES_FROM:
+            return False
+        task = self.after[getattr(self.command, "task_id", "")]
+        step = task.steps.get(new.name)
+        if step is None:
+            return new.name not in task.resumable or task.status is not TaskStatus.PENDING
+        return not (step.error or "").startswith(STOPPED)
 
     @property
     def adds_steps(self) -> bool:
@@ -136,7 +154,7 @@ class Change(NamedTuple):
         if not isinstance(command, AddSteps) or not isinstance(self.reply, Accepted):
             return False
         old, new = self.before[command.task_id], self.after[command.task_id]
-        is_over = new.is_stopped or new.status is TaskStatus.BLOCKED
+        is_over = new.is_stopped or (new.lease_token != old.lease_token and not new.status.is_final)
         return is_over and any(each.name in old.resumable for each in command.steps)
 
     @property
@@ -144,8 +162,21 @@ class Change(NamedTuple):
         """The parents of the changed tasks that forward their output."""
         return [task.extras.parent for task in self.after.values() if task.extras.forwards_output]
 
+    def reopened(self, task_id: str) -> list[str]:
+        """The steps of the task's children that were retried by themselves."""
+        old, new = self.before.get(task_id), self.after.get(task_id)
+        if old is None or new is None or not isinstance(self.command, Retry | ActOnFound):
+            return []
+        names = [name for name in new.awaited_tasks() if not name.startswith(DEPENDENCY_PREFIX)]
+        return [name for name in names if old.has_ended(name)]
+
     def is_retried(self, task_id: str) -> bool:
-        """Whether the task had ended, and was put back. It may have ended again at once."""
+        """Whether the task had ended, and was put back. It may have ended again at once.
+
+        An ancestor that only waits for a child again does not count.
+        """
+        if self.reopened(task_id):
+            return False
         kinds = {event.kind for event in self.events if event.task_id == task_id}
         old = self.before.get(task_id)
         return old is not None and old.status.is_final and bool(kinds & {"ready", "blocked"})
@@ -208,6 +239,8 @@ class _Replay:
         is_held = machine.state.of(Maintenance).mode is not None
         is_settled = command is None and machine.state.units_left > 0 and not is_held
         unread = frozenset(each[:2] for each in machine.state.of(Archive).awaited)
+        erasing = machine.state.of(Maintenance).erasing
+        is_erasure = isinstance(command, ActOnFound) and command.operation_id in erasing
         self._changes.append(
             Change(
                 machine.applied_index,
@@ -220,6 +253,7 @@ class _Replay:
                 unread,
                 machine.version,
                 is_last=command is None,
+                erased=tuple(each for each in before if is_erasure and each not in after),
             )
         )
 
@@ -261,6 +295,10 @@ class _Replay:
             run.code_version,
             bool(run.losses or own.was_cut_off),
             run.other_code_was_cut_off,
+            own.is_alone,
+            frozenset(
+                e.name for e in own.by_name.values() if e.stake == ERASED or e.fate == DETACHED
+            ),
         )
 
     def _readers(self, old: TaskCopy) -> list[tuple[OutputPage, OutputPage]]:

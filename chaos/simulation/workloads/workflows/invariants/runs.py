@@ -68,6 +68,8 @@ class RunPromises:
         command = change.command
         if isinstance(command, Cancel) and command.force and isinstance(change.reply, Accepted):
             self._force(command.task_id, change.log_index)
+        for task_id in change.erased:
+            self._force(task_id, change.log_index, is_certain=False)
         command = change.accepted
         if isinstance(command, Register):
             if command.runs_steps:
@@ -105,11 +107,10 @@ class RunPromises:
             yield from self._leased(change, event, task)
         elif change.is_retried(task.id):
             self._forced.discard(task.id)
-            is_resumed = isinstance(change.command, AddSteps) and (
-                task.id in change.after[change.command.task_id].awaited_tasks().values()
-            )
-            if task.spec.is_child and not is_resumed:
-                yield "only its parent's replay retries a child", task.id
+            parent = change.after.get(task.extras.parent or "")
+            is_awaited = parent is not None and task.id in parent.awaited_tasks().values()
+            if task.spec.is_child and not (is_awaited or task.is_alone):
+                yield "a parent waits for its retried child", task.id
         elif event.kind == "expired" and task.spec.has_steps:
             yield "a task with steps does not expire", task.id
         elif event.kind == "cancelled" and task.spec.has_steps:

@@ -51,6 +51,8 @@ class StepPromises:
                 self._handled.pop(task_id, None)
             elif isinstance(command, Restart) and (task_id, "restarted") in kinds:
                 yield from _restarted(command, old, new)
+            elif names := change.reopened(task_id):
+                yield from self._reopened(old, new, names)
             elif change.is_retried(task_id):
                 start = command.from_step if isinstance(command, Retry) else None
                 yield from self._retried_signals(change, old, new)
@@ -64,6 +66,17 @@ class StepPromises:
             yield from self._added(command, change)
         elif isinstance(command, Signal) and command.task_id in change.before:
             yield from self._signalled(command, change)
+
+    def _reopened(self, old: TaskCopy, new: TaskCopy, names: list[str]) -> Iterator[Finding]:
+        first = min(old.steps[name].position or 0 for name in names)
+        if first <= self._handled.get(old.id, 0):
+            yield "a retry never resumes behind a compensation", f"{names} of {old.id}"
+        for name, step in old.steps.items():
+            is_loser = step.status is StepStatus.CANCELLED and step.task_id is None
+            if name not in names and not (is_loser and (step.position or 0) > first):
+                yield from _kept(old, new, [name])
+            elif name not in names and name in new.steps:
+                yield "a retry discards the steps that must run again", f"{name} of {old.id}"
 
     def _added(self, command: AddSteps, change: Change) -> Iterator[Finding]:
         old, new = change.before[command.task_id], change.after[command.task_id]
@@ -92,7 +105,8 @@ class StepPromises:
             if task_id not in change.before or change.is_retried(task_id)
         }
         children = {each for each in children if change.after[each].extras.parent == old.id}
-        if children != {new.steps[given.name].task_id for given in added} - {None}:
+        started = [given.name for given in added if given.name not in new.lasting]
+        if children != {new.steps[name].task_id for name in started} - {None}:
             yield "a step creates exactly one child", f"{what} created {sorted(children)}"
         if new.attempts and any(given.attempt is None for given in added):
             yield "attempts count anew after a step", what
@@ -166,7 +180,7 @@ class StepPromises:
             elif name not in later and step.position is not None and step.position <= handled:
                 if not is_kept:
                     yield "a retry never resumes behind a compensation", what
-            elif is_kept and name not in new.resumable:
+            elif is_kept and name not in new.resumable and name not in new.lasting - later:
                 yield "a retry discards the steps that must run again", what
             elif is_dependency and now is None:
                 yield "a retry waits again for its dependencies", what

@@ -52,8 +52,9 @@ class TreePromises:
         self._with_results: set[str] = (
             set()
         )  # The tasks that had a completed function at their end.
-        self._anew: defaultdict[str, set[str]] = defaultdict(set)  # By root.
-        self._keeping: set[str] = set()  # The roots whose last retry keeps all keys.
+        self._anew: defaultdict[str, set[str]] = defaultdict(set)  # By the retried task.
+        self._above_erased: set[str] = set()  # The erased tasks, and their ancestors.
+        self._keeping: set[str] = set()  # The tasks whose last retry keeps all keys.
         self._uncertain: set[tuple[str, str]] = set()  # Each is a task and its step.
         self._resumed: dict[str, set[int | None]] = {}  # With the positions of their steps then.
         self._hidden: set[str] = set()  # The children whose end no run of their parent may see.
@@ -68,6 +69,14 @@ class TreePromises:
                 yield from _check_cut_off(change, old, new)
                 if change.is_retried(task_id):
                     yield from self._retried(change, old, new)
+                for name in change.reopened(task_id):
+                    self._earlier[task_id].pop(name, None)
+                    self._hidden.discard(new.steps[name].task_id or "")
+                    if old.status.is_final:
+                        self._resumed.pop(task_id, None)
+                    self._uncertain -= {(task_id, each) for each in old.steps.keys() - new.steps}
+        for task_id in change.erased:
+            self._above_erased.update(self._lineage(change.before[task_id]))
         if isinstance(change.command, AddSteps) and not isinstance(change.reply, Refused):
             yield from self._added(change, change.command)
         for event in change.events:
@@ -76,9 +85,13 @@ class TreePromises:
         for task in change.after.values():
             yield from self._check_hidden(task)
 
-    def _root(self, task: TaskCopy) -> str:
+    def _lineage(self, task: TaskCopy) -> list[str]:
         parent = self._tasks.get(task.extras.parent or "")
-        return task.id if parent is None else self._root(parent)
+        return [task.id] if parent is None else [task.id, *self._lineage(parent)]
+
+    def _is_named(self, parent: TaskCopy, child: str | None) -> bool:
+        is_named = any(child in self._anew[each] for each in self._lineage(parent))
+        return is_named and child not in self._above_erased
 
     def _event(self, kind: str, task: TaskCopy) -> Iterator[Finding]:
         if kind in ("submitted", "restarted"):
@@ -95,25 +108,30 @@ class TreePromises:
         has_reacted = CANCEL in task.steps or (
             task.status is FAILED and any(each.status is StepStatus.FAILED for each in steps)
         )
-        if task.is_stopped or (is_stuck and has_reacted):
+        if task.is_stopped or (is_stuck and has_reacted and task.id not in self._above_erased):
             self._hidden.add(task.id)
         if task.is_stopped and task.awaited_tasks():
             yield "a stopped retry lets the other children finish", task.id
 
     def _check_hidden(self, task: TaskCopy) -> Iterator[Finding]:
         for step in _children(task) if task.status is PROCESSING else ():
+            if step.name in task.lasting:
+                continue
             if step.task_id in self._hidden and step.status not in (OPEN, StepStatus.COMPLETED):
                 yield "no handler sees that a child cannot go on", f"{step.name} of {task.id}"
 
     def _retried(self, change: Change, old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
         command = change.command if isinstance(change.command, Retry) else Retry(old.id)
         start = old.start_of_retry(command.from_step)
-        if old.spec.is_child:
+        keeps_keys = command.keeps_keys
+        if isinstance(change.command, AddSteps):
             self._resumed[old.id] = _positions(new)
-            self._hidden.discard(old.id)
-        else:
-            self._anew[old.id].update(command.anew)
-            self._keeping = self._keeping - {old.id} | ({old.id} if command.keeps_keys else set())
+            keeps_keys = old.extras.parent in self._keeping
+            if new.discarded.get(RETRIES_FROM) != old.discarded.get(RETRIES_FROM):
+                yield "a resumed child keeps its keys", old.id
+        self._hidden.discard(old.id)
+        self._anew[old.id].update(command.anew)
+        self._keeping = self._keeping - {old.id} | ({old.id} if keeps_keys else set())
         yield from self._check_keys(old, new)
         if old.spec.replay < THIRD_REPLAY:
             return
@@ -139,10 +157,8 @@ class TreePromises:
             is_renewed = new.discarded.get(name) != old.discarded.get(name)
             if is_renewed and is_uncertain:
                 yield "a function with an unknown outcome keeps its key", f"{name} of {old.id}"
-            if is_renewed and self._root(old) in self._keeping:
+            if is_renewed and old.id in self._keeping:
                 yield "a retry can keep all keys", f"{name} of {old.id}"
-        if old.spec.is_child and new.discarded.get(RETRIES_FROM):
-            yield "a resumed child keeps its keys", old.id
 
     def _added(self, change: Change, command: AddSteps) -> Iterator[Finding]:
         old, new = change.before[command.task_id], change.after[command.task_id]
@@ -155,16 +171,20 @@ class TreePromises:
                 self._uncertain.add((old.id, given.name))
             if given.cancel and step and step.task_id and step.status is OPEN is not now.status:
                 yield "the step of a cancelled child is open until the child ends", what
-            if step is None and now.task_id and not change.is_stop:
+            if step is None and (now.error or "").startswith("tenant_erasing"):
+                self._above_erased.update(self._lineage(new))
+            if given.name in new.lasting or "token may not use" in (now.error or ""):
+                continue  # `mending.py` checks these.
+            if step is None and now.task_id and given in change.stored:
                 yield from self._check_child(new, now, what)
-            elif step is None and now.task_id in self._anew[self._root(new)]:
+            elif step is None and self._is_named(new, now.task_id):
                 yield "a child starts anew if the retry says so", what
 
     def _check_child(self, parent: TaskCopy, step: StepView, what: str) -> Iterator[Finding]:
         earlier = self._earlier[parent.id].pop(step.name, None)
         if earlier is None:
             return
-        is_named = earlier.id in self._anew[self._root(parent)]
+        is_named = self._is_named(parent, earlier.id)
         if step.task_id != earlier.id:
             if earlier.must_resume and earlier.id in self._with_results and not is_named:
                 yield "a retry resumes a child that has saved steps", what

@@ -151,6 +151,9 @@ class WaitPromises:
             else:  # It has dependencies, or was asked to cancel.
                 names = [name for name in task.awaited_tasks() if not task.steps[name].compensates]
                 self._until[task.id] = [names]
+        for task_id in self._until.keys() & change.after.keys():
+            if names := change.reopened(task_id):
+                self._until[task_id] = [[*each, *names] for each in self._until[task_id]]
 
     def _check_wait(self, change: Change, task: TaskCopy) -> Iterator[Finding]:
         until = self._until.get(task.id)

@@ -1,0 +1,88 @@
+"""Checks that mending one child touches no other, and that no retry reaches a forbidden one."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from quorate.chaos.simulation.invariants.entries import Finding
+from quorate.chaos.simulation.workloads.workflows.invariants.changes import Change, TaskCopy
+from quorate.cluster.state_machine.model import BLOCKED, FAILED, PROCESSING
+from quorate.cluster.state_machine.rule_versions import CHILD_RETRIES_FROM
+from quorate.cluster.state_machine.step_values import OPEN, THIRD_REPLAY, StepStatus
+from quorate.cluster.state_machine.tasks.commands import Retry
+from quorate.cluster.state_machine.workflows.commands import AddSteps
+
+_Step = tuple[str | None, str | None]  # The id of a task, and the name of one of its steps.
+
+
+class MendingPromises:
+    """Follows the steps of erased children, of those that ran alone, and of abandoned ones."""
+
+    def __init__(self) -> None:
+        self._tasks: dict[str, TaskCopy] = {}
+        self._closed: dict[_Step, str] = {}  # Those that must get no child again, with the rule.
+        self._abandoned: set[str] = (
+            set()
+        )  # The children that were unfinished at their parent's end.
+        self._visible: dict[str, tuple[str, ...] | None] = {}  # The queues of each last retry.
+
+    def check(self, change: Change) -> Iterator[Finding]:
+        """Check one change."""
+        self._tasks.update(change.after)
+        if change.version < CHILD_RETRIES_FROM:
+            return
+        for task_id in change.erased:
+            self._close(change.before[task_id], "no plain retry revives an erased child")
+        for event in change.events:
+            if event.kind == "restarted":
+                self._forget(event.task_id)
+        for task_id, new in change.after.items():
+            if change.is_retried(task_id):
+                yield from self._retried(change, new)
+            if names := change.reopened(task_id):
+                yield from self._reopened(change.before[task_id], new, names)
+            if new.status.is_final:
+                self._abandoned.update(new.awaited_tasks().values())
+            for name in new.awaited_tasks():
+                if rule := self._closed.get((task_id, name)):
+                    yield rule, f"{name} of {task_id}"
+
+    def _close(self, child: TaskCopy, rule: str) -> None:
+        parent = self._tasks.get(child.extras.parent or "")
+        step = parent and parent.steps.get(child.extras.step or "")
+        if step and step.task_id == child.id:
+            self._closed[child.extras.parent, step.name] = rule
+
+    def _forget(self, task_id: str | None) -> None:
+        self._closed = {step: rule for step, rule in self._closed.items() if step[0] != task_id}
+
+    def _retried(self, change: Change, task: TaskCopy) -> Iterator[Finding]:
+        command = change.command
+        self._abandoned.discard(task.id)
+        self._visible[task.id] = command.visible if isinstance(command, Retry) else None
+        if isinstance(command, AddSteps):
+            visible = self._visible[task.id] = self._visible.get(command.task_id)
+            if visible is not None and task.spec.queue not in visible:
+                yield "a retry resumes no child outside its token's queues", task.id
+        elif isinstance(command, Retry):
+            if command.task_id != task.id:
+                yield "a child's retry leaves its siblings alone", task.id
+            if command.from_step is not None:
+                self._forget(task.id)
+            if task.is_alone and not (command.may_be_alone or change.before[task.id].is_alone):
+                yield "a child runs alone only on request", task.id
+        if task.is_alone:
+            self._close(task, "a parent never learns of a child that ran alone")
+
+    def _reopened(self, old: TaskCopy, new: TaskCopy, names: list[str]) -> Iterator[Finding]:
+        if new.status is PROCESSING and new.lease_token == old.lease_token:
+            yield "no run goes on with a failure that was taken back", new.id
+        is_revived = (old.status, new.status) == (FAILED, BLOCKED)
+        if (old.status.is_final and not is_revived) or old.spec.replay < THIRD_REPLAY:
+            yield "only a failed ancestor goes on with its child, after the child's end", new.id
+        first = min(old.steps[name].position or 0 for name in names)
+        for step in old.steps.values():
+            is_later = step.status is OPEN or (step.position or 0) > first
+            is_lost = step.status is not StepStatus.COMPLETED and step.name not in old.lasting
+            if step.task_id in self._abandoned and is_later and is_lost and old.status.is_final:
+                yield "no ancestor goes on without the children that it has cancelled", new.id

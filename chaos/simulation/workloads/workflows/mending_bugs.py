@@ -1,0 +1,44 @@
+"""Planted bugs in the rules for retried, erased and hidden children."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any
+
+from quorate.chaos.simulation.workloads.workflows import bugs as workflows
+from quorate.cluster.state_machine.tasks import child_retries, erased_children, reopening, steps
+from quorate.cluster.state_machine.tasks.commands import Retry
+from quorate.cluster.state_machine.workflows import resuming
+
+PROFILE = "mending"
+
+_around = partial(workflows._around, profile=PROFILE)
+_overridden = partial(workflows._overridden, profile=PROFILE)
+_skipped = partial(workflows._skipped, profile=PROFILE)
+
+_skipped(reopening, "tell", "failures-stay-known", "a parent learns that its child is retried")
+_skipped(reopening, "detach", "lone-children-resumed", "a child that ran alone stays alone")
+_skipped(erased_children, "note", "erased-children-return", "no retry revives an erased child")
+_overridden(Retry, "children-always-alone", "a child runs alone on request", may_be_alone=True)
+_overridden(Retry, "hidden-children-resumed", "a retry keeps to its token's queues", visible=None)
+
+
+@_around(child_retries, "_reaction", "reactions-ignored", "a handled failure stays")
+def _reactions_ignored(original: Any, state: Any, relatives: Any, parent: Any, child: Any) -> Any:
+    own = steps.of(state, parent)
+    horizon, own.horizon = own.horizon, 0
+    obstacle = original(state, relatives, parent, child)
+    own.horizon = horizon
+    return obstacle
+
+
+@_around(
+    child_retries, "_cancelled_in", "abandoned-siblings-ignored", "they need the parent's retry"
+)
+def _abandoned_siblings_ignored(original: Any, own: Any) -> Any:
+    return original(own)._replace(last_child=0)
+
+
+@_around(resuming, "siblings", "stops-hold-siblings", "a stop keeps no sibling from resuming")
+def _stops_hold_siblings(*_given: Any) -> dict[str, None]:
+    return {}
