@@ -104,11 +104,17 @@ export function follow(id, past) {
 	}, POLL_MS);
 }
 
-function remarks({ cut_short, skipped, unfinished, hidden }) {
+function remarks({ kind, cut_short, skipped, unfinished, hidden }) {
+	const left =
+		kind === "retry_children"
+			? [
+					"child whose parent cannot wait for it is",
+					"children whose parents cannot wait for them are",
+				]
+			: ["started or compensating task is", "started or compensating tasks are"];
 	return [
 		cut_short && " The cluster is too full for the others.",
-		skipped &&
-			` ${counted(skipped, "started or compensating task is", "started or compensating tasks are")} left.`,
+		skipped && ` ${counted(skipped, ...left)} left.`,
 		unfinished &&
 			` ${counted(unfinished, "child is deleted once it has", "children are deleted once they have")} ended.`,
 		hidden && ` ${counted(hidden, "child stays", "children stay")} in other queues.`,

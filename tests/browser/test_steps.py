@@ -110,7 +110,7 @@ def test_a_failed_child_leads_to_its_parent_and_is_no_dead_letter(visit, quorate
     tab.get_by_role("row", name="out of paper").get_by_role("link", name="label").click()
 
     expect(tab.get_by_role("link", name="Its parent")).to_have_attribute("href", f"#/tasks/{order}")
-    expect(tab.get_by_role("button", name="Retry")).to_have_count(0)
+    expect(tab.get_by_role("button", name="Retry")).to_have_count(1)
 
 
 def test_a_thousand_children_are_folded_and_failures_are_shown(visit, quorate_cluster, client):

@@ -11,6 +11,7 @@ from playwright.sync_api import expect
 from quorate import BlockingClient, task
 from tests.browser.test_login import guarded, log_in
 from tests.browser.visits import HOSTILE, take_picture
+from tests.node.worker.steps.test_mending import Billing
 from tests.runs_by_hand import child, refunding_order, run_next
 
 __all__ = ["guarded"]
@@ -147,3 +148,34 @@ def test_a_dialog_says_what_an_action_reaches(visit, quorate_cluster, client, wi
     expect(tab.locator("#notices")).to_contain_text("deleted")
     take_picture(tab, f"reach-deleted-{width}")
     assert (list(client.tasks()), opened.errors) == ([], [])
+
+
+@pytest.mark.parametrize("width", [1280, pytest.param(360, marks=pytest.mark.integration)])
+def test_a_failed_child_is_found_and_retried_while_its_sibling_waits(
+    visit, client, quorate_cluster, width
+):
+    billing = Billing(quorate_cluster, client)
+    billing.begin("ann", "bob", "slow")
+    client.pause_queue("default")
+    opened = visit(quorate_cluster.url, viewport={"width": width, "height": 900})
+    tab = opened.open("")
+    tab.get_by_role("link", name="2 failed children").click()
+    expect(tab.get_by_role("table", name="Failed children")).to_contain_text("no address")
+    take_picture(tab, f"failed-children-{width}")
+    opened.open(f"tasks/{billing.id}")
+
+    tab.get_by_role("button", name="Retry the child ann#1").click()
+
+    rows = tab.get_by_role("table", name="Children").get_by_role("row")
+    expect(rows).to_contain_text(["no address", "paused", "waits for the signal go"])
+    assert Axe().run(tab).violations_count == 0
+    take_picture(tab, f"children-{width}")
+    client.cancel(billing.id, force=True)
+    tab.get_by_role("button", name="Retry", exact=True).click()
+    expect(tab.get_by_role("dialog")).to_contain_text("bob#1 (bill, bob, failed) is resumed")
+    take_picture(tab, f"retry-preview-{width}")
+    tab.keyboard.press("Escape")
+    tab.get_by_role("button", name="Retry the child bob#1").click()
+    expect(tab.get_by_role("dialog")).to_contain_text("alone, because its ancestor was cancelled.")
+    tab.get_by_role("button", name="Retry it alone").click()
+    expect(rows).to_contain_text(["paused"])

@@ -8,6 +8,7 @@ import { age, brief, counted, number } from "../format.js";
 import { changeAll } from "../many.js";
 import {
 	actionButton,
+	card,
 	DANGER,
 	empty,
 	link,
@@ -34,20 +35,26 @@ export const failures = {
 	title: () => "Failures",
 	events: () => ({ kind: "failed,ready,removed" }),
 	pauseMax: 60_000, // Each request makes the node examine all failed tasks.
-	load: ({ query }) =>
-		read("tasks/failures", { queue: query.queue, type: query.type, limit: LIMIT_MAX }),
+	async load({ query: { queue, type } }) {
+		const of = (children) => read("tasks/failures", { queue, type, children, limit: LIMIT_MAX });
+		const [dead, children] = await Promise.all([of(null), of("true")]);
+		return { ...dead, children };
+	},
 
-	view({ failures: groups, others }, { query }) {
+	view({ failures: groups, others, children }, { query }) {
 		const filter = given({ queue: query.queue, type: query.type });
 		const isFiltered = Object.keys(filter).length > 0;
 		const total = groups.reduce((sum, group) => sum + group.count, others);
+		const ofChildren = childrenCard(children, filter);
+		if (!total && ofChildren)
+			return [titled("Failures"), isFiltered && p(removable(["failures"], filter)), ofChildren];
 		if (!total) {
 			return [
 				titled("Failures"),
 				empty(
 					"No task has failed for good",
 					p(
-						"A task is listed here when all its attempts have failed, unless it is a child of another task. ",
+						"A task is listed here when all its attempts have failed, unless its workflow has completed or was cancelled. ",
 						isFiltered && link(["failures"], "Show all failures"),
 					),
 					p(link(["tasks"], "Tasks that failed and will be tried again", { status: "retrying" })),
@@ -62,26 +69,35 @@ export const failures = {
 				actionButton("Delete all", () => changeAll("delete", all), DANGER),
 			),
 			isFiltered && p(removable(["failures"], filter)),
-			table(
-				"Failures",
-				COLUMNS,
-				groups.map((group) => ({
-					key: isMonitor() ? group.last_task_id : `${group.type}\n${group.error}`,
-					cells: cells(group, filter),
-				})),
-			),
+			table("Failures", COLUMNS, rowsOf(groups, filter)),
 			others > 0 &&
 				p(
 					`${counted(others, "further task")} failed with other errors. `,
 					link(["tasks"], "All failed tasks", all),
 				),
+			ofChildren,
 		];
 	},
 };
 
+const childrenCard = ({ failures: groups, others }, filter) =>
+	groups.length > 0 &&
+	card(
+		"Children of workflows that have not completed",
+		others > 0 && `${number(others)} more have other errors`,
+		table("Failed children", COLUMNS, rowsOf(groups, filter, { children: true })),
+	);
+
+const rowsOf = (groups, filter, only) =>
+	groups.map((group) => ({
+		key: isMonitor() ? group.last_task_id : `${group.type}\n${group.error}`,
+		cells: cells(group, filter, only),
+	}));
+
 function cells(
 	{ type, error, count, steps, first_at: first, last_at: last, last_task_id: id },
 	filter,
+	only,
 ) {
 	// Empty filters are left out of URLs, so a single space stands for "no error".
 	const same = { ...filter, status: "failed", type, error: error || " " };
@@ -95,8 +111,8 @@ function cells(
 		age(first),
 		age(last),
 		[
-			rowButton("Retry", name, () => changeAll("retry", same)),
-			rowButton("Delete", name, () => changeAll("delete", same), DANGER),
+			rowButton("Retry", name, () => changeAll("retry", { ...same, ...only })),
+			!only && rowButton("Delete", name, () => changeAll("delete", same), DANGER),
 		],
 	];
 }

@@ -1,5 +1,6 @@
 // Whether the work gets done: the numbers first, and a sentence if something needs a person.
 
+import { read } from "../api.js";
 import { spark } from "../chart.js";
 import { h } from "../dom.js";
 import { changeTag, failureRate, flowCharts, flowTiles } from "../figures.js";
@@ -26,6 +27,7 @@ import { unsupported, worseFirst } from "./runs.js";
 import { usableSlots } from "./workers.js";
 
 const EVERY_MS = 3_000;
+const CHILDREN_MS = 30_000; // Counting them makes the node examine all failed tasks.
 const ROWS = 5;
 const KINDS = "queue_paused,queue_resumed,worker_joined,worker_left,worker_lost,leader_changed";
 const QUEUES = { Queue: "grow lead", Waiting: "n", Running: "n", Completed: "n", "": "wider" };
@@ -36,11 +38,12 @@ export const overview = {
 	events: () => ({ kind: KINDS }),
 	every: () => EVERY_MS,
 
-	async load({ query }) {
+	async load({ query }, before) {
 		const [health, figures] = await Promise.all([readHealth(), readFigures(query)]);
 		return {
 			...health,
 			...figures,
+			children: await readFailedChildren(health, before?.children),
 			problems: troubles([...health.problems, ofDeployment(figures.types)]),
 		};
 	},
@@ -77,6 +80,15 @@ export const overview = {
 	},
 };
 
+/** How many children of uncompleted workflows have failed. A token for some queues gets no count. */
+async function readFailedChildren({ queues, hasMoreQueues }, before) {
+	if (!hasMoreQueues && queues.every((queue) => queue.depth.failed === queue.dead_letters))
+		return { count: 0 };
+	if (performance.now() - before?.at < CHILDREN_MS) return before;
+	const found = await read("tasks/failures", { children: "true", limit: 1 }).catch(() => null);
+	return { count: (found?.failures[0]?.count ?? 0) + (found?.others ?? 0), at: performance.now() };
+}
+
 async function readFigures(query) {
 	const range = await rangeOf(query);
 	const [flow, runs] = await Promise.all([
@@ -106,7 +118,7 @@ function allClear(loaded) {
 }
 
 /** What stops no work, but may not be what the user wants. */
-function worthALook({ types, range, queues, active, dead }) {
+function worthALook({ types, range, queues, active, dead, children }) {
 	const slower = types.find(({ change }) => change?.verdict === "slower");
 	const held = active.findLast(
 		(task) =>
@@ -126,11 +138,12 @@ function worthALook({ types, range, queues, active, dead }) {
 				`A limit or a key holds back tasks in the queue ${brief(held.queue, 30)}.`,
 			),
 		dead > 0 && link(["failures"], "Earlier failures are still to be reviewed."),
+		children.count > 0 && link(["failures"], "Children of workflows have failed."),
 	].filter(Boolean);
 }
 
 /** What is good to know, but no problem. */
-function notes({ listed, workers, queues, dead, hasMoreQueues }) {
+function notes({ listed, workers, queues, dead, children, hasMoreQueues }) {
 	const paused = queues.filter((queue) => queue.paused);
 	return [
 		link(["cluster"], counted(listed.length, "node")),
@@ -140,6 +153,8 @@ function notes({ listed, workers, queues, dead, hasMoreQueues }) {
 		),
 		paused.length > 0 && link(["queues"], counted(paused.length, "paused queue")),
 		dead > 0 && link(["failures"], `${counted(dead, "failed task")} to review`),
+		children.count > 0 &&
+			link(["failures"], counted(children.count, "failed child", "failed children")),
 		hasMoreQueues &&
 			link(["queues"], `only the first ${counted(queues.length, "queue")} are examined`),
 	];

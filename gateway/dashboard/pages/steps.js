@@ -59,7 +59,7 @@ export async function loadRelatives(one) {
 	return { ancestors, origin, dependencies };
 }
 
-const loadTask = async (id) => (await read(`tasks/${part(id)}`).catch(unlessGone)) ?? { id };
+export const loadTask = async (id) => (await read(`tasks/${part(id)}`).catch(unlessGone)) ?? { id };
 
 /** The oldest ancestor comes first. */
 async function loadAncestors({ parent }, known = []) {

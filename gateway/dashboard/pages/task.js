@@ -21,6 +21,7 @@ import {
 } from "../parts.js";
 import { to } from "../route.js";
 import { hasLostWorkers } from "../verdicts.js";
+import { childrenPart, loadChildren } from "./children.js";
 import { graphPart } from "./graph.js";
 import { loadLogs, loadOutput, logsPart, outputPart } from "./output.js";
 import { phasesOf, timeOf } from "./phases.js";
@@ -72,20 +73,26 @@ export const task = {
 			loadLogs(id),
 		]);
 		const ids = events.events.map((event) => event.worker_id).filter(Boolean);
+		const tree = await loadSteps(one, before?.tree);
 		return {
 			one,
 			events,
 			output,
 			logs,
 			queue: one.status === "pending" ? await read(`queues/${part(one.queue)}`) : null,
-			tree: await loadSteps(one, before?.tree),
+			tree,
+			children: await loadChildren(tree),
 			relatives: await loadRelatives(one),
 			path: before?.path ?? askPath(id),
 			workers: await named(ids, before?.workers),
 		};
 	},
 
-	view({ one, events, output, logs, queue, tree, relatives, path, workers }, _route, draw) {
+	view(
+		{ one, events, output, logs, queue, tree, children, relatives, path, workers },
+		_route,
+		draw,
+	) {
 		const mayRetry = canRetry(one) && may("operate");
 		const retry = mayRetry && ((name) => retryFrom(one, name, undoingFrom(tree, name)));
 		const anew = stoppedBy(one);
@@ -103,6 +110,7 @@ export const task = {
 						["It failed at the step ", h("b", step.name), `: ${brief(step.error, 200)}`],
 						retry &&
 							!undoing &&
+							!step.task_id && // That would repeat all later children too.
 							actionButton(
 								`Retry from ${brief(step.name, 24)}`,
 								() => (hasRetry ? retry(step.name) : retryStep(one, step.name)),
@@ -130,6 +138,7 @@ export const task = {
 				),
 			step &&
 				!undoing &&
+				!step.task_id &&
 				hasRetry &&
 				h(
 					"p.hint",
@@ -141,6 +150,7 @@ export const task = {
 			one.warnings.map((text) => callout("warn", [h("b", "Warning: "), text])),
 			one.waiting_for === "worker" && h("div.remedy", startWorker(one.queue, one.requires)),
 			one.status !== "completed" && progressBar(one.last_progress),
+			childrenPart(tree, children),
 			stepsPart(tree, { phases: phasesOf(one, events), draw, retryFrom: retry }),
 			graphPart(tree, relatives, draw),
 			h(
@@ -325,7 +335,7 @@ function why(one, queue, workers) {
 				return [
 					"It failed. ",
 					link(["tasks", one.parent], "Its parent"),
-					" handles the failure, or can be retried.",
+					" may handle the failure. A retry of this child leaves its siblings as they are.",
 				];
 			return hasLostWorkers(one)
 				? "It failed, because it seems to kill its workers. Look for a crash or a lack of memory in its handler."

@@ -1,15 +1,14 @@
 // The buttons of a task's page: retry, run again, signal, wake and cancel.
 
-import { change, part, read, readWhole } from "../api.js";
+import { change, get, part, read, readWhole } from "../api.js";
 import { act, agreed, ask, tell } from "../ask.js";
-import { brief } from "../format.js";
-import { confirmed, preview, withReach } from "../many.js";
+import { h } from "../dom.js";
+import { brief, counted, number } from "../format.js";
+import { preview, withReach } from "../many.js";
 import { actionButton, DANGER, OPEN, rowButton } from "../parts.js";
 import { given, go } from "../route.js";
 
-/** Only its parent can run a child again. */
-export const canRetry = (one) =>
-	["failed", "cancelled", "expired"].includes(one.status) && !one.parent;
+export const canRetry = (one) => ["failed", "cancelled", "expired"].includes(one.status);
 
 /** Retry is last, so that no button that cancels appears under the pointer after a click on it. */
 export const actions = (one, { hasRetry }) => [
@@ -47,25 +46,35 @@ export async function retryFrom(one, from, undoing) {
 	} catch (problem) {
 		return tell(`Nothing was changed: ${problem.message}.`, { isError: true });
 	}
+	const found = await previewOf(one, { from });
+	if (!found) return;
 	const caution = undoing
 		? ` Earlier steps do not: if the compensation ${undoing.name} has undone one, retry from that.`
 		: "";
 	await ask({
 		question: `Retry from ${from}?`,
-		detail: `This step and all later ones run again, even those that have completed.${caution}`,
+		detail: withPreview(
+			found,
+			`This step and all later ones run again, even those that have completed.${caution}`,
+		),
 		choice: later.length > 0 && choiceOfSignals(later),
 		isDangerous: true,
-		run: ({ signals }) => change("POST", `${path(one)}/retry`, { from, signals }),
+		run: ({ signals }) =>
+			change("POST", `${path(one)}/retry`, { from, signals, ...aloneIf(found) }),
 		done: RETRIED,
 	});
 }
 
 /** Unlike `retryFrom`, this is a plain retry: a step whose outcome is unknown keeps its key. */
-export const retryStep = (one, name) =>
-	ask({
+export async function retryStep(one, name) {
+	const found = await previewOf(one);
+	if (!found) return;
+	await ask({
 		question: `Retry from ${name}?`,
-		detail:
+		detail: withPreview(
+			found,
 			"It gets a new step key if it has failed for certain. If it may have had its effect, keep the key.",
+		),
 		choice: {
 			name: "keys",
 			legend: "Its step key",
@@ -73,24 +82,66 @@ export const retryStep = (one, name) =>
 			chosen: "usual",
 		},
 		run: ({ keys }) =>
-			change("POST", `${path(one)}/retry`, keys === "keep" ? { keep_keys: true } : {}),
+			change("POST", `${path(one)}/retry`, {
+				...(keys === "keep" && { keep_keys: true }),
+				...aloneIf(found),
+			}),
 		done: RETRIED,
 	});
+}
 
 /** The children that the error of a stopped retry names. */
 export const stoppedBy = ({ status, error }) =>
 	status === "failed" && error?.startsWith("retry_stopped") ? error.split(" --anew ").slice(1) : [];
 
-export const retryAnew = (one, anew) =>
-	ask({
+export async function retryAnew(one, anew) {
+	const found = await previewOf(one, { anew: anew.join(",") });
+	if (!found) return;
+	await ask({
 		question: `Start ${anew.length > 1 ? `${anew.length} children` : "that child"} anew?`,
-		detail:
-			"A new task runs all the steps again, even those that have completed. The other children are resumed.",
+		detail: withPreview(
+			found,
+			"A new task runs all the steps again, even those that have completed.",
+		),
 		verb: "Retry",
 		isDangerous: true,
-		run: () => change("POST", `${path(one)}/retry`, { anew }),
+		run: () => change("POST", `${path(one)}/retry`, { anew, ...aloneIf(found) }),
 		done: RETRIED,
 	});
+}
+
+/** What the retry would do. If it would be refused, this says why, and resolves to nothing. */
+const previewOf = (one, query) =>
+	get(`${path(one)}/retry-preview`, query).catch((problem) =>
+		tell(`Nothing was changed: ${problem.message}.`, { isError: true }),
+	);
+
+const aloneIf = (found) => (found.needs_alone ? { alone: true } : {});
+
+const LISTED_MAX = 8;
+const FATES = { resume: "is resumed", anew: "starts anew", stop: "stops the retry", stay: "stays" };
+const sentence = (text) => `${text[0].toUpperCase()}${text.slice(1)}.`;
+
+function withPreview({ summary, children, others, needs_alone: refusal }, detail) {
+	const more = children.length + others - LISTED_MAX;
+	const reason = refusal?.replace(/^.*?, and |\. To .*$| [0-9a-f-]{36}/g, "");
+	const remedy =
+		refusal?.includes("retry that ancestor") &&
+		" A retry of that ancestor would resume it instead.";
+	return [
+		refusal && h("b.reach", `This child can only run alone, because ${reason}.`, remedy),
+		h("b.reach", sentence(summary)),
+		children.slice(0, LISTED_MAX).map((child) => h("span.reach", fateOf(child))),
+		more > 0 && h("span.reach", `and ${number(more)} more`),
+		detail,
+	];
+}
+
+function fateOf({ step, type, tenant, status, action, completed_steps: count }) {
+	const about = [type, tenant, status].filter(Boolean).map((each) => brief(each, 30));
+	const repeats = action === "anew" && count ? `, and repeats ${counted(count, "step")}` : "";
+	return `${brief(step, 40)} (${about.join(", ")}) ${FATES[action]}${repeats}`;
+}
 
 const NAMED_MAX = 5;
 
@@ -124,10 +175,15 @@ const undo = (one, label, run) => !isWorkflow(one) && !one.parent && { label, ru
 const reachOf = async (action, one) =>
 	one.children ? (await preview(action, [one.id])).reach : undefined;
 
-async function retry(one) {
-	const reach = await reachOf("retry", one);
-	if (reach && !(await confirmed("retry", 1, reach))) return;
-	await act(() => change("POST", `${path(one)}/retry`), RETRIED, undo(one, "Cancel it", stop));
+export async function retry(one) {
+	const found = one.step_counts || one.parent ? await previewOf(one) : { children: [] };
+	if (!found) return;
+	if (found.needs_alone || found.children.length > 0) {
+		const verb = found.needs_alone ? "Retry it alone" : "Retry the workflow";
+		if (!(await agreed({ question: `${verb}?`, detail: withPreview(found), verb }))) return;
+	}
+	const run = () => change("POST", `${path(one)}/retry`, aloneIf(found));
+	await act(run, RETRIED, undo(one, "Cancel it", stop));
 }
 
 const stop = (one) =>
@@ -142,7 +198,7 @@ function effectOfCancel(one) {
 		return "Its sleeps and children are cancelled, except compensations. Then its handler may undo what it has done.";
 	if (one.status === "processing")
 		return "Its worker is asked to stop it. What it has done so far stays done.";
-	return `It will not run unless you retry ${one.parent ? "its parent" : "it"}.`;
+	return `It will not run unless you retry ${one.parent ? "it or its parent" : "it"}.`;
 }
 
 async function cancel(one) {
