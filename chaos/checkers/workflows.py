@@ -35,7 +35,7 @@ _Complaint = tuple[Any, ...]  # A sentence, and then the counterexample.
 class _Rounds:
     """The round of each lease and of each log index, and when each step was first stored."""
 
-    def __init__(self, events: Iterable[Event]) -> None:
+    def __init__(self, evidence: Evidence) -> None:
         self.of_lease: dict[int, _Round] = {}
         self.submitted: dict[int, int] = {}  # For each lease, the index of the task's submission.
         # For each step: the token of the task's newest lease when it was stored, and the event.
@@ -44,11 +44,15 @@ class _Rounds:
         tokens: dict[str, int] = {}
         submitted: dict[str, int] = {}
         statuses: dict[str, str | None] = {}
-        for event in events:
+        for event in evidence.events:
             task_id = event.task_id or ""
             is_retried = statuses.get(task_id) in FINAL and event.status not in FINAL
             if is_retried or event.kind in ("restarted", "removed"):
                 self._starts[task_id].append(event.index)
+            # If the parent does not run, the child was retried by itself, which opens its step.
+            parent = evidence.workflows.parents.get(task_id) if is_retried else None
+            if parent and event.kind != "removed" and statuses.get(parent) != "processing":
+                self._starts[parent].append(event.index)
             statuses[task_id] = event.status
             now = task_id, len(self._starts[task_id])
             if event.kind == "submitted":
@@ -73,7 +77,7 @@ def saved_steps(evidence: Evidence) -> Verdict:
 
     All runs of a step's function have one step key, which is new after its result was discarded.
     """
-    rounds = _Rounds(evidence.events)
+    rounds = _Rounds(evidence)
     calls = [call for call in evidence.workflows.calls if call.lease_token in rounds.of_lease]
     calls.sort(key=lambda call: call.lease_token)
     returned = {(got.lease_token, got.step) for got in evidence.workflows.results}
@@ -119,7 +123,7 @@ def stable_steps(evidence: Evidence) -> Verdict:
 
 
 def _changed_steps(evidence: Evidence) -> Iterator[_Complaint]:
-    rounds = _Rounds(evidence.events)
+    rounds = _Rounds(evidence)
     ended: dict[_Round, dict[str, SeenStep]] = defaultdict(dict)
     for listed in sorted(evidence.workflows.lists, key=lambda each: each.log_index):
         round_ = rounds.after(listed.task_id, listed.log_index)
@@ -145,7 +149,7 @@ def _changed_steps(evidence: Evidence) -> Iterator[_Complaint]:
 
 def children_and_signals(evidence: Evidence) -> Verdict:
     """A step creates exactly one child, and acknowledged signals are stored once and in order."""
-    rounds = _Rounds(evidence.events)
+    rounds = _Rounds(evidence)
     sent = [row for row in evidence.rows if row.f == "signal" and row.type is Type.OK]
     complaints = (*_stray_children(evidence, rounds), *_stray_signals(evidence, sent, rounds))
     checked = len(sent) + len(evidence.workflows.parents)
