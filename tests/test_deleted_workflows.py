@@ -186,3 +186,33 @@ def test_large_values_of_a_scheduled_run_come_back_and_its_dependant_waits(
 
         assert (handle.result(timeout=30), dependant.result(timeout=30)) == ([True, True], "after")
         assert client.data(handle.steps()[2]["task_id"]) == LARGE
+
+
+@pytest.mark.slow
+def test_a_tenant_that_is_erased_again_is_charged_by_no_retry(quorate_cluster, command_line):
+    def quorate(*arguments):
+        done = command_line.run(*arguments, "--url", quorate_cluster.url)
+        assert done.returncode == 0, done.stderr
+
+    bank = Bank()
+    _, bill = billing(bank)
+
+    @task("month")
+    async def month(context: Context) -> None:
+        await context.all(context.step("bill", bill.using(tenant=f"t{n}"), n) for n in (3, 4))
+
+    quorate_cluster.serve(month)
+    handle = month.submit()
+    quorate_cluster.run_until_idle()
+    quorate("backup", "b")
+    quorate("delete", handle.id)
+    quorate("resubmit", "b", "--workflows")
+
+    quorate("tenants", "erase", "t3", "--yes")
+    quorate_cluster.serve(bill)
+    for _ in range(2):
+        handle.retry()
+        quorate_cluster.run_until_idle(raise_failures=False)
+
+    assert list(bank.customers_by_key.values()) == [4]
+    assert "--anew" not in handle.task()["error"]
