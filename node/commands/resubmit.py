@@ -189,7 +189,8 @@ def _report(counts: Counter[str], time: str, *, is_dry_run: bool) -> None:
             f"and step keys: {counts['replaced']:,}. With --workflows instead, none does"
         )
     lines += [f"left out: {number_of_tasks(counts[why])} {why}" for why in _REASONS if counts[why]]
-    echo("\n".join(lines), err=True)
+    for line in lines:
+        echo(line, err=True)
 
 
 def _in_words(queues: tuple[str, ...], from_index: int, *, has_finished: bool) -> str:
