@@ -221,8 +221,6 @@ class _RetryPreview(NamedTuple):
                 previews[each] = found
         if self.wants_json:
             echo(as_json({**await client.preview("retry", *task_ids), "retries": previews}))
-        elif not previews:
-            echo("0 tasks would be retried")
         for each, found in () if self.wants_json else previews.items():
             echo(f"{each} would be retried: {found['summary']}", *_child_lines(found, None))
         return 0

@@ -9,6 +9,7 @@ from quorate.cluster.state_machine.archiving.part import SetArchive
 from quorate.cluster.state_machine.commands import RaiseVersion, Refusal
 from quorate.cluster.state_machine.erasing.erasures import EraseTenant
 from quorate.cluster.state_machine.model import FAILED
+from quorate.cluster.state_machine.new_task import Debounce
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, RetryDead
 from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.operations.records import OperationKind
@@ -17,7 +18,7 @@ from quorate.cluster.state_machine.resubmitting import exporting
 from quorate.cluster.state_machine.searches.failures import ListFailures
 from quorate.cluster.state_machine.searches.reach import CountReach
 from quorate.cluster.state_machine.searches.retry_preview import PreviewRetry
-from quorate.cluster.state_machine.tasks.commands import Cancel, Retry
+from quorate.cluster.state_machine.tasks.commands import Cancel, Retry, Submit
 from quorate.cluster.state_machine.workflows import resuming
 from quorate.cluster.state_machine.workflows.commands import NewStep
 from tests.cluster.state_machine.archive.archiving import TINY
@@ -187,6 +188,18 @@ def test_a_completed_parent_is_the_obstacle_also_below_an_unfinished_one(driver)
     assert "its ancestor b has completed" in driver.do(Retry("g")).detail
 
 
+def test_a_debounced_parent_does_not_go_on_after_newer_data(driver):
+    first = new("a", key="k", delay_ms=1)
+    first = first._replace(extras=first.extras._replace(debounce=Debounce(1)))
+    driver.do(Submit((first,)))
+    driver.after(1)
+    driver.fail_both()
+
+    driver.do(Submit((first._replace(id="newer"),)))
+
+    assert "is debounced" in driver.do(Retry("b")).detail
+
+
 def test_a_parent_of_an_earlier_version_cannot_wait_again(driver):
     driver.replay = 2
     driver.fail_child()
@@ -323,6 +336,14 @@ def test_the_retry_of_a_sibling_shows_the_handler_no_stop(driver):
     driver.succeed("c")
 
     assert "b" not in [step.name for step in driver.start("a").steps.steps]
+
+
+def test_the_preview_lists_a_child_that_has_stopped_a_retry(driver):
+    _stop_at_b(driver)
+
+    driver.do(Cancel("a", force=True))
+
+    assert driver.preview(Retry("a")) == ({"b": "failed resume", "c": "cancelled resume"}, 0)
 
 
 def test_the_error_counts_the_children_that_it_does_not_name(driver):
