@@ -314,7 +314,10 @@ class Context:
             ResourceFailed: it could not be opened in this process.
         """
         if not isinstance(resource, Resource):
-            raise TypeError(f"{resource!r} is not a resource: decorate it with @resource")
+            raise TypeError(
+                f"{resource!r} is not a resource: decorate it with @resource. A Context is no dict,"
+                " and describes its task in attributes, such as `task_id` and `attempt`"
+            )
         try:
             value: T = self.resources[resource]
         except KeyError:

@@ -5,7 +5,9 @@ Only `annotations_for` may import for an annotation: `@task` runs while its modu
 
 from __future__ import annotations
 
+import builtins
 import inspect
+import keyword
 import re
 import sys
 from collections.abc import Callable, Iterable, Sequence
@@ -175,6 +177,11 @@ def _check_annotations(name: str, function: Callable[..., Any]) -> None:
                     f" {text}. If it is for data, write @task(context=False); if not, annotate it"
                     " with quorate.Context"
                 )
+            elif each.annotation is each.empty and _avoids_a_word(each.name):
+                warn(
+                    f"{name}: the parameter {each.name!r} gets the context, because its name begins"
+                    " with `_`. If it is for data, write @task(context=False); if not, context=True"
+                )
         elif role != "context" and _CONTEXT_WORD.search(text):
             kinds = _kinds_of(each.annotation, function)
             if not (kinds and all(map(_excludes_context, kinds))):
@@ -182,6 +189,14 @@ def _check_annotations(name: str, function: Callable[..., Any]) -> None:
                     f"{name}: the parameter {each.name!r} does not get the context: make it the"
                     " first positional parameter. If it needs none, write @task(context=False)"
                 )
+
+
+def _avoids_a_word(name: str) -> bool:
+    """Whether an underscore avoids a word of Python, as in `_id`, and does not mean "unused"."""
+    word = name[1:]
+    return (
+        name[0] == "_" and word.isalpha() and (keyword.iskeyword(word) or hasattr(builtins, word))
+    )
 
 
 def _kinds_of(annotation: object, function: Callable[..., Any]) -> list[Any]:

@@ -101,8 +101,11 @@ class Entries(Composite):
         return [self._shape_of(each) for each in (*get_args(self.hint), Any, Any)[:2]]
 
     @cached_property
-    def _numbers(self) -> dict[str, int]:
-        """Keys travel as text, but pydantic looks for the number of a `Literal` or an `Enum`."""
+    def _numbers(self) -> dict[str, int | None]:
+        """Keys travel as text, but pydantic looks for None, or the number of a constant."""
+        keys = self.parts[0]
+        if keys.holds(None) and not keys.holds("null") and not keys.choices:
+            return {"null": None}
         choices = self.parts[0].choices
         return {str(n): n for n in choices if type(n) is int and str(n) not in choices}
 

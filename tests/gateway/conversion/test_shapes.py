@@ -163,6 +163,7 @@ ARRIVING = {
     "strict with bytes": (Strict, Strict(day=date(2030, 1, 31), pair=(1, Colour.RED), raw=b"\xff")),
     "literal": (Literal[Colour.RED], Colour.RED),
     "numbered keys": (dict[Stage, dict[Literal[1, "2"], int]], {Stage.DONE: {1: 0, "2": 0}}),
+    "optional keys": (dict[int | None, int], {1: 2, None: 3}),
     "tagged union": (Red | Blue, Blue()),
     "discriminator": (Annotated[Red | Blue, Field(discriminator="kind")], Blue()),
     "nested TypedDicts": (

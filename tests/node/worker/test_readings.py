@@ -223,6 +223,14 @@ def test_an_annotation_that_agrees_with_the_rule_causes_no_warning(parameters, r
 def test_a_context_that_is_used_as_a_dict_names_its_attributes():
     with pytest.raises(TypeError, match=r"no key 'job_try'.*`attempt`"):
         CONTEXT["job_try"]
+    with pytest.raises(TypeError, match=r"no dict.*`attempt`"):
+        CONTEXT.get("job_try")
+
+
+@pytest.mark.parametrize("name", ["_id", "_from"])
+def test_a_name_whose_underscore_avoids_a_word_of_python_causes_a_warning(name):
+    with pytest.warns(UserWarning, match=f"'{name}' gets the context, because its name"):
+        handler_with(f"{name}, force=False")
 
 
 def decorated(parameters):
