@@ -181,8 +181,9 @@ class _TreeRun(_AttemptRun):
         return new._replace(is_uncertain=new.error is not None and self._dice.random() < UNCERTAIN)
 
     async def _add(self, news: list[NewStep], *, continues: bool = False) -> None:
-        has_trees = self._worker.plan.knobs["has_trees"]
-        if has_trees and [new.task for new in news] == [0, 1]:  # As in two batches.
+        knobs = self._worker.plan.knobs
+        splits = knobs["has_trees"] and not knobs["has_mending"]
+        if splits and [new.task for new in news] == [0, 1]:  # As in two batches.
             await self._add(news[:1], continues=continues)
             news, continues = [news[1]._replace(task=0)], True
         await super()._add(news, continues=continues)

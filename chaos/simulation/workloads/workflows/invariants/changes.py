@@ -138,7 +138,8 @@ class Change(NamedTuple):
         task = self.after[getattr(self.command, "task_id", "")]
         step = task.steps.get(new.name)
         if step is None:
-            return new.name not in task.resumable or task.status is not TaskStatus.PENDING
+            runs_again = task.status in (TaskStatus.PENDING, TaskStatus.PROCESSING)
+            return not (runs_again and new.name in task.resumable)
         return not (step.error or "").startswith(STOPPED)
 
     @property
