@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from quorate.cluster.errors import EncryptionError
-from quorate.cluster.state_machine.step_values import CANCEL
+from quorate.cluster.state_machine.step_values import CANCEL, STEPS_MAX
 from quorate.gateway.conversion.results import ResultType
 from quorate.gateway.conversion.scrubbing import NO_RUN
 from quorate.gateway.conversion.sorted_sets import with_sorted_sets
@@ -22,7 +22,16 @@ from quorate.node.worker.steps.core.journal import Journal
 from quorate.node.worker.steps.core.phases import Event, Phases
 from quorate.node.worker.steps.core.unsaved import Backlog, Unsaved
 from quorate.node.worker.steps.errors import SavedError
-from quorate.node.worker.steps.kinds import Part, Patch, Signal, Single, StepsChanged, Until, Wait
+from quorate.node.worker.steps.kinds import (
+    Group,
+    Part,
+    Patch,
+    Signal,
+    Single,
+    StepsChanged,
+    Until,
+    Wait,
+)
 from quorate.node.worker.steps.matching.matching import Matching, base_of
 from quorate.node.worker.steps.step import Step
 from quorate.node.worker.steps.versions import rules_of
@@ -201,6 +210,9 @@ class Replay:
             return  # A compensation must not overtake the function of a cancelled branch.
         if wait.is_held or (self._stopping and self._awaits_children(wait)):
             return
+        if isinstance(wait.step, Group) and (excess := self._excess(wait)):
+            self.fail(excess)
+            return
         wait.is_started = True
         self.phases.take("start")
         if not wait.continues:  # An earlier run may have saved a part of these steps.
@@ -253,6 +265,24 @@ class Replay:
     def _may_start(self) -> bool:
         is_held = self._held or self.answers.unsaved or "loading" in self.phases
         return "working" in self.phases and not is_held
+
+    def _excess(self, wait: Wait) -> GiveUp | None:
+        """The error for a group that cannot fit. The cluster would refuse only its last batch."""
+        new = {
+            each.name
+            for each in wait.step.unended()
+            if type(each) is Single and self._is_wanted(each, wait)
+            if not (each.is_racing and each.kind == "function")  # It may never start.
+        }
+        if len(self.saved) + len(self.backlog.steps) + len(new) <= STEPS_MAX:
+            return None
+        if (count := len(new.union(self.saved, self.backlog.steps))) <= STEPS_MAX:
+            return None
+        return GiveUp(
+            f"steps_full: the task would have {count:,} steps, the limit is {STEPS_MAX:,}, so"
+            f" {wait.step.name} starts none; submit independent items as separate tasks, or use"
+            " restart between smaller groups"
+        )
 
     def _until_of(self, wait: Wait) -> Until:
         return [] if wait.is_held or self._awaits_children(wait) else wait.step.until()

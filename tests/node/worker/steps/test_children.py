@@ -192,3 +192,18 @@ def test_a_child_without_steps_keeps_its_id_in_a_retry(quorate_cluster, has_new_
 
     assert (ended["status"], len(set(keys))) == ("completed", 1 + has_new_timeout)
     assert ["runs in its place" in each for each in ended["warnings"]] == [True] * has_new_timeout
+
+
+@pytest.mark.slow
+def test_a_group_that_cannot_fit_starts_no_child(quorate_cluster):
+    child = task("child")(lambda: None)
+
+    @task("flow")
+    async def flow(context):
+        await context.step("list", int)
+        await context.all(context.step("bill", child) for _ in range(20_000))
+
+    handle = started(quorate_cluster, flow)
+
+    assert [each["name"] for each in handle.steps()][:2] == ["list#1"]
+    assert handle.task()["error"].startswith("steps_full: the task would have 20,001 steps")
