@@ -15,7 +15,7 @@ from collections.abc import Callable
 from typing import Any, Protocol
 
 from quorate.gateway.client.current_run import current_run
-from quorate.node.worker.steps.interpreter import compensation
+from quorate.node.worker.steps.interpreter import compensation, task_groups
 from quorate.node.worker.steps.interpreter.generators import Generators
 from quorate.node.worker.steps.running.functions import running_step
 from quorate.node.worker.steps.versions import Rules
@@ -215,6 +215,10 @@ class _Wrapper:
                     self._note(run, task, context)
                 elif task.cancelling() and run.listener and asyncio.isfuture(args[0]):
                     run.listener.on_wait_cancelled(task, args[0])
+            elif task_groups.IS_NEEDED and isinstance(task, asyncio.TaskGroup):
+                is_of_workflow = run.listener is not None and run.rules.ends_group_cancel
+                if is_of_workflow and callback.__name__ == "_on_task_done":
+                    callback, args = task_groups.on_member_done, (callback, *args)
         return self._soon(callback, *args, context=context)
 
     def _note(self, run: Activity, task: Task, variables: contextvars.Context) -> None:

@@ -329,3 +329,29 @@ def test_a_branch_compensates_if_a_helper_starts_it_after_another_error(quorate_
             await undo(context)
 
     assert "compensates" in started(quorate_cluster, flow).steps()[-1]
+
+
+@pytest.mark.parametrize("has_sibling", [False, True])
+def test_a_timeout_around_a_group_that_has_failed_raises_its_error(quorate_cluster, has_sibling):
+    async def wait(step):
+        await step
+
+    @task("flow", max_attempts=1)
+    async def flow(context):
+        try:
+            async with asyncio.timeout(60):
+                try:
+                    async with asyncio.TaskGroup() as group:
+                        group.create_task(wait(context.step("charge", int, "declined")))
+                        if has_sibling:
+                            group.create_task(wait(context.signal("other")))
+                except* StepFailed:
+                    pass
+                await context.signal("paid")
+        except TimeoutError:
+            return await context.step("refund", str, "refunded")
+
+    handle = started(quorate_cluster, flow)
+    quorate_cluster.advance(61)
+
+    assert (handle.result(timeout=30), handle.task()["warnings"]) == ("refunded", [])

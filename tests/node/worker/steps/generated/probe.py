@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import random
-import sys
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass
@@ -48,18 +47,6 @@ class Code:
 
     names: dict
     piece: object  # The handler of children that run its pieces.
-
-
-class MendedTaskGroup(asyncio.TaskGroup):
-    """Before Python 3.13, a failed group leaves its task cancelling, which breaks its timeouts."""
-
-    async def __aexit__(self, *error):
-        had_cancelled = self._parent_cancel_requested
-        try:
-            return await super().__aexit__(*error)
-        finally:
-            if sys.version_info < (3, 13) and self._parent_cancel_requested and not had_cancelled:
-                self._parent_task.uncancel()
 
 
 async def list_items() -> set[Item]:

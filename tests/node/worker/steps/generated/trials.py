@@ -266,8 +266,7 @@ class Trials:
         names = {"asyncio": asyncio, "suppress": contextlib.suppress, "StepFailed": StepFailed}
         names |= {each: getattr(probe, each) for each in ("list_items", "group_items", "is_even")}
         names |= {"contextlib": contextlib, "child": self._child, "__name__": "generated"}
-        has_timeouts = bool(program.kinds & {"timeout", "outlasted"})
-        names["TaskGroup"] = probe.MendedTaskGroup if has_timeouts else asyncio.TaskGroup
+        names["TaskGroup"] = asyncio.TaskGroup
         exec(compile(program.sources[version], f"<seed {program.seed}>", "exec"), names)  # noqa: S102
         return names
 

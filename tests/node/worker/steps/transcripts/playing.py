@@ -11,6 +11,7 @@ import contextvars
 import json
 import random
 import re
+import sys
 from contextlib import closing, suppress
 from types import SimpleNamespace
 
@@ -32,6 +33,20 @@ SECONDS_MAX = 100
 RUNS_MAX = 100  # Under the earlier versions, some programs never end.
 _OF_OUTCOMES = ("result", "error", "retry", "started", "exception", "choice", "cause", "fields")
 _TRACEBACK = re.compile(r'"traceback": "(\\.|[^"\\])*"')  # It has the paths of files.
+_RESUMABLE = re.compile(r'"resumable": \{[^}]*\}, ')  # The pages of 0.5.0 lack this field.
+_MENDS_GROUPS = "quorate.node.worker.steps.interpreter.task_groups" in sys.modules
+
+
+class MendedTaskGroup(asyncio.TaskGroup):
+    """Before Python 3.13, a failed group leaves its task cancelling, which breaks its timeouts."""
+
+    async def __aexit__(self, *error):
+        had_cancelled = self._parent_cancel_requested
+        try:
+            return await super().__aexit__(*error)
+        finally:
+            if sys.version_info < (3, 13) and self._parent_cancel_requested and not had_cancelled:
+                self._parent_task.uncancel()
 
 
 class Player:
@@ -90,6 +105,7 @@ class _Play:
 
     def _note(self, text, *values):
         shown = (_TRACEBACK.sub("", json.dumps(as_sent(each), sort_keys=True)) for each in values)
+        shown = (_RESUMABLE.sub("", each) for each in shown)
         self._lines.append(" ".join([f"{self._loop.time():.4f}", text, *shown]))
 
     def _note_of_program(self, text):
@@ -119,6 +135,10 @@ class _Play:
         trials._versions[self._id] = {
             name: Code(trials._compiled(program, name), piece) for name in program.sources
         }
+        # Where the worker mends the group itself, it must give what 0.5.0 gave with a mended one.
+        if program.kinds & {"timeout", "outlasted"} and not (_MENDS_GROUPS and self._version >= 3):
+            for code in trials._versions[self._id].values():
+                code.names["TaskGroup"] = MendedTaskGroup
         limit = self._dice.choice([{}, {"timeout": 600}])
         handler = handlers[program.style].using(id=self._id, tenant=self._id, **limit)
         if self._dice.random() < 0.1:
