@@ -233,3 +233,5 @@ LARGE_STEPS_FROM: Final = 6
 # - A child that cannot go on keeps no sibling from resuming, and a retry resumes only the children
 #   in the queues of its token (`resuming.py`).
 CHILD_RETRIES_FROM: Final = 7
+# A retry does not count a step as `seen` that has ended after the failure (`step_retries.py`).
+UNSEEN_ENDS_FROM: Final = 7

@@ -126,6 +126,8 @@ class StepPage(NamedTuple):
     warnings: tuple[str, ...] = ()  # Only on the first page.
     seen: int | None = None  # The last position that any run is known to have reacted to.
     has_lost_worker: bool = False  # Whether that happened since the task last came further.
+    # The name and the digest of each discarded step whose child waits. Only on the first page.
+    resumable: tuple[tuple[str, str], ...] = ()
 
 
 def newest_replay(rules: int) -> int:

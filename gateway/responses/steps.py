@@ -59,6 +59,8 @@ def shown_page(page: StepPage) -> types.StepPage:
         shown["warnings"] = list(page.warnings)
     if page.seen is not None:
         shown["seen"] = page.seen
+    if page.resumable:
+        shown["resumable"] = dict(page.resumable)
     if page.has_lost_worker:
         shown["worker_lost"] = True
     return shown
@@ -68,6 +70,7 @@ def page_bytes_max(page: StepPage) -> int:
     """An estimate as in `response_sizes.py`."""
     size = stored_bytes(page.progress) + sum(text_bytes_max(name) for name, _ in page.discarded)
     size += sum(map(text_bytes_max, page.warnings))
+    size += sum(text_bytes_max(name) + text_bytes_max(inputs) for name, inputs in page.resumable)
     for step in page.steps:
         texts = f"{step.name}{step.error or ''}{step.code_version or ''}{step.inputs or ''}"
         texts += str(step.limits or "")

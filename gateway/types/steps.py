@@ -59,6 +59,12 @@ class StepPage(TypedDict):
     ]
     warnings: NotRequired[Annotated[list[str], "Those of the task, if `after` is null."]]
     seen: NotRequired[Annotated[Count, "The last position that the handler has reacted to."]]
+    resumable: NotRequired[
+        Annotated[
+            dict[str, str],
+            "If `after` is null: the `inputs` of each discarded step whose child can be resumed.",
+        ]
+    ]
     worker_lost: NotRequired[Annotated[bool, "Whether a worker was lost since the last step."]]
 
 

@@ -54,6 +54,7 @@ def page_after(state: State, task: Task, after: StepCursor | None, limit: int) -
         own.warnings if after is None else (),
         own.seen,
         run.losses > 0,
+        _resumable(own) if after is None and own.resumable else (),
     )
     return _new(StepPage, values)
 
@@ -65,6 +66,10 @@ def page_for(state: State, task: Task, own: Steps, worker_id: str | None, limit:
         if reader == worker_id:
             after = StepCursor(own.epoch, change)
     return page_after(state, task, after, min(limit, LEASE_STEPS_MAX))
+
+
+def _resumable(own: Steps) -> tuple[tuple[str, str], ...]:
+    return tuple([(name, e.inputs) for name, e in (own.resumable or {}).items() if e.inputs])
 
 
 def _collect(state: State, own: Steps, change: int, limit: int, views: list[StepView]) -> int:

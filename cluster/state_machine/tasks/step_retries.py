@@ -18,7 +18,7 @@ from quorate.cluster.state_machine.records.steps import (
     Steps,
 )
 from quorate.cluster.state_machine.records.tasks import Run, Task, steps_of
-from quorate.cluster.state_machine.rule_versions import CHILD_RETRIES_FROM
+from quorate.cluster.state_machine.rule_versions import CHILD_RETRIES_FROM, UNSEEN_ENDS_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
     ANEW_MAX,
@@ -255,7 +255,7 @@ def _discard(state: State, task: Task, own: Steps, lost: list[Step], start: Step
     if is_third and start is not None and start.name.startswith(PATCH_PREFIX):
         own.seen = None  # The patch is asked anew. No step may stand before it to retry from.
     elif task.spec.plain.replay != FIRST_REPLAY:
-        own.seen = _seen_after(own, lost, start)
+        own.seen = _seen_after(state, own, lost, start)
     if lost:
         steps.discard(state, task, lost)
         step_output.retried(transitions.run_of(state, task), lost)
@@ -321,18 +321,28 @@ def _warn_of_undone_steps(state: State, task: Task, own: Steps, start: Step) -> 
         warning_texts.keep(state, task, (text[:WARNING_CHARACTERS_MAX],))
 
 
-def _seen_after(own: Steps, lost: list[Step], start: Step | None) -> int | None:
+def _seen_after(state: State, own: Steps, lost: list[Step], start: Step | None) -> int | None:
     """How far the handler has come, up to *start*. The *lost* steps will no longer show that."""
     seen = own.seen
     made = -1
     for each in reversed(lost):
         if each.added > made and not (each.kind is StepKind.CANCEL or each.is_dependency):
             made = each.added
-    if made >= 0:
+    if made >= 0 and state.machine_version >= UNSEEN_ENDS_FROM:
+        seen = max(seen or 0, _last_shown(own, lost, made))
+    elif made >= 0:
         seen = max(seen or 0, _last_position(own, before=made))
     if seen is None or start is None:
         return seen
     return min(seen, _last_position(own, before=start.added))
+
+
+def _last_shown(own: Steps, lost: list[Step], made: int) -> int:
+    """Like `_last_position`, without the steps that were open at *made* and at each failure."""
+    failures = [e for e in lost if e.status is StepStatus.FAILED or e.kind is StepKind.CANCEL]
+    limit = max([made, *[each.changed for each in failures]]) if failures else len(own.changes)
+    earlier = [step for step in own.by_name.values() if step.added < made]
+    return max([0, *[step.position for step in earlier if step.changed <= limit]])
 
 
 def _last_position(own: Steps, *, before: int) -> int:

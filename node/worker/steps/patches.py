@@ -91,6 +91,8 @@ class Answers:
         parts = (each for each in replay.unawaited if isinstance(each, Part))
         unawaited = {single.name for each in parts for single in each.singles()}
         later = self._journal.after(replay.shown)
+        if replay.rules.keeps_one_path:  # Another branch may wait for a retried step already.
+            later = [name.removeprefix(BEGUN_PREFIX) for name in later]
         own = (name for name in later if is_asked_for(name.removeprefix(BEGUN_PREFIX)))
         return any(name not in self._asked or name in unawaited for name in own)
 

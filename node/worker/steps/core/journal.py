@@ -102,6 +102,7 @@ class Journal:
         self.cursor: str | None = None
         self.restarts = 0
         self.discarded: Object = {}
+        self.resumable: dict[str, str] = {}  # The inputs of children whose steps were discarded.
         self.size = 0  # Roughly the bytes of memory.
         self.warnings: set[str] = set()
 
@@ -117,6 +118,9 @@ class Journal:
             self.size, self.newest = 0, None
             self.warnings.update(page.get("warnings", ()))
             self.discarded = page.get("discarded") or {}
+            self.resumable = page.get("resumable") or {}
+            for name, inputs in self.resumable.items():
+                self._note_inputs(name, inputs)
         for step in page["steps"]:
             before = self.steps.get(step["name"])
             saved = self.steps[step["name"]] = Saved(step)
@@ -130,15 +134,20 @@ class Journal:
 
     def _note(self, name: str, saved: Saved) -> None:
         self.has_compensations |= saved.compensates not in (None, CLEANUP)
-        for digest in (saved.inputs, name.rpartition("#")[2]) if saved.inputs else ():
-            if KEY_SEPARATOR in digest:
-                self.key_ids |= {digest.partition(KEY_SEPARATOR)[0]}
+        if saved.inputs:
+            self._note_inputs(name, saved.inputs)
         if is_asked_for(name):
-            self.is_by_inputs |= saved.inputs is not None and "-" in name.rpartition("#")[2]
             if self.newest is None or saved.added > self.steps[self.newest].added:
                 self.newest = name
         else:
             self.has_patches |= name.startswith(PATCH_PREFIX)
+
+    def _note_inputs(self, name: str, inputs: str) -> None:
+        number = name.rpartition("#")[2]
+        for digest in (inputs, number):
+            if KEY_SEPARATOR in digest:
+                self.key_ids |= {digest.partition(KEY_SEPARATOR)[0]}
+        self.is_by_inputs |= "-" in number and is_asked_for(name)
 
     def after(self, position: int) -> list[str]:
         """The steps that had not ended at *position*."""

@@ -117,6 +117,11 @@ class Matching:
         )
 
     @property
+    def unreached(self) -> str | None:
+        """The first compensation of earlier runs to which this run has not come."""
+        return next(iter(self._unreached), None)
+
+    @property
     def misses_compensation(self) -> bool:
         """Whether an earlier run began to compensate for an exception, and this one has not."""
         saved = (self._saved.get(name) for name in self._unreached)
@@ -162,7 +167,7 @@ class Matching:
             step.inputs = self._form(step, step.inputs)
         if step.kind == "task" and step.inputs is not None:
             self._use_former_type(step)
-        if step.inputs is not None and self._journal.newest is not None:
+        if step.inputs is not None and (self._journal.newest or self._journal.resumable):
             self._use_former_fields(step, step.inputs)
         if self.mode == "inputs" and step.kind != "sleep":
             step.name = self._name_by_inputs(step)
@@ -215,11 +220,20 @@ class Matching:
             return
         if not self._has_unasked() or digest in self._saved_inputs:
             return
-        if (base := base_of(step.name)) in self._unexplained:
+        base = base_of(step.name)
+        if base in self._unexplained and not self._may_resume(step):
             return
         # A fresh id would cost each step all guesses. Matching by inputs cannot afford a miss.
         if not self._find_saved(step, step.call) and self.mode != "inputs":
             self._unexplained.add(base)
+
+    def _may_resume(self, step: Single) -> bool:
+        """Whether a miss could stop a retry, now or after the failure that is saved."""
+        name = self._saved_name(step.name)
+        saved = self._saved.get(name)
+        if saved is None:
+            return name in self._journal.resumable
+        return saved.kind == "task" and saved.status in ("failed", "cancelled")
 
     def _find_saved(self, step: Single, call: Call) -> bool:
         """Give *step* this *call* and its saved digest, if it has one with or without fields."""
@@ -292,34 +306,39 @@ class Matching:
         name = self._saved_name(f"{base}#{exact}-{self._uses[base, exact]}")
         # The handler may have got the option after the workflow had begun.
         numbered = self._by_inputs.get((base, step.inputs))
-        if name not in self._saved and numbered:
+        if name not in self._saved and name not in self._journal.resumable and numbered:
             return numbered.pop(0)
         by_number = self._saved_name(step.name)
         saved = self._saved.get(by_number)
         return by_number if saved is not None and saved.inputs is None else name
 
+    def _inputs_by_name(self) -> dict[str, str | None]:
+        """Those of the saved steps, and of the children that wait to be resumed."""
+        return {**self._journal.resumable, **{name: e.inputs for name, e in self._saved.items()}}
+
     @cached_property
     def _saved_inputs(self) -> set[str | None]:
-        return {each.inputs for each in self._saved.values()}
+        return set(self._inputs_by_name().values())
 
     @cached_property
     def _exact_digests(self) -> dict[str, str]:
         """From each exact digest to the one in the names of its steps."""
-        parts = (name.rpartition("#")[2].partition("-") for name in self._saved)
+        parts = (name.rpartition("#")[2].partition("-") for name in self._inputs_by_name())
         return {exact: exact for exact, dash, _ in parts if dash}
 
     @cached_property
     def _unasked(self) -> list[str]:
-        return [name for name, each in self._saved.items() if each.inputs is not None]
+        return [name for name, each in self._inputs_by_name().items() if each is not None]
 
     @cached_property
     def _by_inputs(self) -> dict[tuple[str, str | None], list[str]]:
         """The numbered steps, in the order of their numbers."""
-        numbered = [name for name in self._saved if name.rpartition("#")[2].isdecimal()]
+        by_name = self._inputs_by_name()
+        numbered = [name for name in by_name if name.rpartition("#")[2].isdecimal()]
         found = defaultdict(list)
         for name in sorted(numbered, key=lambda name: (len(name), name)):
             base = base_of(name)
-            found[self.renamed.get(base, base), self._saved[name].inputs].append(name)
+            found[self.renamed.get(base, base), by_name[name]].append(name)
         return found
 
     @cached_property

@@ -493,3 +493,28 @@ def test_resuming_10_000_children_holds_the_loop_about_as_long_as_replacing_them
     sys.stdout.write(f"\nlongest entries by version of replays: {seconds}; plain tasks: {plain}\n")
     assert driver.status("1-9999") == "pending"
     assert max(seconds[3]) < 3 * max(*seconds[2], *plain)
+
+
+@pytest.mark.parametrize(("version", "seen"), [(6, 3), (7, 1)])
+def test_a_child_that_has_ended_after_the_failure_does_not_count_as_seen(version, seen):
+    driver = Family(version)
+    driver.start("a")
+    driver.add("a", saved("open"), new("b"), RAISED)
+    driver.succeed("b")
+    driver.fail("a", driver.token("a"), retry=False)
+
+    driver.do(Retry("a"))
+
+    assert driver.page("a").seen == seen
+
+
+def test_the_first_page_has_the_inputs_of_the_children_to_resume(driver):
+    step = NewStep("b", task=0, inputs="digest")
+    driver.do(AddSteps("a", driver.start("a").token, (step,), (new("b"),), replay=3))
+    driver.break_down("b", saved("charge"))
+    driver.fail("a", driver.token("a"), retry=False)
+
+    driver.do(Retry("a"))
+
+    first = driver.page("a")
+    assert (first.resumable, driver.page("a", first.next).resumable) == ((("b", "digest"),), ())

@@ -9,6 +9,7 @@ from quorate.chaos.simulation.invariants.entries import Finding
 from quorate.chaos.simulation.workloads.workflows.invariants.changes import Change, TaskCopy
 from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.disk.part import SetDiskQuota
+from quorate.cluster.state_machine.rule_versions import UNSEEN_ENDS_FROM
 from quorate.cluster.state_machine.scheduling.commands import Register
 from quorate.cluster.state_machine.step_values import (
     BEGUN_PREFIX,
@@ -49,6 +50,8 @@ class ReplayPromises:
             if new and change.is_retried(task_id):
                 start = command.from_step if isinstance(command, Retry) else None
                 yield from _retried(old, new, old.start_of_retry(start))
+                if change.version >= UNSEEN_ENDS_FROM and start is None:
+                    yield from _unseen_ends(old, new)
             elif new and CANCEL in new.steps.keys() - old.steps.keys() and not new.status.is_final:
                 yield from _cancelled(old, new, is_by_timer=command is None)
         if isinstance(done := change.accepted, Suspend):
@@ -97,6 +100,19 @@ def _cancelled(old: TaskCopy, new: TaskCopy, *, is_by_timer: bool) -> Iterator[F
         goes_on = bool(step.compensates) or old.needs_worker(name)
         if goes_on == (new.steps[name].status is StepStatus.CANCELLED):
             yield _SPARED if goes_on else "a cancellation ends backoffs", f"{name} of {old.id}"
+
+
+def _unseen_ends(old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
+    """A step that has outlasted all failures and all additions has led to nothing."""
+    last = next((each for each in old.steps.values() if each.position == new.seen), None)
+    if last is None or new.seen == old.seen:
+        return
+    lost = [each for name, each in old.steps.items() if name not in new.steps]
+    failures = [each for each in lost if each.status is StepStatus.FAILED or each.name == CANCEL]
+    times = [*(each.created_at_ms for each in lost), *(e.finished_at_ms or 0 for e in failures)]
+    is_later = failures and all((each.position or 0) < (new.seen or 0) for each in failures)
+    if is_later and (last.finished_at_ms or 0) > max(times):
+        yield "a retry counts no later end as seen", f"{old.id}: {last}"
 
 
 def _retried(old: TaskCopy, new: TaskCopy, start: StepView | None) -> Iterator[Finding]:
