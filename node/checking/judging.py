@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 
 from quorate.cluster.state_machine.step_values import (
+    AFTER_FAILURE,
     BEGUN_PREFIX,
     DEPENDENCY_PREFIX,
     PATCH_PREFIX,
@@ -27,7 +28,7 @@ from quorate.node.worker.context import NotStarted
 from quorate.node.worker.outcomes import CANCELLED, Failed, Suspended
 from quorate.node.worker.progress import Progress
 from quorate.node.worker.session.actions import Object
-from quorate.node.worker.steps.core.journal import is_asked_for
+from quorate.node.worker.steps.core.journal import is_asked_for, is_of_code
 from quorate.node.worker.steps.errors import INVALID_PREFIX, is_saved
 from quorate.node.worker.steps.matching.matching import base_of
 
@@ -136,6 +137,9 @@ class _Comparison:
             if name.startswith(INVALID_PREFIX):  # All that follows is a consequence.
                 yield Finding("misfit", f"would reject a saved signal: {step['error']}")
                 return
+        if (unpatched := self._unpatched()) is not None:
+            yield unpatched
+            return
         if isinstance(outcome, Failed) and outcome != CANCELLED:
             yield from self._failure(outcome)
             return
@@ -153,6 +157,23 @@ class _Comparison:
             yield Finding("skips", f"would ignore the saved step {names}{warning}")
         for text in self._run.steps.warnings:
             yield Finding("warning", f"would get the warning: {text}")
+
+    def _unpatched(self) -> Finding | None:
+        """The worker's own error advises a retry, but before a deployment the code can change."""
+        run = self._run
+        missed = self._steps.get(run.unreached or "")
+        if missed is None or (run.error is not None and str(run.error) != str(run.conflict)):
+            return None
+        if missed["compensates"] != AFTER_FAILURE:  # Mended code rightly lacks the exception.
+            return None
+        new = (base_of(name) for name in run.made if is_of_code(name) and name not in self._steps)
+        names = listed(dict.fromkeys(new))
+        how = f"comes to the new step {names} before" if names else "does not come to"
+        return Finding(
+            "stops",
+            f"would stop: the code {how} the saved compensation {base_of(missed['name'])!r}."
+            " Put the change behind context.patched",
+        )
 
     def _waits_for_dependencies(self) -> bool:
         """After a retry, the cluster may block a workflow for them before it runs."""

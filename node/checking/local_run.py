@@ -66,6 +66,7 @@ class LocalRun:
         self.results: dict[str, ResultType] = {}  # The types to which saved results were converted.
         self.shown = 0  # The last position whose outcome the handler has got.
         self.conflict: GiveUp | None = None  # Why the replay would not let the run go on.
+        self.unreached: str | None = None  # The compensation that it lacks, if that is why.
         self.missing_resources: list[str] = []
         self.refused_calls: list[str] = []
         self.runs_functions = runs_functions
@@ -166,6 +167,7 @@ class _LocalReplay(Replay):
         run = self._run
         run.made, run.shown = dict(self.matching.asked), self.shown
         run.conflict = self.matching.conflict()
+        run.unreached = self.matching.unreached if type(run.conflict) is GiveUp else None
         super().release()
 
     def _start_step(self, step: Single, wait: Wait) -> None:

@@ -24,6 +24,7 @@ from quorate.node.checking.findings import Finding, Findings
 from quorate.node.checking.judging import can_start, judge_data, judge_steps
 from quorate.node.checking.leftovers import Leftovers
 from quorate.node.checking.local_run import Program
+from quorate.node.checking.retried_children import judge_children
 from quorate.node.checking.saved_tasks import is_large, may_be_workflow, read_rest
 from quorate.node.worker.loading.declared import Modules, declarations_in
 from quorate.node.worker.schedules import schedules_of
@@ -186,6 +187,8 @@ class Survey:
                 findings += of_steps
             if run is not None:
                 self.leftovers.add_run(saved, run)
+                if saved.task["status"] == "failed":
+                    findings += await judge_children(client, saved, run)
             self._add(task, findings, is_workflow=saved.is_workflow)
 
     def _add(self, task: Object, findings: list[Finding], *, is_workflow: bool = False) -> None:

@@ -1,0 +1,93 @@
+"""Says what the retry of a failed workflow would do with its children under new code.
+
+The cluster's preview knows which children it would resume, and a dry run shows what the code asks
+for in their place. This module only reads.
+"""
+
+from __future__ import annotations
+
+from quorate.cluster.constants import LARGE_BYTES_MAX
+from quorate.gateway.client.client import Client
+from quorate.gateway.client.errors import RequestRefused, TaskUnknown
+from quorate.node.checking.findings import Finding
+from quorate.node.checking.local_run import LocalRun
+from quorate.node.checking.saved_tasks import SavedTask
+from quorate.node.worker.handler import Handler
+from quorate.node.worker.kept_values import kept_with_size
+from quorate.node.worker.session.actions import Object
+from quorate.node.worker.steps.core.journal import is_asked_for
+from quorate.node.worker.steps.kinds import Single
+from quorate.node.worker.steps.matching.matching import base_of
+from quorate.node.worker.steps.versions import rules_of
+
+
+async def judge_children(client: Client, saved: SavedTask, run: LocalRun) -> list[Finding]:
+    """The findings for the uncompleted children that the dry run has not made as they are."""
+    changed = [
+        each
+        for each in saved.steps
+        if each["task_id"] and each["status"] != "completed" and is_asked_for(each["name"])
+        if not _is_recognized(each, run.made.get(each["name"]))
+    ]
+    if not (changed and rules_of(saved.task).resumes_children):
+        return []
+    left_out = await _not_resumed(client, saved.task["id"])
+    found = [await _judge(client, e, run) for e in changed if e["task_id"] not in left_out]
+    return list(dict.fromkeys(filter(None, found)))
+
+
+def _is_recognized(step: Object, made: Single | None) -> bool:
+    if made is None or made.inputs is None or made.inputs != step.get("inputs"):
+        return False
+    return not getattr(made.call[0], "former_names", ())  # The digest may be of a former type.
+
+
+async def _not_resumed(client: Client, task_id: str) -> set[str]:
+    try:
+        preview = await client.retry_preview(task_id)
+    except RequestRefused:  # For example, only the retry of its parent can resume the task.
+        return set()
+    return {each["id"] for each in preview["children"] if each["action"] != "resume"}
+
+
+async def _judge(client: Client, step: Object, run: LocalRun) -> Finding | None:
+    try:
+        child: Object = await client.task(step["task_id"])
+    except TaskUnknown:
+        return None
+    made, name = run.made.get(step["name"]), base_of(step["name"])
+    has_steps = bool((child["step_counts"] or {}).get("completed"))
+    if made is None or made.kind != "task":
+        if not (has_steps and child["type"] in _new_types(run)):
+            return None
+        return Finding(
+            "repeats",
+            f"a retry would not resume the child {name!r}, and a new child would repeat its"
+            " completed steps: keep its inputs, and its name or an entry in renamed_steps",
+        )
+    if (change := await _change(client, child, step, made)) is None:
+        return None
+    if has_steps:
+        text = f"a retry would stop at the child {name!r}, because its {change} changed"
+        return Finding("stops", f"{text}: retry that child by its id, which repeats no step")
+    text = f"a retry would not resume the child {name!r}, because its {change} changed"
+    return Finding("warning", f"{text}: retry that child by its id to keep its id and its keys")
+
+
+def _new_types(run: LocalRun) -> set[str]:
+    return {each.step.request["task"]["type"] for each in run.starts if each.step.kind == "task"}
+
+
+async def _change(client: Client, child: Object, step: Object, made: Single) -> str | None:
+    """What differs, by the comparisons of the cluster's `resuming.py`."""
+    work, args, kwargs = made.call
+    if (work.name if isinstance(work, Handler) else work.type) != child["type"]:
+        return "type has"
+    if made.inputs is not None and made.inputs == step.get("inputs"):
+        return None
+    try:
+        submission = work.submission(*args, **kwargs) if isinstance(work, Handler) else work
+        wanted, _ = kept_with_size(submission.body()["data"], LARGE_BYTES_MAX)
+    except (TypeError, ValueError):
+        return "data have"
+    return None if wanted == await client.data(child["id"]) else "data have"
