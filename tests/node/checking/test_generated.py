@@ -82,7 +82,10 @@ class WatchedTrials(Trials):
 @pytest.mark.filterwarnings("ignore:.* of 'child'.* tuple arrives as list")
 def test_unchanged_code_gives_no_finding(programs, caplog):
     caplog.set_level(logging.CRITICAL)
-    settings = Settings(seed=SEED, programs=programs, points=2, kinds=REPEATABLE, at_once=4)
+    # No operator, because it deploys other code.
+    settings = Settings(
+        seed=SEED, programs=programs, points=2, kinds=REPEATABLE, at_once=4, mends=()
+    )
     trials = WatchedTrials(settings)
     with MemoryCluster() as cluster:
         trials.serve(cluster)

@@ -27,6 +27,7 @@ class Order:
     payees: list[str]  # As many as payers.
     cents: int
     fault: str | None  # "flaky", or one that lasts until it is mended: see `has`.
+    mend: str | None = None  # What an operator does about a late fault.
 
     @property
     def mended(self) -> Path:
@@ -43,6 +44,11 @@ class Transfer:
     source: str
     target: str
     cents: int
+
+
+@dataclass
+class LongerTransfer(Transfer):
+    currency: str = "EUR"
 
 
 def transfer_of(booking: str, source: str, target: str, cents: int) -> Transfer:
@@ -81,7 +87,10 @@ async def settle(context: Context, order: Order) -> None:
         raise
     # From here on there is no way back: the user retries the saga until it completes.
     fees = [transfer_of(booking, each, "fees", FEE_CENTS) for each in paid]
-    await context.step("close", close, order, fees)
+    child = close.using(tenant=f"fees {order.number}") if order.mend == "erasure" else close
+    if order.mend == "new field" and order.mended.exists():  # As if the mend had deployed it.
+        child, fees = newer_close(), [LongerTransfer(**vars(each)) for each in fees]
+    await context.step("close", child, order, fees)
 
 
 @task("money.collect", **OPTIONS)
@@ -115,6 +124,15 @@ async def close(context: Context, order: Order, fees: list[Transfer]) -> None:
 
     await context.step("move", move, order, fees)
     await context.step("receipt", print_receipt)
+
+
+def newer_close():
+    """`close` as its caller knows it after the deployment. No worker serves this one."""
+
+    @task("money.close", **OPTIONS)
+    async def declared(context: Context, order: Order, fees: list[LongerTransfer]) -> None: ...
+
+    return declared
 
 
 @task("money.move", **OPTIONS)

@@ -1,6 +1,7 @@
 """Nested sagas move money while workers and leaders are killed, and users cancel and retry them.
 
 Workers with and without a patch run at once. Half of the users select their saga by a filter.
+An operator mends some sagas that have failed late. A second effect would unbalance their books.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ SAGAS = 500
 AT_ONCE = 60
 SAGAS_PER_KILL = 35
 WORKERS = ("worker1", "worker2", "worker3")
+MENDS = (None, None, "child", "new field", "erasure", "backup")
 ACCOUNTS = [f"account {number}" for number in range(40)]
 
 
@@ -42,6 +44,7 @@ class Users:
         self.counts = Counter()
         self.expected = {}  # The gains of each saga, according to how it has ended.
         self.stopped = {}  # The errors of the sagas that did not complete without a reason.
+        self.to_restore = []  # The failed sagas that `delete_and_restore` mends.
         self.finished = asyncio.Semaphore(0)
         self._client = client
         self._bank_path = bank_path
@@ -55,10 +58,12 @@ class Users:
         )
         cents = dice.randint(100, 9_999)
         order = flows.Order(self._bank_path, number, set(names[:3]), names[3:], cents, fault)
+        if fault in ("silent", "no receipt"):
+            order.mend = random.Random(f"{SEED} {number} mend").choice(MENDS)
         async with self._room:
             task = await self._follow(order, dice)
         self.counts[task["status"]] += 1
-        self.expected[number] = gains_of(order) if task["status"] == "completed" else {}
+        self.expected.setdefault(number, gains_of(order) if task["status"] == "completed" else {})
         self.finished.release()
 
     async def _follow(self, order, dice):
@@ -73,6 +78,8 @@ class Users:
         task = await handle.ended()
         order.mended.touch()
         names = {each["name"] for each in await handle.steps()}
+        if order.mend and task["status"] == "failed" and "close#1" in names and must_complete:
+            return await self._mend(order, handle)
         retries = dice.choice([(), (None,), ("open#1",), (None, "open#1")])
         if "refund#1" not in names:
             retries, must_complete = (None,), must_complete or "close#1" in names
@@ -83,6 +90,50 @@ class Users:
         if must_complete and task["status"] != "completed":
             self.stopped[order.number] = task["error"]
         return task
+
+    async def _mend(self, order, handle):
+        self.counts[f"mends: {order.mend}"] += 1
+        self.expected[order.number] = gains_of(order)
+        if order.mend == "backup":
+            self.to_restore.append(await handle.task())
+            return self.to_restore[-1]
+        siblings, target = await self._siblings(handle), handle
+        if order.mend == "child":
+            target = self._client.handle((await handle.retry_preview())["children"][-1]["id"])
+        elif order.mend == "erasure":
+            self.expected[order.number] = Bank(order.bank).balances()[order.number]
+            await self._erase(f"fees {order.number}")
+        await self._request("plain retries", target.retry)
+        task = await handle.ended()
+        if order.mend == "erasure":
+            assert task["status"] == "failed"
+        elif task["status"] != "completed":
+            self.stopped[order.number] = task["error"]
+        assert await self._siblings(handle) == siblings
+        return task
+
+    async def _siblings(self, handle):
+        steps = [e for e in await handle.steps() if e["task_id"] and e["name"] != "close#1"]
+        tasks = [await self._client.task(each["task_id"]) for each in steps]
+        return [(each["id"], each["status"], each["deliveries"]) for each in tasks]
+
+    async def _erase(self, tenant):
+        erasure = await self._request("erasures", self._client.erase_tenant, tenant=tenant)
+
+        async def is_gone():
+            return (await self._client.erasure(erasure))["stage"] != "tasks"
+
+        await wait_until(is_gone, what="the erasure", timeout_seconds=60)
+
+    async def delete_and_restore(self, quorate):
+        await quorate("backup", "before")
+        for task in self.to_restore:
+            await self._operate("deletions", self._client.delete_tasks, tenant=task["tenant"])
+        await quorate("resubmit", "before", "--workflows", "--finished")
+        for task in self.to_restore:
+            await self._client.retry(task["id"])
+        for task in self.to_restore:
+            await self._client.handle(task["id"]).result()
 
     async def _await_steps(self, handle, count):
         names, cursor = set(), None
@@ -140,7 +191,9 @@ async def kill_in_turns(cluster, users, start_worker):
         users.counts["killed workers" if name else "killed leaders"] += 1
 
 
-async def test_the_books_balance_for_each_saga(start_cluster, tmp_path, monkeypatch, capsys):
+async def test_the_books_balance_for_each_saga(
+    start_cluster, command_line, tmp_path, monkeypatch, capsys
+):
     bank = Bank(path := str(tmp_path / "bank"))
     bank.create()
     modules = (flows.__name__,)
@@ -152,14 +205,21 @@ async def test_the_books_balance_for_each_saga(start_cluster, tmp_path, monkeypa
         monkeypatch.setenv(flows.OLD_CODE_VARIABLE, "1" if name == WORKERS[0] else "")
         await cluster.start_worker(name)
 
+    async def quorate(*arguments):
+        done = await asyncio.to_thread(command_line.run, *arguments, "--url", cluster.urls[0])
+        assert done.returncode == 0, done.stderr
+
     for name in WORKERS:
         await start_worker(name)
 
-    async with Client(cluster.urls) as client, asyncio.timeout(400), asyncio.TaskGroup() as group:
+    async with Client(cluster.urls) as client, asyncio.timeout(400):
         users = Users(client, path)
-        group.create_task(kill_in_turns(cluster, users, start_worker))
-        for number in range(SAGAS):
-            group.create_task(users.settle(number))
+        async with asyncio.TaskGroup() as group:
+            group.create_task(kill_in_turns(cluster, users, start_worker))
+            for number in range(SAGAS):
+                group.create_task(users.settle(number))
+        await cluster.wait_ready()
+        await users.delete_and_restore(quorate)
 
     books = bank.balances()
     wrong = [number for number, gains in users.expected.items() if books.get(number, {}) != gains]

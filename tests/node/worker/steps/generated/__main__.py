@@ -9,6 +9,7 @@ import argparse
 import gc
 import sys
 import time
+from dataclasses import replace
 
 from tests.node.worker.steps.generated.programs import KINDS
 from tests.node.worker.steps.generated.trials import Report, Settings, run_trials
@@ -20,6 +21,19 @@ def freeze_survivors(phase, collection):
         gc.freeze()
 
 
+def run_in_turns(settings, report):
+    """Each erasure takes a snapshot on the node's loop, so no cluster may grow large."""
+    counts = report.counts
+    while counts["workflows"] < settings.workflows and counts["programs"] != settings.programs:
+        turn = replace(
+            settings,
+            seed=settings.seed + counts["programs"],
+            programs=settings.programs and settings.programs - counts["programs"],
+            workflows=min(settings.workflows - counts["workflows"], 300),
+        )
+        run_trials(turn, report)
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     add = parser.add_argument
@@ -28,6 +42,7 @@ def main():
     add("--seed", type=int, default=1, help="the seed of the first program")
     add("--points", type=int, help="interrupt each program at only this many points")
     add("--without", nargs="+", default=(), choices=sorted(KINDS), help="statements to leave out")
+    add("--only-mending", action="store_true", help="run only the plans with an operator")
     add("--at-once", type=int, default=Settings.at_once, help="how many workflows run at a time")
     add("--patience-seconds", type=float, default=60, help="how long a workflow may stand still")
     options = vars(parser.parse_args())
@@ -37,7 +52,7 @@ def main():
     began = time.monotonic()
     report = Report(on_failure=lambda text: print(text, end="\n\n", flush=True))  # noqa: T201
     try:
-        run_trials(Settings(kinds=kinds, **options), report)
+        run_in_turns(Settings(kinds=kinds, **options), report)
     finally:
         times = f"{time.monotonic() - began:>9.0f} seconds, {time.process_time():.0f} of CPU"
         sys.stdout.write(f"{report.text(failures=0)}\n{times}\n")

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from itertools import combinations, pairwise, takewhile
 
-from tests.node.worker.steps.generated import tree_rules
+from tests.node.worker.steps.generated import mending_rules, tree_rules
 from tests.node.worker.steps.generated.ledger import grouped
 
 _WITH_EFFECT = ("do", "child", "undo", "clean", "fallback", "alert")
@@ -31,6 +31,16 @@ def violations(ledger, style):
     for retries, ending in () if ledger.mix_ups else enumerate(ledger.endings):
         found += _after_ending(ledger, [e for e in handlers if e.retries <= retries], ending)
     return [*found, *tree_rules.violations(ledger), *_unended(ledger)]
+
+
+def violations_of_mending(ledger):
+    """Like `violations`, if children were cancelled, erased, retried or made anew by themselves."""
+    found = [("stopped", each) for each in ledger.mix_ups]
+    endings = {each.ending for each in ledger.runs} - {None, "returned", "failed", "cancelled"}
+    found += [("stopped", each) for each in endings]
+    found += [("bad advice", each) for each in ledger.bad_advice]
+    found += [*_shared_keys(ledger.calls), *_late_calls(ledger.calls), *_unended(ledger)]
+    return [*found, *_results(ledger.runs, ledger.calls), *mending_rules.violations(ledger)]
 
 
 def has_unfinished_compensation(ledger):

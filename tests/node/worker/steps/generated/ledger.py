@@ -105,6 +105,15 @@ class Ending:
 
 
 @dataclass
+class Mend:
+    """A retry by an operator."""
+
+    anew: tuple[str, ...] = ()  # The children whose steps it has asked to repeat.
+    child: str | None = None  # Set if it has retried only this one.
+    others: frozenset[str] = frozenset()  # Then, all descendants that had a step.
+
+
+@dataclass
 class Ledger:
     replays: bool  # Whether the worker is served with `replay=True`.
     runs: list[Run] = field(default_factory=list)
@@ -114,6 +123,10 @@ class Ledger:
     is_cancelled: bool = False
     cancelled_after: int | None = None  # The retries before the cluster accepted the cancel.
     fresh_starts: int = 0
+    parents: dict[str, str | None] = field(default_factory=dict)  # By the id of a task.
+    mends: list[Mend] = field(default_factory=list)  # One for each ending after the first.
+    erased: dict[str, int] = field(default_factory=dict)  # By piece: the retries before that.
+    bad_advice: list[str] = field(default_factory=list)  # The refusals of what was advised.
     lines: list[str] = field(default_factory=list)  # All events in their order, for people.
 
 

@@ -42,11 +42,17 @@ class Place:
 
 
 @dataclass
+class LongerPlace(Place):
+    currency: str = "EUR"
+
+
+@dataclass
 class Code:
     """One version of a program."""
 
     names: dict
     piece: object  # The handler of children that run its pieces.
+    newer_piece: object = None  # The same for submitting a `LongerPlace`.
 
 
 async def list_items() -> set[Item]:
@@ -74,6 +80,7 @@ class Probe:
         tries = len(ledger.endings), ledger.fresh_starts
         self._run = Run(context.lease_token, *tries, is_child, context.task_id, turn, piece)
         ledger.runs.append(self._run)
+        ledger.parents[context.task_id] = context.parent
 
     def _log(self, text):
         who = "child" if self._run.is_child else f"{self._run.piece} run".lstrip()
@@ -215,8 +222,11 @@ class Probe:
     # Pieces.
 
     def child(self, name, label, function, *variables):
-        place = Place(label, function, [str(each) for each in variables], self._run.turn)
-        return self._context.step(name, self._code.piece, place, self._items)
+        code, is_newer = self._code, self._user.has_new_field
+        kind, piece = (LongerPlace, code.newer_piece) if is_newer else (Place, code.piece)
+        place = kind(label, function, [str(each) for each in variables], self._run.turn)
+        handler = self._user.child_handler(piece, label)
+        return self._context.step(name, handler, place, self._items)
 
     async def call(self, name, label, function, *variables):
         if self._user.plan.calls_directly:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from quorate.cluster.state_machine.operations import ancestors
+from quorate.cluster.state_machine.tasks import erased_children, reopening, step_pages, step_retries
 from quorate.cluster.state_machine.workflows import resuming
 from quorate.node.worker import handler
 from quorate.node.worker.steps import versions
@@ -64,6 +65,15 @@ def leave_unsorted(_real, value):
 
 def cancel_each_match(_real, line, *_others):
     return ancestors.Target(line[-1])
+
+
+def discard_all_failures(real, state, parent, step, cancelled):
+    """Treat the parent of a retried child as a retry of the parent would."""
+    real(state, parent, step, cancelled)
+    own = parent.run.steps
+    lost = [each for each in step_retries.lost_steps(own, None) if each.position]
+    step_retries._keep_children(state, parent, own, lost, None)
+    step_retries.discard_cancelled(state, parent, own, lost)
 
 
 def without(rule):
@@ -151,17 +161,53 @@ RULES = {
 }  # fmt: skip
 
 
-@pytest.mark.parametrize("rule", RULES)
-def test_the_judge_notices_a_missing_rule(monkeypatch, rule):
-    (owner, name, patch), statements, expected = RULES[rule]
+# The same, with what the operator does in place of the statements.
+RULES_OF_MENDING = {
+    "completed steps stay": (
+        (resuming, "plan", returning(resuming.NO_PLAN)), "parent restore", "second effect",
+    ),
+    "an erased child stays away": (
+        (erased_children, "note", returning(None)), "erase", "erased child ran",
+    ),
+    "siblings stay": ((reopening, "reopen", discard_all_failures), "child", "sibling touched"),
+    "a new default is no change": ((step_pages, "_resumable", returning(())), "field", "stopped"),
+}  # fmt: skip
+
+
+def plant(monkeypatch, owner, name, patch):
     real = getattr(owner, name)
     planted = (lambda *arguments: patch(real, *arguments)) if callable(patch) else patch
     monkeypatch.setattr(owner, name, planted)
+
+
+@pytest.mark.parametrize("rule", RULES_OF_MENDING)
+def test_the_judge_notices_a_missing_rule_of_mending(monkeypatch, rule):
+    bug, mends, expected = RULES_OF_MENDING[rule]
+    plant(monkeypatch, *bug)
+    options = {"kinds": frozenset({"piece", "fan_out", "failing"}), "mends": tuple(mends.split())}
+
+    report = run_trials(
+        Settings(seed=SEED, workflows=1_000, points=2, only_mending=True, until=expected, **options)
+    )
+
+    assert expected in report.violations, report.text()
+
+
+@pytest.mark.parametrize("rule", RULES)
+def test_the_judge_notices_a_missing_rule(monkeypatch, rule):
+    bug, statements, expected = RULES[rule]
+    plant(monkeypatch, *bug)
     used = frozenset(statements.split())
 
     report = run_trials(
         Settings(
-            seed=SEED, workflows=5_000, points=4, kinds=used, until=expected, patience_seconds=5
+            seed=SEED,
+            workflows=5_000,
+            points=4,
+            kinds=used,
+            until=expected,
+            patience_seconds=5,
+            mends=(),
         )
     )
 

@@ -20,9 +20,14 @@ from dataclasses import dataclass, field, replace
 from quorate import Client, Context, StepFailed, middleware, task
 from quorate.node.testing import MemoryCluster
 from tests.node.worker.steps.generated import probe
-from tests.node.worker.steps.generated.judge import has_unfinished_compensation, violations
+from tests.node.worker.steps.generated.judge import (
+    has_unfinished_compensation,
+    violations,
+    violations_of_mending,
+)
 from tests.node.worker.steps.generated.ledger import ATTEMPTS
-from tests.node.worker.steps.generated.probe import Code, Item, Place, Probe
+from tests.node.worker.steps.generated.mending import MENDS, Operator, mending_plans
+from tests.node.worker.steps.generated.probe import Code, Item, LongerPlace, Place, Probe
 from tests.node.worker.steps.generated.programs import BY_FILTER, KINDS, SHUFFLES, generate
 from tests.node.worker.steps.generated.tree_rules import differences
 from tests.node.worker.steps.generated.user import Plan, User
@@ -39,6 +44,8 @@ class Settings:
     workflows: int | None = None  # No further program begins after this many.
     points: int | None = None  # At how many points to interrupt a program. None: at all.
     kinds: frozenset[str] = KINDS
+    mends: tuple[str, ...] = MENDS  # What operators do.
+    only_mending: bool = False
     at_once: int = 24
     patience_seconds: float = 60
     until: str | None = None  # Stop at a violation of this kind.
@@ -58,7 +65,9 @@ class Report:
     def add(self, program, user, twin=None):
         """Judge a workflow. Its *twin* is another one that must have had the same effects."""
         ledger = user.ledger
-        found = list(dict.fromkeys(violations(ledger, program.style)))
+        is_mended = bool(user.plan.mends)
+        judged = violations_of_mending(ledger) if is_mended else violations(ledger, program.style)
+        found = list(dict.fromkeys(judged))
         found += differences(twin.ledger, ledger) if twin else ()
         actions = ledger.is_cancelled + len(ledger.endings) - 1 - ledger.fresh_starts
         self.counts.update({
@@ -66,6 +75,7 @@ class Report:
             "wrong workflows": int(bool(found)),
             "compared with a twin": int(twin is not None),
             "with children that are workflows": int(any(each.piece for each in ledger.runs)),
+            "with an operator": int(is_mended),
             "with two versions": int(len(user.plan.versions) > 1),
             "runs": len(ledger.runs),
             "refused runs": sum(each.is_refused for each in ledger.runs),
@@ -169,6 +179,14 @@ def _watching_logs(report):
         gc.collect()  # A branch logs its unread exception when it is freed.
 
 
+async def _newer_piece(context: Context, place: LongerPlace, items: set[Item]) -> None:
+    """It is only submitted. The workers' own handlers drop the new field."""
+
+
+def _root_of(context):
+    return context.tenant.partition(".")[0]
+
+
 class Trials:
     def __init__(self, settings, report):
         self.report = report
@@ -181,10 +199,10 @@ class Trials:
     @contextlib.contextmanager
     def _running(self, context, items, place=None):
         """Yields a function that runs the handler, or else the piece at *place*."""
-        user = self._users[context.tenant]
+        user = self._users[_root_of(context)]
         place = place or Place("", "handler", [], context.last_checkpoint or 0)
         run, version = Probe(user, context, piece=place.label, turn=place.turn), user.next_version()
-        code = self._versions[context.tenant][version]
+        code = self._versions[_root_of(context)][version]
         with run.handling(version):
             yield lambda: run.enter(code, items, place.function, place.variables)
 
@@ -206,7 +224,7 @@ class Trials:
                 enter()
 
         async def child(context: Context, label: str, options: dict) -> str:
-            user = self._users[context.tenant]
+            user = self._users[_root_of(context)]
             parent = [each for each in user.ledger.runs if each.task_id == context.parent]
             turn = next(each.turn for each in reversed(parent) if label in each.awaited)
             run = Probe(user, context, piece=parent[0].piece, turn=turn, is_child=True)
@@ -219,9 +237,10 @@ class Trials:
                 yield
             except Exception as error:
                 if "steps_changed" in str(error):
-                    self._users[context.tenant].on_mix_up(context.lease_token, str(error))
+                    self._users[_root_of(context)].on_mix_up(context.lease_token, str(error))
                 raise
 
+        self._cluster = cluster
         self._child = task("child", **OPTIONS)(child)
         for replays in (False, True):
             own = self._handlers[replays] = {}
@@ -259,6 +278,9 @@ class Trials:
             return
         others = [(each, alone) for each in twins(program, self._settings)]
         others += [(each, None) for each in plans(program, alone.points, self._settings)]
+        if self._settings.only_mending:
+            others.clear()
+        others += [(each, None) for each in mending_plans(program, alone, self._settings)]
         tries = (self._try(program, versions, n, *each) for n, each in enumerate(others, 1))
         await asyncio.gather(*tries)
 
@@ -280,12 +302,17 @@ class Trials:
             if self._has_found:
                 return None
             task_id, handlers = self.id_of(program, number), self._handlers[plan.replays]
-            user = self._users[task_id] = User(self._client, task_id, plan)
+            given = self._client, task_id, plan
+            user = (
+                Operator(*given, self._cluster, self.report.counts) if plan.mends else User(*given)
+            )
+            self._users[task_id] = user
             # A worker reckons with a crash of its run if the task has a process or a timeout.
             limit = {"timeout": 600} if len(plan.versions) > 1 else {}
             piece = handlers["plain piece" if program.style == "plain" else "async piece"]
             piece = piece.using(**limit)
-            self._versions[task_id] = {name: Code(each, piece) for name, each in versions.items()}
+            newer = task(piece.name, **OPTIONS)(_newer_piece) if plan.mends else None
+            self._versions[task_id] = {name: Code(e, piece, newer) for name, e in versions.items()}
             handler = handlers[program.style].using(id=task_id, tenant=task_id, **limit)
             await self._client.submit(handler, {Item(name) for name in "xyz"})
             await user.follow(self._settings.patience_seconds)

@@ -29,6 +29,7 @@ class Plan:
     calls_directly: bool = False  # Whether pieces are called directly, and not as children.
     by_filter: bool = False  # Whether the user selects it by its tenant, and not by its id.
     versions: tuple[str, ...] = ("patched",)  # Each run gets one of these.
+    mends: tuple[str, ...] = ()  # What an `Operator` does, in place of the retries.
 
 
 class User:
@@ -37,6 +38,7 @@ class User:
         self.plan = plan
         self.ledger = Ledger(plan.replays)
         self.points = 0
+        self.has_new_field = False  # Whether the argument of children has got a further field.
         self._client = client
         self._handle = client.handle(task_id)
         self._loop = asyncio.get_running_loop()
@@ -75,7 +77,7 @@ class User:
 
     async def _operate(self, action, **filters):
         """Act on the tasks of the workflow's tenant. Returns how many have changed."""
-        operation_id = await action(tenant=self.task_id, **filters)
+        operation_id = await action(**{"tenant": self.task_id, **filters})
         while not (operation := await self._client.operation(operation_id))["finished"]:  # noqa: ASYNC110 - It has no wait.
             await asyncio.sleep(0.002)
         return operation["done"]
@@ -143,6 +145,9 @@ class User:
         if (task_id, name, number) not in self._signals:
             self._signals.add((task_id, name, number))
             self._start(self._signal(task_id, name, number))
+
+    def child_handler(self, handler, _label):
+        return handler
 
     def next_version(self):
         """The version of the code for a run. Nobody removes a path that a workflow has taken."""
