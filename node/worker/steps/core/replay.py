@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from quorate.cluster.errors import EncryptionError
-from quorate.cluster.state_machine.step_values import CANCEL, STEPS_MAX
+from quorate.cluster.state_machine.step_values import AFTER_FAILURE, CANCEL, STEPS_MAX
 from quorate.gateway.conversion.results import ResultType
 from quorate.gateway.conversion.scrubbing import NO_RUN
 from quorate.gateway.conversion.sorted_sets import with_sorted_sets
@@ -37,6 +37,7 @@ from quorate.node.worker.steps.step import Step
 from quorate.node.worker.steps.versions import rules_of
 
 AT_ONCE: Until = [[]]
+_IF_FALLBACK = ". If that block undoes nothing, put it inside `with context.compensating(False):`"
 
 
 class Replay:
@@ -485,9 +486,11 @@ class Replay:
         """Say so if one of the *waits* that *cause* ends is part of a compensation."""
         for wait in waits:
             for step in wait.step.unended():
-                if step.undoes:
+                if step.undoes and not step.name.startswith("timeout:"):  # Its signal is named.
                     name = base_of(step.name)
-                    self.backlog.warn(f"{cause} has ended a compensation that waited for {name!r}")
+                    text = f"{cause} has ended a compensation that waited for {name!r}"
+                    may_be_fallback = step.compensates == AFTER_FAILURE and not step.is_protected
+                    self.backlog.warn(text + _IF_FALLBACK * may_be_fallback)
 
     def _withdraw(self, step: Single) -> bool:
         """Take back a started step, if it has had no effect yet."""

@@ -269,6 +269,24 @@ def test_a_compensation_that_is_cut_gives_a_warning(quorate_cluster, cause):
     assert warnings == [f"{cause} has ended a compensation that waited for 'rest'"]
 
 
+@pytest.mark.parametrize("is_marked", [False, True])
+def test_a_cancelled_fallback_gets_one_warning_with_its_remedy(quorate_cluster, is_marked):
+    @task("flow")
+    async def flow(context):
+        try:
+            await context.signal("paid", timeout=0)
+        except TimeoutError:
+            with context.compensating(not is_marked):
+                await context.signal("paid", timeout=600)
+
+    handle = started(quorate_cluster, flow)
+
+    handle.cancel()
+
+    warnings = handle.ended(timeout=30)["warnings"]
+    assert ["compensating(False)" in each for each in warnings] == ([] if is_marked else [True])
+
+
 def saga(calls, work, *, is_first=False, **options):
     @task("flow", **options)
     async def flow(context):
