@@ -288,6 +288,7 @@ def _warnings(ledger, ending):
     """A task has only the warnings that its program has given cause for."""
     has_crashed = any(each.has_crashed for each in ledger.runs)
     has_compensated = any(each.compensating or each.cleaning for each in ledger.runs)
+    has_compensated |= any(e.startswith("fallback") for run in ledger.runs for e in run.awaited)
     for text in ending.warnings:
         if text.startswith("the cancel spares") and has_compensated:
             continue
