@@ -64,7 +64,10 @@ def hide_stops(state: State, task: Task, own: Steps) -> None:
         error = None if step.outcome is None else step.outcome.error
         is_stop = error is not None and error.startswith(STOPPED) and not step.is_dependency
         if is_stop and step.fate != DETACHED and step.name not in (own.resumable or ()):
-            earlier = Resumable(step.task_id or "", step.inputs, step.stake)
+            # Without the reason that `resuming.py` has shown, the next run would resume the child.
+            words = (error or "").split(" ", 3)
+            stop = (words[2], words[3]) if len(words) == 4 and words[1] == "task" else None
+            earlier = Resumable(step.task_id or "", step.inputs, step.stake, stop=stop)
             step_retries.set_resumable(state, task, own, step.name, earlier)
 
 

@@ -338,6 +338,18 @@ def test_the_retry_of_a_sibling_shows_the_handler_no_stop(driver):
     assert "b" not in [step.name for step in driver.start("a").steps.steps]
 
 
+def test_the_retry_of_a_sibling_does_not_resume_a_child_that_has_stopped(driver):
+    _stop_at_b(driver)
+    driver.give_up("c")
+    driver.replay_child(payload=b"[]")
+    driver.do(Retry("c"))
+    driver.succeed("c")
+
+    driver.replay_child()
+
+    assert driver.statuses("a", "b") == ["failed", "failed"]
+
+
 def test_the_preview_lists_a_child_that_has_stopped_a_retry(driver):
     _stop_at_b(driver)
 
