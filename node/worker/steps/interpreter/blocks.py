@@ -52,6 +52,13 @@ class _Blocks:
             target = self._target_of(target)
         return depth
 
+    def catches_at(self, offset: int) -> bool:
+        """Whether this instruction is inside a `try` or a `with`."""
+        target = self._target_of(offset)
+        while target is not None and target not in self._starts:
+            target = self._target_of(target)
+        return target is not None
+
     def _target_of(self, offset: int) -> int | None:
         return next((target for start, end, target in self._entries if start <= offset < end), None)
 
@@ -101,6 +108,11 @@ def cleaning(frames: Iterable[FrameType]) -> FrameType | None:
 def handling(frames: Iterable[FrameType]) -> FrameType | None:
     """The first of *frames* that is handling an exception."""
     return next((each for each in frames if _blocks_of(each).depth_at(each.f_lasti)), None)
+
+
+def is_guarded(frame: FrameType) -> bool:
+    """Whether *frame* stands inside a `try` or a `with`, so that closing it may run code."""
+    return _blocks_of(frame).catches_at(frame.f_lasti)
 
 
 def may_catch() -> bool:

@@ -15,6 +15,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from types import AsyncGeneratorType
 from typing import Any, NamedTuple
 
+from quorate.node.worker.steps.interpreter import blocks
 from quorate.node.worker.steps.kinds import Wait, next_rank
 
 Task = asyncio.Task[Any]
@@ -65,6 +66,16 @@ class Generators:
         for each in left:
             self.close(each, variables.copy())
         return bool(left)
+
+    def unclosed(self, context: object) -> list[str]:
+        """The names of those that may make steps when they are closed, which has not begun."""
+        alive = [reference() for reference, _task in list(self.begun.values())]
+        queued = [each for closer in self.closers.values() for each in closer.queue]
+        return [
+            each.__name__
+            for each in filter(None, (*alive, *queued, *self.collected))
+            if each.ag_frame and _has_context(each, context) and blocks.is_guarded(each.ag_frame)
+        ]
 
     def held(self, waits: Iterable[tuple[Wait, Task]]) -> set[Wait]:
         """Those of the *waits*, each with its asyncio task, that must wait for a generator's steps.

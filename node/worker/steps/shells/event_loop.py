@@ -81,6 +81,13 @@ class AsyncioShell:
     def restart(self, checkpoint: Any) -> NoReturn:
         if asyncio._get_running_loop() is self._engine.loop:
             self.replay.warn_of_cut_compensations("context.restart", self.replay.waits)
+            generators = self._activity.generators if "ended" not in self.phases else None
+            for name in generators.unclosed(self._engine.context) if generators else ():
+                self.replay.backlog.warn(
+                    f"context.restart came before the generator {name}() was closed, so any steps"
+                    " of its cleanup have not run: use contextlib.aclosing, and restart after"
+                    " that block"
+                )
             self._engine.saver.send_last_warnings()
         self._engine.restart(checkpoint)
 

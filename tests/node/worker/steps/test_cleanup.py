@@ -365,3 +365,29 @@ def test_a_retry_goes_on_past_a_logout_that_is_no_compensation(quorate_cluster, 
 
     assert (handle.ended(timeout=30)["status"], calls) == ("completed", ["charge", "logout"])
     assert "would fail again" not in error
+
+
+@pytest.mark.parametrize("how", ["left", "kept", "closed", "unguarded"])
+def test_a_restart_warns_of_a_generator_that_cannot_clean_up(quorate_cluster, how):
+    calls = []
+
+    async def pages(context):
+        yield await context.step("page", int)
+
+    @task("flow")
+    async def flow(context):
+        if context.last_checkpoint:
+            return
+        rows = pages(context) if how == "unguarded" else locked(context, calls, "a")
+        async with contextlib.aclosing(rows) if how == "closed" else contextlib.nullcontext():
+            await anext(rows)
+        if how != "kept":
+            del rows
+        context.restart(1)
+
+    handle = started(quorate_cluster, flow, double)
+    quorate_cluster.advance(6)
+
+    warned = ["the generator locked() was closed" in each for each in handle.task()["warnings"]]
+    assert (handle.status(), "unlock a" in calls) == ("completed", how == "closed")
+    assert warned == [True] * (how in ("left", "kept"))
