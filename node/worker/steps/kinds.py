@@ -72,6 +72,7 @@ class Part(Step[Any]):
     is_settled = False  # Whether `value` or `error` is final.
     has_lost = False  # Whether another step has won a race against it.
     compensates: str | None = None  # What it reacts to, if it is part of a compensation or cleanup.
+    is_alert = False  # Whether it reacts to an exception inside `compensating(False)`.
     is_protected = False  # Whether it does the work of a compensation, which no cancel may cut.
     value: Any = None
     error: Exception | None = None

@@ -236,6 +236,8 @@ class Workflow:
         """Note a new function, child or sleep."""
         if compensates := self.compensation_for(step):
             step.compensates, step.is_protected = compensates, step.kind != "sleep"
+        elif self.is_harmless():
+            step.is_alert = True
         with self.lock:
             try:
                 if step.kind != "sleep" and (is_in_use() or self.replay.secrets.key_id):

@@ -33,6 +33,14 @@ _IN_FLIGHT = (
     "Only the last of these helps a workflow that has begun: new names would repeat its steps. If"
     ' the inputs do not say which item it is, write @task(match_steps="number")'
 )
+_OF_OTHER_INPUTS = (
+    "That is harmless if new code has changed its arguments or their fields. If it is in a loop,"
+    " make sure that the order is the same in each run"
+)
+_OF_ALERT = (
+    "A retry keeps a completed step in compensating(False), so it does not run again if another"
+    " item fails. In a loop, give each item a step name of its own"
+)
 _DIGITS = re.compile(r"\d+")
 
 
@@ -184,9 +192,8 @@ class Matching:
             self._has_differences = True
             self._warn(
                 f"a replay gave the step {base_of(step.name)!r} other inputs than it was saved"
-                " with. That is harmless if new code has changed its arguments or their fields. If"
-                " it is in a loop, make sure that the order is the same in each run. If only a"
-                ' fresh id or the like differs, @task(match_steps="number") ends the check'
+                f" with. {_OF_ALERT if step.is_alert else _OF_OTHER_INPUTS}. If only a fresh id or"
+                ' the like differs, @task(match_steps="number") ends the check'
             )
         if step.compensates or step.is_awaited:
             self.reach(step)

@@ -154,6 +154,34 @@ def test_an_alert_can_be_marked_as_no_compensation(quorate_cluster):
     assert (handle.status(), calls) == ("completed", ["reserve", "alert", "ship"])
 
 
+@pytest.mark.parametrize("remedy", [None, "names", "inputs"])
+def test_a_retry_warns_if_an_alert_has_the_outcome_of_another_item(quorate_cluster, remedy):
+    alerts = []
+
+    def work(item):
+        if item == ("b" if alerts else "a"):
+            refuse()
+
+    def alert(item):
+        alerts.append(item)
+
+    @task("flow", match_steps="inputs" if remedy == "inputs" else None)
+    async def flow(context):
+        for item in "ab":
+            try:
+                await context.step("work", work, item)
+            except StepFailed:
+                with context.compensating(False):
+                    await context.step(item if remedy == "names" else "alert", alert, item)
+                raise
+
+    handle = started(quorate_cluster, flow)
+    handle.retry()
+
+    warned = ["does not run again" in each for each in handle.ended(timeout=30)["warnings"]]
+    assert (alerts, warned) == ((["a", "b"], []) if remedy else (["a"], [True]))
+
+
 def test_a_plain_handler_can_mark_a_compensation(quorate_cluster):
     @task("flow")
     def flow(context):
