@@ -197,8 +197,11 @@ def _failures(ledger, runs):
     by_label = grouped(ledger.calls, lambda call: call.work.label)
     crashes = _crashes(ledger.runs, ())
     for run in runs:
+        # On the wrong path, a run may miss the failure for which a child was cancelled.
+        is_void = run.is_refused and not any(each.run is run for each in ledger.calls)
+        may_see_cancel = ledger.is_cancelled or run.retries or is_void
         for label, outcome in run.seen.items():
-            if outcome.kind == "cancelled" and not (ledger.is_cancelled or run.retries):
+            if outcome.kind == "cancelled" and not may_see_cancel:
                 yield "stopped", f"{label} was cancelled in run {run.number}"
             if outcome.kind != "failed":
                 continue
