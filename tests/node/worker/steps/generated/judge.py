@@ -261,6 +261,10 @@ def _after_ending(ledger, handlers, ending):
         own = ending.descendants.get(task_id) if last.piece else ending
         if own is not None and last.retries == latest.retries:
             yield from _status(ledger, last, own, runs, calls)
+            is_between_steps = not any(each.run is last for each in calls)
+            if last.has_crashed and own.error == "crashed" and is_between_steps:
+                # No handler sees such a crash, so its sagas stay open until a retry.
+                calls = [e for e in calls if not (e.work.opens and e.run.life == last.life)]
     yield from _unfinished(calls)
     yield from tree_rules.left_open(runs, calls)
 
