@@ -7,9 +7,11 @@ from datetime import UTC, datetime
 
 import pytest
 
-from quorate import Client
+from quorate import Client, Context, task
+from tests.node.working import working
 from tests.ports import next_base
 from tests.runbooks.installation import SECONDS, end
+from tests.served_nodes import until
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 
@@ -66,6 +68,29 @@ async def test_a_mistaken_purge_is_undone(site, tasks, runbook):
     await site.run(re.sub(r"--until \S+", f"--until {before}", script), on=2)
 
     await tasks.check()
+
+
+async def test_a_deleted_workflow_is_brought_back(site, runbook):
+    charges = []
+
+    @task("billing", queue="billing")
+    async def billing(context: Context) -> str:
+        await context.step("charge", charges.append, 1)
+        return await context.signal("go", str)
+
+    async def is_waiting():
+        return (await handle.task())["status"] == "blocked"
+
+    async with site.client() as client, working(site.urls, billing):
+        handle = await client.submit(billing)
+        await until(is_waiting)
+        await site.run("quorate backup before.backup; quorate delete --queue billing --yes")
+        script = runbook("backup.md#bring-a-workflow-back").script("--workflows")
+
+        await site.run(script.replace(" ID", f" {handle.id}"))
+
+        await handle.signal("go", "paid")
+        assert (await handle.result(timeout=SECONDS), charges) == ("paid", [1])
 
 
 async def test_a_restore_is_practised_beside_the_running_cluster(site, tasks, runbook):
