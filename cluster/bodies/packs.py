@@ -87,7 +87,7 @@ class PackReader:
         with self._noting_damage(pack):
             table = Table(self._files, pack)
             if not format_.has_both_tables(self._files, pack):
-                self.damaged.add(pack)
+                self._mark(pack)
             at = table.offsets[0]
             for batch in format_.batches(table.references, format_.PART_BYTES):
                 part = BytesIO(self._files.read_at(pack.name, at, format_.size_of(batch)))
@@ -96,7 +96,7 @@ class PackReader:
                     if format_.is_intact(stored, content := part.read(stored.size)):
                         yield stored, content
                     else:
-                        self.damaged.add(pack)
+                        self._mark(pack)
 
     def _holds(self, pack: Pack, some: References) -> bytes:
         """For each of *some*, whether *pack* lists it. Each collection repeats this question."""
@@ -118,7 +118,7 @@ class PackReader:
                 content = self._files.read_at(pack.name, table.offsets[position], stored.size)
                 if format_.is_intact(stored, content):
                     return {stored: content}
-                self.damaged.add(pack)
+                self._mark(pack)
         return {}
 
     @contextmanager
@@ -129,7 +129,12 @@ class PackReader:
             self._note(pack, error)
 
     def _note(self, pack: Pack, error: Exception) -> None:
-        if getattr(error, "errno", None) in _DAMAGE and pack in self.all:
+        if getattr(error, "errno", None) in _DAMAGE:
+            self._mark(pack)
+
+    def _mark(self, pack: Pack) -> None:
+        """A repair may have replaced a cut pack meanwhile, under its name but with another size."""
+        if pack in self.all:
             self.damaged.add(pack)
 
 
@@ -185,8 +190,11 @@ class Packs(PackReader):
                     self.remove(pack)
 
     def remove(self, pack: Pack) -> None:
-        """Delete *pack* durably."""
+        """Delete *pack* durably, unless another has replaced it."""
         with self._lock:
+            if pack not in self.all:
+                self.damaged.discard(pack)
+                return
             reach("bodies.before_pack_removed")
             self._forget(pack.name)
             try:

@@ -85,3 +85,16 @@ def test_a_rewrite_does_not_delete_its_own_result(packs):
     packs.rewrite(old)
 
     assert PackReader(packs.storage).read(bodies(1, 2)) == bodies(1, 2)
+
+
+def test_a_late_check_of_a_cut_pack_does_not_condemn_the_file_that_has_replaced_it(packs, tmp_path):
+    path = tmp_path / packs.write(bodies(1)).name
+    path.write_bytes(path.read_bytes()[:-1])
+    restarted = Packs(packs.storage)
+    (cut,) = restarted.all
+    restarted.write(bodies(1))
+
+    restarted.check(cut)
+    assert not restarted.damaged
+    restarted.remove(cut)
+    assert PackReader(packs.storage).read(bodies(1)) == bodies(1)
