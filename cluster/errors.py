@@ -24,6 +24,7 @@ QuorateError
 ├── ResourceFailed          a `@resource` could not be opened, or failed while it was open
 ├── EncryptionError         a key is missing or wrong, or an encrypted value was changed
 └── ConfigurationError      an option is invalid or missing
+    └── ClusterReplaced     the data directory belongs to a cluster that a restore has replaced
 """
 
 from __future__ import annotations
@@ -149,6 +150,10 @@ class EncryptionError(QuorateError):
 
 class ConfigurationError(QuorateError, ValueError):
     """An option is invalid or missing. The message says which one and how to correct it."""
+
+
+class ClusterReplaced(ConfigurationError):
+    """The data directory belongs to a cluster that a restore has replaced."""
 
 
 def how_to_install(extra: str) -> str:

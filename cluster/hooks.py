@@ -12,6 +12,7 @@ from quorate.cluster.crash_points import reach
 from quorate.cluster.entries import apply_entry
 from quorate.cluster.errors import UnsupportedVersion, WireError
 from quorate.cluster.host import Host
+from quorate.cluster.raft import retirement
 from quorate.cluster.replication.sequencer import NOBODY
 from quorate.cluster.results import OUT_OF_SERVICE
 from quorate.cluster.settings import ReplicaSettings
@@ -139,6 +140,10 @@ class Hooks:
         parts.priorities.peer_disconnected(peer)
         parts.topics.peer_disconnected(peer)
         parts.watchdog.peer_disconnected(peer)
+
+    def successor_met(self, cluster_id: str) -> None:
+        if error := retirement.retire(self.parts.storage, cluster_id):
+            self.parts.driver.fail(error)
 
     def failed(self, error: BaseException) -> None:
         if not self.failure.done():

@@ -17,6 +17,7 @@ import aiohttp
 
 from quorate.cluster import compiled
 from quorate.cluster.errors import (
+    ClusterReplaced,
     ConfigurationError,
     NotCaughtUp,
     NotCommitted,
@@ -96,6 +97,8 @@ class NodeSettings:
 async def run_node(settings: NodeSettings) -> int:
     """Run until SIGTERM or SIGINT (returns 0), or until the replica fails (returns 1).
 
+    A node that is retired returns 2, because another start would not help.
+
     Raises:
         AddressUnavailable: the HTTP or the Raft address cannot be bound.
         StorageError: the data directory cannot be used.
@@ -126,7 +129,7 @@ async def _run(settings: NodeSettings) -> int:
     if failure is None:
         _log.info("stopped")
         return 0
-    return 1
+    return 2 if isinstance(failure, ClusterReplaced) else 1
 
 
 def _log_form() -> None:

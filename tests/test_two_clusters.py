@@ -1,15 +1,17 @@
 """A list of addresses of which one belongs to another cluster, and a cluster that is replaced."""
 
 import asyncio
+import gc
 import shutil
 from contextlib import aclosing
 
 import aiohttp
 import pytest
 
-from quorate import Client, NoQuorum
+from quorate import Client, NoQuorum, RequestRefused
+from quorate.cluster.snapshots.restore import read_backup, restore
 from quorate.gateway.access.authenticator import Authenticator
-from quorate.gateway.client.known_cluster import KnownCluster, OtherCluster
+from quorate.gateway.client.known_cluster import KnownCluster, OtherCluster, known_cluster
 from quorate.node.worker.session.connection import WorkerConnection
 from quorate.node.worker.session.heartbeat import Beat, HeartbeatSender
 from tests.gateway.proxy.test_proxy import proxied
@@ -134,3 +136,59 @@ def test_a_node_of_the_old_cluster_is_left_after_a_restore():
 
     with pytest.raises(OtherCluster):
         cluster.meet("b", "old")
+
+
+OLD, NEW = "5" * 16, "9" * 16
+SUCCESSOR = f"{NEW}_{OLD}"
+
+
+@pytest.mark.parametrize(
+    "met",
+    [[("a", OLD), ("a", NEW)], [("a", SUCCESSOR)], [("a", OLD), ("b", SUCCESSOR)]],
+    ids=["has left it", "has met only the successor", "meets the successor elsewhere"],
+)
+@pytest.mark.parametrize("sent", [OLD, ""])
+def test_a_process_does_not_return_to_the_old_cluster(met, sent):
+    cluster = KnownCluster()
+    for url, cluster_id in met:
+        cluster.meet(url, cluster_id)
+
+    with pytest.raises(OtherCluster):
+        cluster.meet("a", sent)
+    cluster.meet("a", met[-1][1])
+
+
+def test_what_a_process_has_left_outlives_its_clients():
+    known_cluster(["outlived"]).meet("outlived", SUCCESSOR)
+    gc.collect()
+
+    with pytest.raises(OtherCluster, match="restart"):
+        known_cluster(["outlived"]).meet("outlived", OLD)
+
+
+@pytest.mark.slow
+async def test_open_connections_and_gateways_leave_a_cluster_that_still_runs(clusters, tmp_path):
+    ours, other, urls = clusters
+    async with Client(urls) as client, aclosing(client.events()) as events, proxied(*urls) as http:
+        await client.submit("a", 1)
+        await client.backup(tmp_path / "backup")
+        reading = asyncio.ensure_future(anext(events))
+        while not reading.done():
+            await client.submit("a", 1)
+        before = len(await tasks_of(ours))
+        await other.stop("node1")
+        shutil.rmtree(other.data)
+        successor = f"{NEW}_{ours.replicas['node1'].cluster_id}"
+        backup = read_backup(tmp_path / "backup")
+        restore(backup, other.data / "node1", cluster_id=successor, wall_ms=0)
+
+        await other.start_all()
+        await until(lambda: known_cluster(urls).id == successor)  # By the gateway's probes.
+
+        assert (await http.post("/tasks", json={"type": "a", "data": 1})).status == 201
+        await client.submit("a", 2)
+        assert (len(await tasks_of(ours)), len(await tasks_of(other))) == (before, 3)
+        await ours.call("POST", "/tasks", type="stray", data=1)
+        with pytest.raises(RequestRefused) as refused:
+            await anext(each async for each in events if each.get("type") == "stray")
+        assert refused.value.code == "events_gone"

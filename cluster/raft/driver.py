@@ -74,6 +74,9 @@ class DriverHooks(Protocol):
             WireError: the message is invalid.
         """
 
+    def successor_met(self, cluster_id: str) -> None:
+        """See `Receiver`."""
+
     def failed(self, error: BaseException) -> None:
         """This node must stop: its disk failed or an invariant was violated."""
 
@@ -256,6 +259,10 @@ class Driver:
             self._set_timer()
         self.wake()
 
+    def successor_met(self, cluster_id: str) -> None:
+        if not self.is_stopped:
+            self._hooks.successor_met(cluster_id)
+
     def frame_received(self, connection: PeerConnection, channel: Channel, content: Any) -> None:
         if self.is_stopped:
             return
@@ -317,7 +324,7 @@ class Driver:
         """Connect to every member. Addresses in this node's settings override those in the log."""
         known = {member.id: member.raft for member in configuration.members}
         self.mesh.set_peers({**known, **self._addresses, **self._learners})
-        self.mesh.cluster_id = configuration.cluster_id
+        self.mesh.join(configuration.cluster_id)
 
     def learn(self, peer: str, address: str) -> None:
         """Connect to *peer* and let it catch up, until a configuration makes it a member."""

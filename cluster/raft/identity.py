@@ -13,7 +13,7 @@ import msgpack
 
 from quorate.cluster.crash_points import reach
 from quorate.cluster.errors import StorageDamaged, StorageMismatch
-from quorate.cluster.raft import disk_records
+from quorate.cluster.raft import disk_records, retirement
 from quorate.cluster.raft.storage import Storage, body_of, with_checksum, write_file
 
 IDENTITY_VERSION = 1
@@ -50,8 +50,9 @@ def claim(storage: Storage, *, node_id: str, incarnation: str) -> Identity:
         StorageMismatch: the directory belongs to another node.
         StorageDamaged: the identity cannot be read, or it is missing although there is a log.
     """
-    # Ignore the file `disks`. It is optional, and it can exist in an otherwise empty directory.
-    names = [name for name in storage.names() if name != disk_records.FILE]
+    # These files are optional, and can exist in an otherwise empty directory.
+    optional = (disk_records.FILE, retirement.REINSTATED)
+    names = [name for name in storage.names() if not name.startswith(optional)]
     if FILE not in names:
         if names:
             raise StorageDamaged(

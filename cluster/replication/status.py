@@ -60,6 +60,7 @@ class MemberStatus(NamedTuple):
     has_new_disk: bool = False  # If so, it does not vote until a leader has sent it all data.
     priority: int | None = None  # None if the member is not connected.
     round_trip_seconds: float | None = None  # Likewise.
+    other_cluster: str | None = None  # If it last came with another cluster's data: that id.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -211,6 +212,7 @@ class View:
             waits_for=self._driver.disks.waits_for(id_),
             has_new_disk=engine.has_new_disk(member),
             priority=self._priorities.of(id_),
+            other_cluster=self._driver.mesh.other_clusters.get(id_),
         )
         if id_ == self._settings.node_id:
             return known._replace(

@@ -20,7 +20,7 @@ from quorate.cluster.entries import apply_entry
 from quorate.cluster.errors import EntryRaised, StorageDamaged, StorageError, UnsupportedVersion
 from quorate.cluster.raft import segments
 from quorate.cluster.raft.log import REGULAR
-from quorate.cluster.raft.membership import unformed
+from quorate.cluster.raft.membership import CONFIGURATION, unformed, unpack
 from quorate.cluster.raft.segments import Entry, Replay
 from quorate.cluster.raft.storage import Files, ReadOnlyDirectory
 from quorate.cluster.replication.upgrade import check_version
@@ -67,6 +67,9 @@ def read_directory(data: Path, until: Until = THE_END) -> Backup:
             f"the log in {data} ends at entry {last_index}, so it does not have entry "
             f"{until.log_index}. Use the data directory of another node"
         )
+    for content, _, _ in entries:
+        if content[:1] == CONFIGURATION:  # It has the cluster's id, which a restore needs.
+            place = place._replace(configuration=unpack(content))
     for entry in takewhile(lambda each: _is_before(each, until, machine), entries):
         apply(machine, [entry])
         place = place._replace(log_index=entry[1], term=entry[2])

@@ -19,6 +19,7 @@ from quorate.cluster.raft.identity import claim
 from quorate.cluster.raft.interfaces import Start
 from quorate.cluster.raft.log import Log
 from quorate.cluster.raft.membership import unformed
+from quorate.cluster.raft.retirement import check_not_retired
 from quorate.cluster.raft.storage import Storage
 from quorate.cluster.replication.upgrade import check_version
 from quorate.cluster.settings import ReplicaSettings
@@ -46,7 +47,7 @@ async def recover(settings: ReplicaSettings, host: Host) -> Recovered:
 
     Raises:
         StorageError: the directory is damaged, is not writable, or belongs to another node.
-        ConfigurationError: the settings contradict each other.
+        ConfigurationError: the settings contradict each other, or the node is retired.
     """
     if settings.node_id not in settings.members:
         raise ConfigurationError(
@@ -55,6 +56,7 @@ async def recover(settings: ReplicaSettings, host: Host) -> Recovered:
         )
     storage = host.open_storage(settings.data)
     try:
+        check_not_retired(storage)
         identity = claim(storage, node_id=settings.node_id, incarnation=host.token())
         bodies, packs = RecentBodies(cache_bytes=settings.body_cache_bytes), Packs(storage)
         machine, place = await _restore(storage, bodies)

@@ -40,6 +40,9 @@ class Receiver(Protocol):
     def peer_disconnected(self, connection: PeerConnection) -> None:
         """The connection is closed; what was in flight on it is lost."""
 
+    def successor_met(self, cluster_id: str) -> None:
+        """An authenticated node belongs to a cluster that replaces this node's."""
+
     def frame_received(self, connection: PeerConnection, channel: Channel, content: Any) -> None:
         """Process one frame. Frames arrive in the order in which they were sent.
 
@@ -71,6 +74,12 @@ class Owner(Protocol):
         Raises:
             WireError: the sender is unknown, or belongs to another cluster.
         """
+
+    def is_relative(self, greeting: Greeting) -> bool:
+        """Whether the sender's cluster replaces this node's, or is replaced by it."""
+
+    def relative_met(self, greeting: Greeting) -> None:
+        """Such a node is authenticated. Its connection is never used."""
 
     def is_needed(self, connection: PeerConnection) -> bool:
         """Whether to use *connection*, whose peer is authenticated.
@@ -303,9 +312,8 @@ class PeerConnection(asyncio.Protocol):
         if channel is not Channel.GREETING:
             raise WireError(f"a frame on channel {channel.name} came before the greeting")
         greeting = parse_greeting(content)
-        self._owner.check_stranger(greeting)
-        if self._expects not in (None, greeting.node_id):
-            raise WireError(f"connected to {self._expects}, but {greeting.node_id} answered")
+        if not self._owner.is_relative(greeting):  # The older of two relatives needs a proof.
+            self._check_peer(greeting)
         assert self._transport is not None
         certificate = self._transport.get_extra_info("peercert")
         self._owner.security.check_name(certificate, greeting.node_id)
@@ -313,6 +321,11 @@ class PeerConnection(asyncio.Protocol):
         if self._expects is None:
             self.write(pack_greeting(self._mine))
             self._prove(b"acceptor")
+
+    def _check_peer(self, greeting: Greeting) -> None:
+        self._owner.check_stranger(greeting)
+        if self._expects not in (None, greeting.node_id):
+            raise WireError(f"connected to {self._expects}, but {greeting.node_id} answered")
 
     def _take_proof(self, channel: Channel, content: Any) -> None:
         if channel is not Channel.PROOF or not isinstance(content, bytes):
@@ -323,6 +336,12 @@ class PeerConnection(asyncio.Protocol):
         if is_dialler:
             self._prove(b"dialler")
         assert self.greeting is not None
+        if self._owner.is_relative(self.greeting):
+            self._is_refused = True
+            self.close()
+            self._owner.relative_met(self.greeting)
+            return
+        self._check_peer(self.greeting)  # This node may have joined a cluster since the greeting.
         if not self._owner.is_needed(self):
             self._is_refused = self._has_ended_it = True
             return

@@ -19,6 +19,7 @@ from collections.abc import Callable, Mapping
 
 from quorate.cluster.crash_points import reach
 from quorate.cluster.errors import WireError
+from quorate.cluster.lineage import VALID_ID, replaces
 from quorate.cluster.raft.peer_clock import Measured
 from quorate.cluster.transport.auth import Security, reason_of
 from quorate.cluster.transport.connection import PeerConnection, Receiver
@@ -72,6 +73,8 @@ class Mesh:
         self.receiver = receiver
         self.cluster_id = ""  # Empty until the cluster has formed.
         self.connections: dict[str, PeerConnection] = {}
+        # What absent members last claimed as their cluster. It is only shown, and needs no proof.
+        self.other_clusters: dict[str, str] = {}
         self._peers: dict[str, str] = {}
         self._bind = bind
         self._diallers: dict[str, asyncio.Task[None]] = {}
@@ -133,6 +136,14 @@ class Mesh:
                 task = asyncio.get_running_loop().create_task(self._keep_dialling(peer))
                 self._diallers[peer] = task
 
+    def join(self, cluster_id: str) -> None:
+        """Set the cluster's id. A node with an empty disk may have connections to two clusters."""
+        self.cluster_id = cluster_id
+        for connection in list(self.connections.values()):
+            assert connection.greeting is not None
+            if cluster_id and connection.greeting.cluster_id not in ("", cluster_id):
+                connection.abort()
+
     def greeting(self) -> Greeting:
         """The greeting that this node sends on a new connection."""
         return self._greeting._replace(cluster_id=self.cluster_id, nonce=self._nonce())
@@ -155,10 +166,30 @@ class Mesh:
         """
         peer, theirs, ours = greeting.node_id, greeting.cluster_id, self.cluster_id
         if theirs and ours and theirs != ours:
+            self._note_other_cluster(peer, theirs)
             raise WireError(f"{peer} belongs to cluster {theirs}, not {ours}")
         is_ours = bool(ours) and theirs == ours and peer != self._greeting.node_id
         if peer not in self._peers and not is_ours:
             raise WireError(f"{peer!r} is not a member of this cluster")
+
+    def is_relative(self, greeting: Greeting) -> bool:
+        """Whether the sender's cluster replaces this node's, or is replaced by it."""
+        theirs, ours = greeting.cluster_id, self.cluster_id
+        return theirs != ours and (replaces(theirs, ours) or replaces(ours, theirs))
+
+    def relative_met(self, greeting: Greeting) -> None:
+        """Note an authenticated node of a replaced cluster, or report one of a successor."""
+        peer, theirs = greeting.node_id, greeting.cluster_id
+        self._note_other_cluster(peer, theirs)
+        if replaces(theirs, self.cluster_id):
+            self.warn(f"{peer} belongs to cluster {theirs}, which was restored to replace this one")
+            self.receiver.successor_met(theirs)
+            return
+        self.warn(f"{peer} at {greeting.http} has the data of the replaced cluster {theirs}")
+
+    def _note_other_cluster(self, peer: str, cluster_id: str) -> None:
+        if peer in self._peers and peer not in self.connections and VALID_ID.fullmatch(cluster_id):
+            self.other_clusters[peer] = cluster_id
 
     def is_needed(self, connection: PeerConnection) -> bool:
         """Whether to use *connection*, given that there may already be one to the same peer.
@@ -215,6 +246,7 @@ class Mesh:
     def greeted(self, connection: PeerConnection) -> None:
         """Use *connection* for its peer, and close an older connection to this peer."""
         self._unauthenticated.pop(connection, None)
+        self.other_clusters.pop(connection.peer, None)
         self._warned.clear()  # After a success, the same failure is news.
         older = self.connections.get(connection.peer)
         if older is not None:

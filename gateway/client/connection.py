@@ -177,6 +177,7 @@ class Connection:
         )
         self._running.add_done_callback(self._on_done)
         open_connections.add(self._loop, self)
+        cluster.leave_listeners[self._leave_cluster] = None
 
     @classmethod
     async def open(
@@ -488,7 +489,12 @@ class Connection:
                 response.set_exception(AnswerLost(self.url, reason))
         self._set_timer(earliest)
 
+    def _leave_cluster(self) -> None:
+        with suppress(RuntimeError):  # Its event loop is closed.
+            self._loop.call_soon_threadsafe(self.start_closing)
+
     def _end(self, reason: str) -> None:
+        self._cluster.leave_listeners.pop(self._leave_cluster, None)
         self._set_timer(math.inf)
         self.close_reason = reason
         self.closed.set()
@@ -506,9 +512,10 @@ class Connection:
 
 def _unreachable(url: str, error: Exception, cluster: KnownCluster) -> Unreachable:
     """Explain a failed handshake. If another cluster refuses the token, the token is not wrong."""
-    if cluster.id and isinstance(error, aiohttp.ClientResponseError) and error.headers:
+    headers = error.headers if isinstance(error, aiohttp.ClientResponseError) else None
+    if cluster.id and headers and (CLUSTER_ID in headers or url in cluster.strangers):
         try:
-            cluster.meet(url, error.headers.get(CLUSTER_ID, ""))
+            cluster.meet(url, headers.get(CLUSTER_ID, ""))
         except OtherCluster as other:
             return Unreachable(url, str(other))
     reason = why_not(error, seconds=OPEN_SECONDS)

@@ -136,7 +136,8 @@ class EventSource:
                 f"{url}/events", params=self._query, headers=headers, ssl=self._credentials.tls
             )
         async with answer:
-            self._cluster.meet(url, answer.headers.get(CLUSTER_ID, ""))
+            cluster_id = answer.headers.get(CLUSTER_ID, "")
+            self._cluster.meet(url, cluster_id)
             if answer.status >= 500 or answer.status == 429:
                 answer.raise_for_status()
             if answer.status >= 400:
@@ -146,6 +147,7 @@ class EventSource:
                 raise refusal_in(answer.status, content)
             blocks = Blocks()
             async for content in answer.content.iter_any():
+                self._cluster.meet(url, cluster_id)  # The process may have left it meanwhile.
                 for block in blocks.feed(content):
                     yield self._event(block)
 

@@ -7,9 +7,10 @@ clusters. This module does no I/O: whatever connects to a node asks it whether t
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from weakref import WeakValueDictionary
 
+from quorate.cluster.lineage import own_part, replaced_by, replaces
 from quorate.gateway.client.urls import without_password
 
 _log = logging.getLogger(__name__)
@@ -22,35 +23,56 @@ class OtherCluster(Exception):
 class KnownCluster:
     """The cluster behind a list of addresses."""
 
-    def __init__(self) -> None:
+    def __init__(self, left: set[str] | None = None) -> None:
         self.id = ""  # Empty until a node has sent one.
         self.strangers: dict[str, str] = {}  # The addresses of other clusters, with their ids.
+        # They are called on any thread when the process leaves a cluster, which may still run.
+        self.leave_listeners: dict[Callable[[], None], None] = {}
         self._members: set[str] = set()  # The addresses that have sent `id`.
+        self._left = set() if left is None else left  # The own parts of these clusters' ids.
 
     def meet(self, url: str, cluster_id: str) -> None:
         """Check the id that the node at *url* has sent. Old nodes and new clusters send none.
 
-        A new id is adopted from an address that had the old one, as after a restore.
+        A new id is adopted if it replaces the old one, or comes from an address that had the old
+        one, as after a restore. There is no way back.
 
         Raises:
             OtherCluster: the node must not be used.
         """
         cluster_id = cluster_id or self.strangers.get(url, "")
         if not cluster_id:
+            if self._left:  # It may be loading the old data, or be about to receive it.
+                raise OtherCluster("it has not joined a cluster yet")
             return
-        if cluster_id != self.id and url in self._members:
-            _log.warning("%s now belongs to the new cluster %s", without_password(url), cluster_id)
-            self.id, self._members = cluster_id, set()
-        self.id = self.id or cluster_id
+        is_left = own_part(cluster_id) in self._left
+        is_next = not self.id or url in self._members or replaces(cluster_id, self.id)
+        if cluster_id != self.id and is_next and not is_left:
+            self._adopt(url, cluster_id)
         if cluster_id == self.id:
             self._members.add(url)
             self.strangers.pop(url, None)
             return
-        reason = f"it belongs to the cluster {cluster_id}, not to {self.id}"
+        reason = f"it belongs to the cluster {cluster_id}, " + (
+            "which was replaced; only a restart lets this process use it"
+            if is_left
+            else f"not to {self.id}"
+        )
         if self.strangers.get(url) != cluster_id:
             self.strangers[url] = cluster_id
             _log.warning("not using %s: %s", without_password(url), reason)
         raise OtherCluster(reason)
+
+    def _adopt(self, url: str, cluster_id: str) -> None:
+        former, self.id = self.id, cluster_id
+        self._left.update(replaced_by(cluster_id))
+        if not former:
+            return
+        _log.warning("%s now belongs to the new cluster %s", without_password(url), cluster_id)
+        self._left.add(own_part(former))
+        self._members = set()
+        for listener in list(self.leave_listeners):
+            listener()
 
     @property
     def remark(self) -> str:
@@ -60,8 +82,10 @@ class KnownCluster:
 
 
 _in_use: WeakValueDictionary[frozenset[str], KnownCluster] = WeakValueDictionary()
+_left: dict[frozenset[str], set[str]] = {}  # This outlives the clients.
 
 
 def known_cluster(urls: Iterable[str]) -> KnownCluster:
     """The object that all clients and workers with these *urls* share, while one of them lives."""
-    return _in_use.setdefault(frozenset(urls), KnownCluster())
+    key = frozenset(urls)
+    return _in_use.setdefault(key, KnownCluster(_left.setdefault(key, set())))

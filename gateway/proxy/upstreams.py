@@ -182,9 +182,13 @@ class Upstreams:
             return answer.headers.get(CLUSTER_ID, "")
 
     def _responded(self, upstream: Upstream, cluster_id: str) -> None:
+        former = self._cluster.id
         try:
             self._cluster.meet(upstream.url, cluster_id)
         except OtherCluster as error:
             upstream.mark(is_up=False, why=str(error))
         else:
+            if former and former != self._cluster.id:
+                for each in self._all:  # Their next probes show which cluster they belong to.
+                    each.mark(is_up=False, why=f"the cluster {former} was replaced")
             upstream.mark(is_up=True)

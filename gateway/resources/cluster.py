@@ -125,6 +125,7 @@ def _own_view(service: Service) -> types.Cluster:
     maintenance = service.replica.machine.state.of(Maintenance)
     return {
         **_shared(service.shared),
+        "cluster_id": service.replica.cluster_id or None,
         "node_id": status.node_id,
         "role": status.role.value,
         "term": status.term,
@@ -203,6 +204,7 @@ def _member(member: MemberStatus, disk_bytes_max: int | None) -> types.Member:
         "priority": member.priority,
         "waits_for": list(member.waits_for),
         "new_disk": member.has_new_disk,
+        "other_cluster": member.other_cluster,
         "disk_bytes_max": disk_bytes_max,
     }
 

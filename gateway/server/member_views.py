@@ -82,7 +82,9 @@ class MemberViews:
         return await asyncio.gather(*asked)
 
     async def _ask_cluster(self) -> list[MemberView]:
-        return [_checked(view) for view in await self._ask_all("/cluster")]
+        return [
+            _checked(view, self._replica.cluster_id) for view in await self._ask_all("/cluster")
+        ]
 
 
 def url_of(member: MemberStatus) -> str | None:
@@ -125,8 +127,11 @@ async def _ask(
     return MemberView(member.id, url, None, error)
 
 
-def _checked(view: MemberView) -> MemberView:
+def _checked(view: MemberView, cluster_id: str) -> MemberView:
     """Return *view*, with an error instead of its answer if the wrong node answered."""
+    theirs = (view.answer or {}).get("cluster_id")
+    if theirs and cluster_id and theirs != cluster_id:
+        return view._replace(answer=None, error=f"it belongs to the cluster {theirs}")
     if view.answer is None or view.answer.get("node_id") == view.id:
         return view
     return view._replace(answer=None, error="another program answers at its address")

@@ -52,6 +52,7 @@ class Member(TypedDict):
     priority: Annotated[Count | None, "Its `--leader-priority`. Null while it is not connected."]
     waits_for: list[str]
     new_disk: Annotated[bool, "Whether it has lost its disk, and does not vote yet."]
+    other_cluster: Annotated[str | None, "If it last came with another cluster's data: that id."]
     disk_bytes_max: Count | None
 
 
@@ -69,6 +70,7 @@ class SharedOptions(TypedDict):
 
 
 class Cluster(SharedOptions):
+    cluster_id: Annotated[str | None, "Null until this node has joined a cluster."]
     node_id: str
     role: NodeRole
     term: Count

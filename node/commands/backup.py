@@ -14,7 +14,7 @@ from typing import IO, BinaryIO
 
 import click
 
-from quorate.cluster import codec
+from quorate.cluster import codec, lineage
 from quorate.cluster.host import RealHost
 from quorate.cluster.snapshots import copies, targets
 from quorate.cluster.snapshots.file import contents, frames
@@ -108,6 +108,19 @@ def backup(
     is_flag=True,
     help="Start the new cluster in maintenance mode, so that no timer runs and no task starts.",
 )
+@click.option(
+    "--replace",
+    "is_replacing",
+    is_flag=True,
+    help="Replace the backup's cluster: its nodes stop for good when they meet the new one.",
+)
+@click.option(
+    "--replace-id",
+    "replaced",
+    metavar="ID",
+    multiple=True,
+    help="Replace the cluster with this id, such as that of an earlier restore. Can be repeated.",
+)
 @identity_option
 def restore(
     *,
@@ -116,16 +129,20 @@ def restore(
     identities: list[age.Identity] | None,
     is_check: bool,
     is_held: bool,
+    is_replacing: bool,
+    replaced: tuple[str, ...],
 ) -> int:
     """Restore the backup FILE into a data directory, from which a new cluster can start.
 
     Start one node with this directory, and all other nodes with empty directories. FILE may be an
-    s3:// URL, or - for standard input.
+    s3:// URL, or - for standard input. Give --replace unless you make a copy or practise.
     """
     if is_check is (data is not None):
         raise click.UsageError("give either --data or --check")
-    if is_held and is_check:
-        raise click.UsageError("--maintenance requires --data")
+    given = {"--maintenance": is_held, "--replace": is_replacing, "--replace-id": replaced}
+    if is_check and (option := next(filter(given.get, given), None)):
+        raise click.UsageError(f"{option} requires --data")
+    _check_ids(replaced)
     if data is not None:
         check_empty(data)
     source = file or io.BufferedReader(_standard(0, "rb", "standard input"))
@@ -136,15 +153,39 @@ def restore(
     echo(f"{places.name_of(source)} {verdict}: {_summary(content)}")
     if data is not None:
         host = RealHost()
-        cluster_id = host.token()
+        replaced += (_source_id(content),) if is_replacing else ()
+        cluster_id = lineage.successor_id(host.token(), replaced)
         prepare_maintenance(content.machine, is_asked=is_held, date_ms=host.wall_ms())
         write_data(content, data, cluster_id=cluster_id, wall_ms=host.wall_ms())
         echo(
             f"{data} is ready for a node of the new cluster {cluster_id}. Start that node with"
             " this directory, and all other nodes with empty data directories"
         )
+        if replaced:
+            echo(f"It replaces the cluster {', '.join(replaced)}, whose nodes stop if they meet it")
     copies.check_bodies(content.missing_bodies)
     return 0
+
+
+def _check_ids(ids: tuple[str, ...]) -> None:
+    if len(ids) >= lineage.REPLACED_MAX:
+        most = lineage.REPLACED_MAX - 1
+        raise click.UsageError(f"--replace-id is given {len(ids)} times, the limit is {most}")
+    for each in ids:
+        if not lineage.VALID_ID.fullmatch(each):
+            raise click.UsageError(
+                f"--replace-id must be a cluster's id, such as 5f3a9c0e7b214d68, not {each!r}"
+            )
+
+
+def _source_id(content: Backup) -> str:
+    cluster_id = content.place.configuration.cluster_id
+    if not lineage.VALID_ID.fullmatch(cluster_id):
+        raise click.UsageError(
+            "--replace needs the id of the backup's cluster, which this backup lacks. Make it"
+            " again with this version of Quorate, or give --replace-id instead"
+        )
+    return cluster_id
 
 
 async def _save(stored: Backup, target: targets.Target) -> int:

@@ -5,18 +5,21 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Iterator
+from pathlib import Path
 
 import click
 
 from quorate.cluster.agreement.trouble import MANUAL
 from quorate.cluster.errors import NoQuorum, QuorateError
+from quorate.cluster.lineage import describe_other
+from quorate.cluster.raft import retirement
 from quorate.cluster.raft.membership import LOST_MAJORITY, majority_is_lost
 from quorate.gateway import types
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import RequestRefused
 from quorate.gateway.client.failover import Object
 from quorate.node.commands.calls import ListGroup, hand_down, with_client
-from quorate.node.commands.options import client_options
+from quorate.node.commands.options import DIRECTORY, client_options
 from quorate.node.commands.output import Row, as_json, print_object, print_table
 from quorate.node.commands.roll import roll
 from quorate.node.local.cluster import wait_until
@@ -167,6 +170,22 @@ def continue_without(*, node_id: str, url: str, patience: float, wants_json: boo
     return with_client(url, patience, work)
 
 
+@cluster.command(short_help="Let a retired node serve again, if the restore was a mistake.")
+@click.option("--data", type=DIRECTORY, required=True, help="The stopped node's data directory.")
+def reinstate(*, data: Path) -> int:
+    """Let a node serve again that has stopped because a restore replaced its cluster.
+
+    Use it only if that restore was a mistake, and stop all nodes of the restored cluster first.
+    Otherwise both clusters run the same tasks. The command contacts no node.
+    """
+    successors = ", ".join(retirement.reinstate(data))
+    echo(
+        f"{data} can serve again, and ignores the cluster {successors}. Restart all clients,"
+        " workers and gateways that have met that cluster"
+    )
+    return 0
+
+
 cluster.add_command(roll)
 
 
@@ -271,6 +290,9 @@ def _show(view: Row, *, wants_json: bool) -> None:
     if view.get("joining"):
         echo(_progress(view))
     for member in view["members"]:
+        if theirs := member.get("other_cluster"):
+            said = describe_other(theirs, own=view["cluster_id"] or "")
+            echo(f"{member['id']} {said}. See {retirement.OLD_NODES}")
         for other in member.get("waits_for", ()):
             echo(
                 f"{member['id']} has an older copy of its data, and does not vote until {other} is "

@@ -21,7 +21,7 @@ from quorate.node.doctor.survey import Node, Survey
 LEFT_OUT = "(left out)"
 # The fields of `GET /cluster` whose texts a node writes, or its operator.
 _PLAIN_FIELDS = frozenset({
-    "node_id", "role", "leader", "state_hash", "version",
+    "node_id", "role", "leader", "state_hash", "version", "cluster_id", "members.other_cluster",
     "members.id", "members.raft", "members.http", "members.role", "members.waits_for",
     "certificates.http-tls-cert", "certificates.http-tls-client-ca",
     "certificates.tls-cert", "certificates.tls-ca",

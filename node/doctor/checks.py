@@ -25,9 +25,13 @@ _CHECKS = (
 
 
 def examine(survey: Survey) -> list[Finding]:
-    """At least one finding for each check. If no node answers, there is only the first check."""
+    """At least one finding for each check.
+
+    If no node answers, or those of several clusters do, there is only the first check.
+    """
+    is_one_cluster = survey.answering and len(survey.clusters) <= 1
     return [
         finding._replace(check=name)
-        for name, check, if_sound in (_CHECKS if survey.answering else _CHECKS[:1])
+        for name, check, if_sound in (_CHECKS if is_one_cluster else _CHECKS[:1])
         for finding in merged(check(survey)) or [Finding(Level.OK, if_sound)]
     ]

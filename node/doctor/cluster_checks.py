@@ -7,7 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from quorate.cluster.lineage import describe_other, replaces
 from quorate.cluster.raft.membership import LOST_MAJORITY, majority_is_lost
+from quorate.cluster.raft.retirement import OLD_NODES
 from quorate.cluster.state_machine.rule_versions import FIRST_VERSION
 from quorate.gateway.access.shared_settings import SharedSettings
 from quorate.node.doctor.findings import Finding, Level, duration, origin
@@ -26,6 +28,9 @@ _TROUBLE_ADVICE = {
 
 def nodes(survey: Survey) -> Iterator[Finding]:
     """All members answer, reach each other, and keep up."""
+    if len(survey.clusters) > 1:
+        yield from _clusters(survey)
+        return
     known = {origin(node.url) for node in survey.nodes if node.url}
     for url, reason in survey.failures.items():
         if origin(url) not in known:
@@ -39,7 +44,26 @@ def nodes(survey: Survey) -> Iterator[Finding]:
             yield _silence(node, survey)
 
 
+def _clusters(survey: Survey) -> Iterator[Finding]:
+    """Nothing else can be compared between clusters, so any other advice could be harmful."""
+    for id_, urls in sorted(survey.clusters.items()):
+        message = f"belongs to the cluster {id_}, one of {len(survey.clusters)} at these addresses"
+        advice = f"Delete no data. Check --url, or after a restore follow {OLD_NODES}."
+        if any(replaces(other, id_) for other in survey.clusters):
+            advice = f"A restore has replaced this cluster. Stop its nodes, and follow {OLD_NODES}."
+        elif any(replaces(id_, other) for other in survey.clusters):
+            advice = "This is the restored cluster. Keep its data."
+        detail = ", ".join(sorted(map(origin, urls.values())))
+        yield Finding(Level.ERROR, message, advice, tuple(sorted(urls)), detail)
+
+
 def _silence(node: Node, survey: Survey) -> Finding:
+    for view in (each.view for each in survey.answering):
+        for member in view["members"]:
+            if member["id"] == node.id and (theirs := member.get("other_cluster")):
+                message = describe_other(theirs, own=view["cluster_id"] or "")
+                advice = f"Delete no data, and follow {OLD_NODES}."
+                return Finding(Level.ERROR, message, advice, (node.id,))
     detail = survey.failures.get(node.url or "") or node.error
     members = (member for each in survey.answering for member in each.view["members"])
     if any(member["id"] == node.id and member["reachable"] for member in members):
@@ -115,15 +139,20 @@ def quorum(survey: Survey) -> Iterator[Finding]:
         if any(node.view.get("trouble") for node in survey.answering):
             advice = "The cause is a bug: see `hashes` below."
         yield Finding(Level.ERROR, "there is no leader, so no tasks are accepted", advice)
-    elif without:
+    elif cut_off := tuple(node.id for node in survey.answering if _is_cut_off(node)):
         advice = "Check the network between the nodes."
-        yield Finding(Level.ERROR, "sees no leader with a quorum", advice, without)
+        yield Finding(Level.ERROR, "sees no leader with a quorum", advice, cut_off)
     count = max(len(node.view["members"]) for node in survey.answering)
     if count < 3:
         message = (
             f"the cluster has {count} {'nodes' if count > 1 else 'node'}, and stops if one fails"
         )
         yield Finding(Level.WARNING, message, "Run three nodes: see `quorate cluster add --help`.")
+
+
+def _is_cut_off(node: Node) -> bool:
+    """A node with a new disk knows of no quorum until its leader has sent it the data."""
+    return not (node.view["quorum"] or (node.view.get("forming") and node.view["leader"]))
 
 
 def versions(survey: Survey) -> Iterator[Finding]:

@@ -24,6 +24,7 @@ from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.failover import Object
 from quorate.gateway.client.send_once import SentOnce, why_not
 from quorate.gateway.wire import timestamps
+from quorate.gateway.wire.headers import CLUSTER_ID
 from quorate.gateway.wire.ids import wall_ms
 
 HASH_ROUNDS = 5  # How often the nodes are asked in order to find them at the same index.
@@ -58,6 +59,8 @@ class Survey:
 
     nodes: list[Node] = field(default_factory=list)
     failures: dict[str, str] = field(default_factory=dict)  # Why a given URL gave no answer.
+    # The URL of each node that has answered, by its cluster's id and its own.
+    clusters: dict[str, dict[str, str]] = field(default_factory=dict)
     hashes: dict[int, dict[str, str]] = field(default_factory=dict)  # By log index and node.
     # When the certificate behind an HTTPS URL expires. It may be that of a gateway or a proxy.
     served_expiries_ms: dict[str, int] = field(default_factory=dict)
@@ -82,6 +85,7 @@ class Survey:
 class _Answer(NamedTuple):
     text: str
     clock_ahead_seconds: float
+    cluster_id: str | None
 
 
 async def survey(urls: Sequence[str], *, timeout_seconds: float, with_log: bool) -> Survey:
@@ -228,11 +232,13 @@ class _Surveyor:
             self._found.hashes.setdefault(view["applied_index"], {})[node.id] = view["state_hash"]
 
     async def _view_at(self, url: str) -> Object:
-        text, view = (await self._get(url, "/cluster")).text, None
+        answer, view = await self._get(url, "/cluster"), None
         with contextlib.suppress(ValueError):
-            view = json.loads(text)
+            view = json.loads(answer.text)
         if not isinstance(view, dict) or not {"node_id", "members", "state_hash"} <= view.keys():
             raise ValueError("it is not a node of Quorate")
+        if cluster_id := view.get("cluster_id") or answer.cluster_id:
+            self._found.clusters.setdefault(cluster_id, {})[view["node_id"]] = url
         return view
 
     async def _optional(self, url: str, path: str) -> Object:
@@ -252,7 +258,7 @@ class _Surveyor:
             raise_for_status=True,
         ) as response:
             ahead = _clock_ahead_seconds(response.headers.get("Date", ""), sent_ms)
-            return _Answer(await response.text(), ahead)
+            return _Answer(await response.text(), ahead, response.headers.get(CLUSTER_ID))
 
 
 def _ago(seconds: float) -> str:

@@ -12,6 +12,7 @@ NO_RUNBOOKS = {
     "distance.md#where-to-put-the-leader",
     "kubernetes.md#remove",
     "lost-majority.md#a-majority-is-lost",
+    "old-nodes.md#what-happens",
     "upgrading.md#from-02",
     "upgrading.md#from-03",
     "upgrading.md#from-04",

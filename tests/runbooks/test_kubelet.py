@@ -252,6 +252,31 @@ async def test_the_last_volume_of_a_cluster_is_enough(site, tasks, runbook):
     assert list(site.folder.glob("disk-*/old")) == []
 
 
+async def test_an_old_volume_is_retired_and_gives_up_its_stray_task(site, tasks, runbook):
+    book = runbook("kubernetes.md#if-the-old-volumes-return")
+    await site.run(f"quorate backup quorate.backup --url {site.urls}")
+    await tasks.add("waiting", 1)
+    await tasks.check()
+    await stop_all(runbook)
+    await restore(site, runbook)
+    await site.run(book.script("stopped=true"))
+    await site.wait_for("Running", "quorate-1")
+    swap = 'import os, shutil; shutil.rmtree("/data/node"); os.rename("/data/old", "/data/node")'
+    await site.run(f"kubectl -n quorate exec quorate-1 -- python -c '{swap}'")
+    start = pages.blocks("kubernetes.md#stop-all-nodes")[1]
+    await site.run(start.splitlines()[0])
+    await site.run("until kubectl -n quorate logs quorate-1 | grep 'is retired'; do sleep 1; done")
+
+    await book.run("stopped=true")
+    await site.wait_for("Running", "quorate-1")
+    await book.run("quorate backup")
+    await site.run(start)
+    await site.settled()
+    await site.run(f"export QUORATE_URL={site.urls}\n{book.script('resubmit')}")
+
+    await tasks.check()
+
+
 async def halt(site):
     """Make all nodes halt, and return the id of the task that causes it."""
     async with site.client() as client:

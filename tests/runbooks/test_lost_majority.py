@@ -6,6 +6,7 @@ import shutil
 import aiohttp
 import pytest
 
+from quorate.gateway.client import known_cluster
 from quorate.node.local.cluster import wait_until
 from tests.runbooks.installation import SECONDS
 
@@ -77,5 +78,63 @@ async def test_disks_that_were_only_not_mounted_can_be_put_back(site, tasks):
         shutil.rmtree(host.data)
         (host.disk.path / "unmounted").rename(host.data)
         await host.start()
+
+    await tasks.check()
+
+
+async def return_after_a_rescue(site, tasks, runbook):
+    """Only the old disks of two hosts have the last task. They mount them again after a rescue."""
+    await tasks.check()
+    await site.hosts[1].stop()
+    await tasks.add("waiting", 1)
+    await site.stop_all()
+    book = runbook("lost-majority.md#make-a-new-cluster")
+    for words in ("systemctl stop", "quorate backup", "quorate restore"):
+        await book.run(words)
+    for number in (2, 3):
+        await book.run("quorate.empty", on=number)
+    await site.settled()
+    for host in (site.hosts[2], site.hosts[3]):
+        await host.stop()
+        host.data.rename(host.disk.path / "new")
+        (host.disk.path / "quorate.empty").rename(host.data)
+        for starts in (1, 2):
+            await host.start()
+            assert await host.node.wait() == 2
+            assert host.log.read_text().count("this node is retired") == starts
+
+
+async def test_old_disks_are_retired_and_give_up_their_stray_task(site, tasks, runbook):
+    await return_after_a_rescue(site, tasks, runbook)
+    said = "has come back with the data of the replaced cluster"
+    assert [e["nodes"] for e in await findings(site) if said in e["message"]] == [
+        ["node2", "node3"]
+    ]
+    assert f"node2 {said}" in await site.run("quorate cluster || true")
+
+    book = runbook("old-nodes.md#get-the-stray-tasks")
+    for number in (2, 3):
+        await book.run("mv", on=number)
+        (site.hosts[number].disk.path / "new").rename(site.hosts[number].data)
+        await book.run("systemctl start", on=number)
+        await site.settled()
+        await book.run("resubmit", on=number)
+
+    await tasks.check()
+
+
+async def test_a_mistaken_restore_is_undone(site, tasks, runbook, monkeypatch):
+    await return_after_a_rescue(site, tasks, runbook)
+    first = site.hosts[1]
+    await first.stop()
+    shutil.rmtree(first.data)
+    (first.disk.path / "quorate.old").rename(first.data)
+
+    book = runbook("old-nodes.md#if-the-restore-was-the-mistake")
+    for number in (2, 3):
+        await book.run("reinstate", on=number)
+    await first.start()
+    for memory in ("_left", "_in_use"):  # In place of a restart of this process's clients.
+        monkeypatch.setattr(known_cluster, memory, {})
 
     await tasks.check()

@@ -25,7 +25,7 @@ with BlockingClient() as client:
     assert client.task(handle.id)["status"] == "pending"
 print(*sys.modules)
 """
-OF_CLUSTER = {"compiled", "constants", "errors", "results", "system"}
+OF_CLUSTER = {"compiled", "constants", "errors", "lineage", "results", "system"}
 OF_CLIENT = GATEWAY_LAYERS[: GATEWAY_LAYERS.index("client") + 1]
 
 

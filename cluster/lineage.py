@@ -1,0 +1,42 @@
+"""The ids of clusters that replace others. This module does no I/O, and clients use it too.
+
+Such an id is the cluster's own random part, followed by those of the clusters that it replaces, as
+in `9c1d_5f3a`. So whatever carries the id also says what it replaces: the greeting that nodes
+authenticate, backups and HTTP headers. Programs that only compare ids need not know of this.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+
+REPLACED_MAX = 4  # Ids are part of file names.
+VALID_ID = re.compile(rf"[0-9a-f]{{16}}(_[0-9a-f]{{16}}){{0,{REPLACED_MAX}}}")
+
+
+def own_part(cluster_id: str) -> str:
+    """The part by which a successor names this cluster."""
+    return cluster_id.partition("_")[0]
+
+
+def replaced_by(cluster_id: str) -> list[str]:
+    """The own parts of the clusters that this one replaces, the most recent first."""
+    return cluster_id.split("_")[1:] if VALID_ID.fullmatch(cluster_id) else []
+
+
+def replaces(cluster_id: str, other: str) -> bool:
+    """Whether the first cluster was restored in order to replace the second."""
+    return own_part(other) in replaced_by(cluster_id)
+
+
+def successor_id(own: str, replaced: Iterable[str]) -> str:
+    """The id of a cluster that replaces these, and the most recent of those that they replace."""
+    ids = list(replaced)
+    parts = [*map(own_part, ids), *(part for each in ids for part in replaced_by(each))]
+    return "_".join([own, *list(dict.fromkeys(parts))[:REPLACED_MAX]])
+
+
+def describe_other(other: str, *, own: str) -> str:
+    """What to say of a member that has the data of another cluster."""
+    which = "the replaced cluster" if replaces(own, other) else "another cluster,"
+    return f"has come back with the data of {which} {other}"
