@@ -22,11 +22,9 @@ async def method(lab: Lab) -> None:
         since = lab.now()
         if lab.setting.is_operator_patient:
             for node in (*others, leader):
-                await lab.restart(node)
-                await _is_back(lab, node)
+                await _restart(lab, node)
         else:
-            await asyncio.gather(*map(lab.restart, (*others, leader)))
-            await asyncio.gather(*(_is_back(lab, node) for node in lab.target.nodes))
+            await asyncio.gather(*(_restart(lab, node) for node in (*others, leader)))
         await asyncio.sleep(1)
         gap = longest_gap(lab.recorder.rows, since, lab.now())
         limit = GAP_SECONDS * lab.setting.pace
@@ -35,6 +33,10 @@ async def method(lab: Lab) -> None:
             gap,
             is_met=gap.seconds <= limit,
         )
+
+
+async def _restart(lab: Lab, node: str) -> None:
+    await lab.restart(node, until=lambda: _is_back(lab, node))
 
 
 async def _is_back(lab: Lab, node: str) -> None:

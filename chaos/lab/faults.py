@@ -7,7 +7,7 @@ had no effect, the run is inconclusive.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Mapping
 from contextlib import asynccontextmanager
 from typing import Any
 from urllib.parse import urlsplit
@@ -229,12 +229,23 @@ class FaultInjector(TestCluster):
             await self._put_disk_aside(node)
         await asyncio.gather(*map(self.target.revive, self.target.nodes))
 
-    async def restart(self, name: str, *, called: str = "restarted") -> None:
-        """Stop a process with SIGTERM and start it again. Returns before the process is ready."""
+    async def restart(
+        self,
+        name: str,
+        *,
+        called: str = "restarted",
+        until: Callable[[], Awaitable[None]] | None = None,
+    ) -> None:
+        """Stop a process with SIGTERM and start it again.
+
+        The fault lasts *until* that call has returned, by default only until the process exists.
+        """
         injected, before = self.now(), self.target.start_of(name)
         self.say(f"{name} is asked to stop (SIGTERM), and then started again")
         await self.target.restart(name)
         bites = {REPLACED: int(self.target.start_of(name) != before)}
+        if until is not None:
+            await until()
         self._note(called, name, injected, bites)
 
     @asynccontextmanager

@@ -96,8 +96,7 @@ class Rolling:
             Stopped: it ended instead.
         """
         self.target.cluster.programs[node] = program
-        await self.lab.restart(node)
-        await self._back(node)
+        await self.lab.restart(node, until=lambda: self._back(node))
 
     async def revive(self, node: str, program: Program) -> None:
         """Start *node*, which has ended, with *program*; wait until it has caught up."""
