@@ -45,6 +45,7 @@ class Replay:
 
     # Defaults of the class, because most runs change few of them.
     failure: BaseException | None = None  # It fails the attempt once nothing runs.
+    restart: Object | None = None  # Has the checkpoint, once the handler has asked to restart.
     ends_at_errors = False  # Whether a function's error ends the run, and is not saved.
     has_shown_failure = False  # Whether the handler's further steps may be a reaction to one.
     has_news = False  # Whether any wait may have ended since they were all looked at.

@@ -67,15 +67,18 @@ class Generators:
             self.close(each, variables.copy())
         return bool(left)
 
-    def unclosed(self, context: object) -> list[str]:
-        """The names of those that may make steps when they are closed, which has not begun."""
+    def may_clean_up(self, context: object) -> bool:
+        """Whether one is being closed, or may make steps when it is."""
         alive = [reference() for reference, _task in list(self.begun.values())]
-        queued = [each for closer in self.closers.values() for each in closer.queue]
-        return [
-            each.__name__
-            for each in filter(None, (*alive, *queued, *self.collected))
-            if each.ag_frame and _has_context(each, context) and blocks.is_guarded(each.ag_frame)
-        ]
+        return any(not each.task.done() for each in self.closers.values()) or any(
+            each.ag_frame and _has_context(each, context) and blocks.is_guarded(each.ag_frame)
+            for each in filter(None, (*alive, *self.collected))
+        )
+
+    def is_closed_by(self, branch: Any) -> bool:
+        """Whether *branch* runs the code of a generator that is being closed."""
+        lineage = set(self._lineage(branch))
+        return any(each.task in lineage for each in self.closers.values())
 
     def held(self, waits: Iterable[tuple[Wait, Task]]) -> set[Wait]:
         """Those of the *waits*, each with its asyncio task, that must wait for a generator's steps.

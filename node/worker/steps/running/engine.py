@@ -23,6 +23,7 @@ from quorate.node.worker.session.actions import Object
 from quorate.node.worker.session.output import OfStep
 from quorate.node.worker.steps.core.journal import Journal, is_resumed
 from quorate.node.worker.steps.core.replay import AT_ONCE
+from quorate.node.worker.steps.interpreter import blocks
 from quorate.node.worker.steps.kinds import Part, StepsChanged
 from quorate.node.worker.steps.matching.branches import Branches, Owner
 from quorate.node.worker.steps.matching.matching import base_of
@@ -73,6 +74,7 @@ class Engine:
     _ending: Suspended | BaseException | None = None  # It replaces the handler's outcome.
     _must_interrupt_root = True  # False once the handler learns of the ending in another way.
     _suspended: Set[Owner] | None = None  # All known branches, if the run has not waited for more.
+    _restarter: Owner | None = None  # The branch that has asked to restart.
     _finishing: Future[None] | None = None
     _forgotten: Sequence[Step[Any]] = ()  # The steps without a wait when the handler ended.
     _progress: tuple[Any] | None = None  # The latest one of code that has run before.
@@ -152,9 +154,30 @@ class Engine:
 
     def restart(self, checkpoint: Any) -> NoReturn:
         """End the run, and discard its steps."""
+        self._ask_restart(checkpoint)
+        self.unwind(self.replay.failure or self._restart_ending())
+
+    def restart_later(self, checkpoint: Any, cut: list[Waiter]) -> NoReturn:
+        """Like `restart`, but end only the handler and the waits *cut*. The others finish first."""
+        with self.lock:
+            self._ask_restart(checkpoint)
+            self.cancelled.set("suspended")
+            if self.branches.root not in (self._restarter, *(each.owner for each in cut)):
+                self._interrupt_root()
+            self.replay.to_interrupt += [e for e, by in self.replay.running.items() if by in cut]
+            self.interrupt(cut)
+        raise asyncio.CancelledError
+
+    def _ask_restart(self, checkpoint: Any) -> None:
         check_caller(self.replay, "restart")
-        fields = {"checkpoint": kept(checkpoint), "read": dict(self.replay.read)}
-        self.unwind(self.replay.failure or self._conflict() or Suspended("restart", fields))
+        with self.lock:
+            if self.replay.restart is None and "ended" not in self.phases:
+                self.replay.restart = {"checkpoint": kept(checkpoint)}
+                self._restarter = self.branches.current().owner
+
+    def _restart_ending(self) -> Suspended | GiveUp:
+        fields = {**(self.replay.restart or {}), "read": dict(self.replay.read)}
+        return self._conflict() or Suspended("restart", fields)
 
     @property
     def defers_cancel(self) -> bool:
@@ -253,6 +276,15 @@ class Engine:
         if self._suspended is not None and waiter.owner not in self._suspended:
             self.shared.branching_types.add(self.context.type)
             self._ending = Suspended("suspend", {"until": AT_ONCE})
+        self.turn_away(waiter)
+
+    def turn_away(self, waiter: Waiter) -> None:
+        """Raise `CancelledError` in a new wait, because the run has ended for its branch."""
+        if waiter.owner is self._restarter and blocks.cleaning(blocks.of_caller()):
+            self.warn(
+                f"context.restart has skipped the cleanup {base_of(waiter.step.name)!r}: if that"
+                " must run each time, restart after the block"
+            )
         self._must_interrupt_root &= waiter.owner is not self.branches.root
         waiter.is_cancelled = True
         waiter.wake()
@@ -350,7 +382,9 @@ class Engine:
             fields["cursor"] = journal.cursor
         return Suspended(ending.call, fields)
 
-    def _own_ending(self, error: BaseException | None) -> BaseException | None:
+    def _own_ending(self, error: BaseException | None) -> Suspended | BaseException | None:
+        if self.replay.restart is not None:
+            return self._restart_ending()
         if mixed := self.replay.matching.mix_up():
             return mixed
         other = self.replay.answers.conflict()

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Any, Literal, Protocol
 
+from quorate.cluster.state_machine.step_values import CLEANUP
 from quorate.gateway.tracing.active import carried
 from quorate.node.worker.context import GiveUp
 from quorate.node.worker.retry import Retry
@@ -214,7 +215,8 @@ class Saver:
             if step.inputs is not None:
                 sent["inputs"] = step.inputs
             if step.compensates is not None:
-                sent["compensates"] = step.compensates
+                # A worker of 0.5.0 restarts at once, and would stop at a compensation after that.
+                sent["compensates"] = CLEANUP if self._replay.restart else step.compensates
             has_children |= "task" in fields
         body = {"steps": steps, "continues": continues, "cursor": cursor, **newer}
         call = "add_steps", body, self._trace if has_children else {}

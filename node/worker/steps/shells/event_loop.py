@@ -79,17 +79,23 @@ class AsyncioShell:
         return (yield from self._engine.wait(step, self._new_waiter))
 
     def restart(self, checkpoint: Any) -> NoReturn:
-        if asyncio._get_running_loop() is self._engine.loop:
-            self.replay.warn_of_cut_compensations("context.restart", self.replay.waits)
-            generators = self._activity.generators if "ended" not in self.phases else None
-            for name in generators.unclosed(self._engine.context) if generators else ():
-                self.replay.backlog.warn(
-                    f"context.restart came before the generator {name}() was closed, so any steps"
-                    " of its cleanup have not run: use contextlib.aclosing, and restart after"
-                    " that block"
-                )
-            self._engine.saver.send_last_warnings()
-        self._engine.restart(checkpoint)
+        # 1. A loop leaves an async generator, whose `finally` block has steps.
+        # 2. The handler restarts before the task that closes the generator has had a turn.
+        # 3. So the run ends now for all other branches, and for that task when it is done.
+        engine, generators, caller = self._engine, self._activity.generators, None
+        if asyncio._get_running_loop() is engine.loop:
+            caller = asyncio.current_task()
+            cut = [each for each in engine.waiters() if not self._closes_generator(each.owner)]
+            self.replay.warn_of_cut_compensations("context.restart", cut)
+            engine.saver.send_last_warnings()
+        can_wait = caller and "ended" not in self.phases and not self._closes_generator(caller)
+        if not (can_wait and generators and generators.may_clean_up(engine.context)):
+            engine.restart(checkpoint)
+        engine.restart_later(checkpoint, cut)
+
+    def _closes_generator(self, branch: object) -> bool:
+        generators = self._activity.generators
+        return generators is not None and generators.is_closed_by(branch)
 
     def _new_waiter(self, step: Part, owner: Any) -> OrderedWaiter:
         with_cleanup = step.is_protected and self.replay.rules.protects_cleanup
@@ -103,6 +109,9 @@ class AsyncioShell:
         )
 
     def admit(self, waiter: Waiter) -> None:
+        if self.replay.restart is not None and not self._closes_generator(waiter.owner):
+            self._engine.turn_away(waiter)
+            return
         if type(waiter) is not OrderedWaiter:
             self.replay.backlog.warn(UNORDERED_WARNING)
         if self._cancels.has_begun:
@@ -268,7 +277,8 @@ class AsyncioShell:
             self.phases.take("close branches")
             for each in replay.waits:
                 each.must_finish = error is None
-            if replay.rules.cancels_branches and error is not None and self._is_final(error):
+            may_fail = replay.rules.cancels_branches and replay.restart is None
+            if may_fail and error is not None and self._is_final(error):
                 self._failure = error
         return True
 

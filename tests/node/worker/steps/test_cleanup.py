@@ -367,27 +367,57 @@ def test_a_retry_goes_on_past_a_logout_that_is_no_compensation(quorate_cluster, 
     assert "would fail again" not in error
 
 
-@pytest.mark.parametrize("how", ["left", "kept", "closed", "unguarded"])
-def test_a_restart_warns_of_a_generator_that_cannot_clean_up(quorate_cluster, how):
+@pytest.mark.parametrize("replay", [False, True])
+@pytest.mark.parametrize("how", ["left", "kept", "inside", "in a branch"])
+def test_a_restart_waits_for_the_cleanup_of_a_generator(quorate_cluster, how, replay):
     calls = []
 
-    async def pages(context):
-        yield await context.step("page", int)
-
-    @task("flow")
-    async def flow(context):
-        if context.last_checkpoint:
-            return
-        rows = pages(context) if how == "unguarded" else locked(context, calls, "a")
-        async with contextlib.aclosing(rows) if how == "closed" else contextlib.nullcontext():
-            await anext(rows)
-        if how != "kept":
-            del rows
+    async def turn(context):
+        kept = locked(context, calls, "a") if how == "kept" else None
+        async for _ in kept or locked(context, calls, "a"):
+            if how != "inside":
+                break
+            context.restart(1)
         context.restart(1)
 
-    handle = started(quorate_cluster, flow, double)
+    @task("flow", max_attempts=1)
+    async def flow(context):
+        if context.last_checkpoint:
+            return await context.step("next", calls.append, "next")
+        try:
+            if how == "in a branch":
+                await asyncio.gather(turn(context), context.signal("never"))
+            await turn(context)
+        except asyncio.CancelledError:
+            await context.step("undo", calls.append, "undo")
+            raise
+
+    handle = started(quorate_cluster, flow, double, replay=replay)
+    marks = {each["name"]: each.get("compensates") for each in handle.steps()}
     quorate_cluster.advance(6)
 
-    warned = ["the generator locked() was closed" in each for each in handle.task()["warnings"]]
-    assert (handle.status(), "unlock a" in calls) == ("completed", how == "closed")
-    assert warned == [True] * (how in ("left", "kept"))
+    assert (handle.status(), calls) == ("completed", ["lock a", "unlock a", "next"])
+    assert not handle.task()["warnings"]
+    assert marks["rest#1"] == "cleanup"  # A worker of 0.5.0 would stop at a compensation.
+
+
+@pytest.mark.parametrize("is_plain", [False, True])
+def test_a_restart_warns_of_the_cleanup_around_it(quorate_cluster, is_plain):
+    calls = []
+
+    def plain(context):
+        try:
+            context.last_checkpoint or context.restart(1)
+        finally:
+            context.step("log out", calls.append, context.last_checkpoint).result()
+
+    async def awaiting(context):
+        try:
+            context.last_checkpoint or context.restart(1)
+        finally:
+            await context.step("log out", calls.append, context.last_checkpoint)
+
+    handle = started(quorate_cluster, task("flow")(plain if is_plain else awaiting))
+
+    (warning,) = handle.ended(timeout=30)["warnings"]
+    assert (calls, "has skipped the cleanup 'log out'" in warning) == ([1], True)
