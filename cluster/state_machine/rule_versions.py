@@ -235,3 +235,5 @@ LARGE_STEPS_FROM: Final = 6
 CHILD_RETRIES_FROM: Final = 7
 # A retry does not count a step as `seen` that has ended after the failure (`step_retries.py`).
 UNSEEN_ENDS_FROM: Final = 7
+# A task gets a warning if a function has kept its key through a retry, but not its inputs.
+KEPT_KEYS_FROM: Final = 7

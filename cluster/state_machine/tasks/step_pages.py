@@ -16,7 +16,14 @@ from quorate.cluster.state_machine.records.steps import (
 )
 from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import OPEN, StepCursor, StepKind, StepPage, StepView
+from quorate.cluster.state_machine.step_values import (
+    BEGUN_PREFIX,
+    OPEN,
+    StepCursor,
+    StepKind,
+    StepPage,
+    StepView,
+)
 from quorate.cluster.state_machine.tasks import step_limits, step_output
 
 PAGE_BYTES_MAX: Final = 1 << 20  # A larger step gets a page of its own.
@@ -116,7 +123,8 @@ def _view(state: State, step: Step) -> StepView:
         None if step.finished_ms is None else step.finished_ms + offset_ms,
         step.code_version,
         payloads.large_size(outcome.result),
-        step.inputs,
+        # The digest of a trace is for `warn_of_kept_key`. A worker would hold a patch's path to it.
+        None if step.outcome is None and step.name.startswith(BEGUN_PREFIX) else step.inputs,
         step.compensates,
         attempts.failed,
         limits,

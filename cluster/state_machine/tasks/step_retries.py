@@ -18,7 +18,11 @@ from quorate.cluster.state_machine.records.steps import (
     Steps,
 )
 from quorate.cluster.state_machine.records.tasks import Run, Task, steps_of
-from quorate.cluster.state_machine.rule_versions import CHILD_RETRIES_FROM, UNSEEN_ENDS_FROM
+from quorate.cluster.state_machine.rule_versions import (
+    CHILD_RETRIES_FROM,
+    KEPT_KEYS_FROM,
+    UNSEEN_ENDS_FROM,
+)
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
     ANEW_MAX,
@@ -193,6 +197,20 @@ def needs_new_key(task: Task, step: Step, *, keeps_keys: bool) -> bool:
     return step.outcome is not None and step.outcome.exception is not None and not step.is_uncertain
 
 
+def warn_of_kept_key(state: State, task: Task, own: Steps, step: Step) -> None:
+    """Say so if the new *step* has other inputs than the discarded function whose key it has."""
+    trace = own.beginning_of(step.name)
+    if trace is None or trace.outcome is not None or None in (trace.inputs, step.inputs):
+        return
+    if trace.inputs != step.inputs and state.machine_version >= KEPT_KEYS_FROM:
+        text = (
+            f"the step {step.name!r} has the step_key of a call with other inputs, which may have "
+            "had its effect before the retry. Other systems may take it for that call. If it is "
+            "for another item, check its effect, and give each item a step name of its own"
+        )
+        warning_texts.keep(state, task, (text[:WARNING_CHARACTERS_MAX],))
+
+
 def _stake_in(child: Task, own: Steps, step: Step) -> int:
     if step.is_dependency or step.kind is StepKind.CANCEL:
         return NO_STAKE
@@ -355,6 +373,9 @@ def _keep_beginning(state: State, task: Task, own: Steps, lost: Step) -> None:
     if name not in own.by_name:
         step = Step(name, StepKind.FUNCTION, state.now.wall_ms)
         step.compensates = None if lost.compensates == CLEANUP else lost.compensates
+        has_key = lost.kind is StepKind.FUNCTION and _may_have_had_effect(task, lost)
+        if has_key and state.machine_version >= KEPT_KEYS_FROM:
+            step.inputs = lost.inputs
         steps.add_ended(state, task, step, StepStatus.COMPLETED, None)
 
 

@@ -29,6 +29,7 @@ from quorate.cluster.state_machine.scope import Scope, new_tasks, of_task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
     ANCESTORS_MAX,
+    BEGUN_PREFIX,
     CANCEL,
     FIRST_REPLAY,
     OPEN,
@@ -46,6 +47,7 @@ from quorate.cluster.state_machine.tasks import (
     outcomes,
     step_attempts,
     step_limits,
+    step_retries,
     step_space,
     steps,
     transitions,
@@ -257,6 +259,8 @@ def _add(
             children.add(state, ancestors, wanted, resumed)
             wanted = []
         step = own.by_name.get(new.name) or _step(state, new)
+        if BEGUN_PREFIX + new.name in own.by_name:
+            step_retries.warn_of_kept_key(state, task, own, step)
         step.code_version = run.code_version
         step.is_uncertain |= new.is_uncertain and task.spec.plain.replay >= THIRD_REPLAY
         is_unwanted = is_too_late and not new.compensates and step.kind is not StepKind.FUNCTION

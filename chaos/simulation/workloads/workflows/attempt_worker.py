@@ -201,5 +201,7 @@ class _TreeRun(_AttemptRun):
         new = super()._marked(new, command)
         if new.task is not None:  # Like encrypted data, the padding may differ each time.
             new = new._replace(inputs=label_of(command.tasks[new.task].payload).decode())
+        elif self._worker.plan.knobs["has_mending"]:
+            new = new._replace(inputs=f"{new.name} {self._lease.token % 2}")
         is_cleanup = new.compensates and self._program.only_cleans_up
         return new._replace(compensates=CLEANUP) if is_cleanup else new

@@ -6,7 +6,13 @@ from functools import partial
 from typing import Any
 
 from quorate.chaos.simulation.workloads.workflows import bugs as workflows
-from quorate.cluster.state_machine.tasks import child_retries, erased_children, reopening, steps
+from quorate.cluster.state_machine.tasks import (
+    child_retries,
+    erased_children,
+    reopening,
+    step_retries,
+    steps,
+)
 from quorate.cluster.state_machine.tasks.commands import Retry
 from quorate.cluster.state_machine.workflows import resuming
 
@@ -19,6 +25,7 @@ _skipped = partial(workflows._skipped, profile=PROFILE)
 _skipped(reopening, "tell", "failures-stay-known", "a parent learns that its child is retried")
 _skipped(reopening, "detach", "lone-children-resumed", "a child that ran alone stays alone")
 _skipped(erased_children, "note", "erased-children-return", "no retry revives an erased child")
+_skipped(step_retries, "warn_of_kept_key", "keys-shared-silently", "a key with other inputs warns")
 _overridden(Retry, "children-always-alone", "a child runs alone on request", may_be_alone=True)
 _overridden(Retry, "hidden-children-resumed", "a retry keeps to its token's queues", visible=None)
 

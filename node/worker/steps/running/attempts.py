@@ -253,6 +253,9 @@ class Attempts:
                 seconds = step.options["timeout"]
                 self._on_error(function, TimeoutError(f"the step took more than {seconds:g} s"))
             elif isinstance(ended, Completed) or function.is_interrupted or is_cancelled:
+                if step.is_alert and step.name not in replay.saved:
+                    # After a retry, another item's alert may get this name, and so this key.
+                    replay.backlog.add(step, {"attempt": self._attempt_fields(step)})
                 replay.interrupted(step)
             else:
                 self._on_error(function, ended)

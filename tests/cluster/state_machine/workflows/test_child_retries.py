@@ -532,3 +532,19 @@ def test_a_workflow_from_a_backup_goes_on_before_its_children_are_mended(driver)
     assert driver.ends("a") == {"b": "open", "c": "open", "d": "cancelled", "e": "cancelled"}
     driver.give_up("a")
     assert driver.preview(Retry("a"))[0]["d"] == "erased stay"
+
+
+@pytest.mark.parametrize(
+    ("is_uncertain", "inputs", "is_warned"),
+    [(True, "bob", True), (True, "ann", False), (True, None, False), (False, "bob", False)],
+)
+def test_a_kept_key_with_other_inputs_gives_a_warning(driver, is_uncertain, inputs, is_warned):
+    driver.block("a", new("b"))
+    driver.break_down("b", RAISED._replace(inputs="ann", is_uncertain=is_uncertain))
+    driver.do(Retry("b"))
+
+    shown = driver.start("b").steps.steps
+    driver.add("b", saved("ship")._replace(inputs=inputs))
+
+    assert not any(each.inputs for each in shown)
+    assert bool(driver.task("b").warnings) == is_warned

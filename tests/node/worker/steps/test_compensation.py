@@ -182,6 +182,45 @@ def test_a_retry_warns_if_an_alert_has_the_outcome_of_another_item(quorate_clust
     assert (alerts, warned) == ((["a", "b"], []) if remedy else (["a"], [True]))
 
 
+@pytest.mark.parametrize("second", "ab")
+@pytest.mark.parametrize("by", ["branch", "cancel"])
+def test_a_retry_warns_if_an_alert_gets_the_key_of_another_item(quorate_cluster, by, second):
+    keys = []
+
+    def work(item):
+        if item == (second if keys else "a"):
+            refuse()
+
+    async def alert(context, _item):
+        keys.append(context.step_key)
+        if len(keys) == 1:
+            await asyncio.Event().wait()
+
+    @task("flow", max_attempts=1)
+    async def flow(context):
+        for item in "ab":
+            try:
+                await context.step("work", work, item)
+            except StepFailed:
+                with context.compensating(False):
+                    alerting = asyncio.create_task(context.step("alert", alert, context, item))
+                    if by == "branch" and not keys:
+                        await context.signal("too late")
+                        alerting.cancel()
+                    await asyncio.wait([alerting])
+                raise
+
+    quorate_cluster.serve(flow)
+    handle = flow.submit()
+    until(lambda: keys)
+    handle.signal("too late") if by == "branch" else handle.cancel()
+    handle.ended(timeout=30)
+    handle.retry()
+
+    warned = ["has the step_key of" in each for each in handle.ended(timeout=30)["warnings"]]
+    assert (keys[0], any(warned)) == (keys[1], second == "b")
+
+
 def test_a_plain_handler_can_mark_a_compensation(quorate_cluster):
     @task("flow")
     def flow(context):

@@ -140,3 +140,44 @@ def test_a_retry_for_one_customer_does_not_bill_an_erased_one(billing):
     assert [(e["tenant"], e["status"]) for e in listed] == [(None, "erased"), ("ann", "failed")]
     assert billing.statuses() == "ann:completed run:failed"
     assert "was erased" in billing.client.task(billing.id)["error"]
+
+
+def test_a_whole_request_of_stopped_children_keeps_no_sibling_back(billing):
+    billing.prices = dict.fromkeys(["ann", "bob"], "1" * 600_000)  # Each fills a request.
+    billing.begin("ann", "bob")
+    billing.prices["ann"] = "2" * 600_000
+
+    billing.client.retry(billing.id)
+
+    assert billing.statuses() == "ann:failed bob:completed run:failed"
+    assert billing.ids["ann"] in billing.client.task(billing.id)["error"]
+
+
+def test_a_cancel_says_how_to_keep_a_failed_child_from_running(billing, run):
+    billing.begin("ann", "bob", "slow")
+
+    by_id, by_filter = run("cancel", billing.ids["ann"]), run("cancel", "--tenant", "ann", "--yes")
+    run("delete", billing.ids["ann"], "--yes")
+    run(*advice_in(by_id.stderr))
+
+    assert "delete it" in by_id.stderr
+    assert by_id.stderr.split("already. ")[1] in by_filter.stderr
+    assert billing.statuses() == "bob:completed run:blocked slow:blocked"
+
+
+def test_a_script_learns_that_its_retry_resumes_a_cancelled_child(billing, run):
+    billing.begin("ann", "slow")
+    billing.client.cancel(billing.ids["slow"])
+    billing.statuses()
+
+    told = run("retry", billing.id).stderr
+
+    assert "1 cancelled child is resumed" in told
+    assert "retry only the failed children" in told
+
+
+def test_the_preview_names_the_steps_that_get_a_new_key(billing, run):
+    billing.begin("ann")
+
+    assert "new step key: mail#1" in run("retry", billing.ids["ann"], "--dry-run").stdout
+    assert "step key" not in run("retry", billing.ids["ann"], "--dry-run", "--keep-keys").stdout

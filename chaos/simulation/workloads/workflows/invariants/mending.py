@@ -8,7 +8,13 @@ from quorate.chaos.simulation.invariants.entries import Finding
 from quorate.chaos.simulation.workloads.workflows.invariants.changes import Change, TaskCopy
 from quorate.cluster.state_machine.model import BLOCKED, FAILED, PROCESSING
 from quorate.cluster.state_machine.rule_versions import CHILD_RETRIES_FROM
-from quorate.cluster.state_machine.step_values import OPEN, THIRD_REPLAY, StepStatus
+from quorate.cluster.state_machine.step_values import (
+    BEGUN_PREFIX,
+    OPEN,
+    THIRD_REPLAY,
+    WARNINGS_MAX,
+    StepStatus,
+)
 from quorate.cluster.state_machine.tasks.commands import Retry
 from quorate.cluster.state_machine.workflows.commands import AddSteps
 
@@ -21,9 +27,8 @@ class MendingPromises:
     def __init__(self) -> None:
         self._tasks: dict[str, TaskCopy] = {}
         self._closed: dict[_Step, str] = {}  # Those that must get no child again, with the rule.
-        self._abandoned: set[str] = (
-            set()
-        )  # The children that were unfinished at their parent's end.
+        self._abandoned: set[str] = set()  # The children that have outlasted their parent.
+        self._inputs: dict[_Step, str | None] = {}  # Of discarded functions that keep their key.
         self._visible: dict[str, tuple[str, ...] | None] = {}  # The queues of each last retry.
 
     def check(self, change: Change) -> Iterator[Finding]:
@@ -37,6 +42,7 @@ class MendingPromises:
             if event.kind == "restarted":
                 self._forget(event.task_id)
         for task_id, new in change.after.items():
+            yield from self._check_keys(change.before.get(task_id, new), new)
             if change.is_retried(task_id):
                 yield from self._retried(change, new)
             if names := change.reopened(task_id):
@@ -46,6 +52,19 @@ class MendingPromises:
             for name in new.awaited_tasks():
                 if rule := self._closed.get((task_id, name)):
                     yield rule, f"{name} of {task_id}"
+
+    def _check_keys(self, old: TaskCopy, new: TaskCopy) -> Iterator[Finding]:
+        for name in [each for each in new.steps if each not in old.steps]:
+            if lost := old.steps.get(name.removeprefix(BEGUN_PREFIX)):
+                self._inputs[new.id, lost.name] = (
+                    lost.inputs if lost.name in old.uncertain else None
+                )
+            elif BEGUN_PREFIX + name in old.steps and new.steps[name].inputs:
+                before = self._inputs.pop((new.id, name), None)
+                is_told = any(f"{name!r} has the step_key" in each for each in new.warnings)
+                has_room = len(new.warnings) < WARNINGS_MAX
+                if before not in (None, new.steps[name].inputs) and has_room and not is_told:
+                    yield "a kept key with other inputs gives a warning", f"{name} of {new.id}"
 
     def _close(self, child: TaskCopy, rule: str) -> None:
         parent = self._tasks.get(child.extras.parent or "")

@@ -79,7 +79,8 @@ class ReplayPromises:
 
     def _added(self, command: AddSteps, change: Change) -> Iterator[Finding]:
         old, new = change.before[command.task_id], change.after[command.task_id]
-        expected = tuple(dict.fromkeys((*old.warnings, *command.warnings)))
+        of_keys = [each for each in new.warnings if "has the step_key" in each]  # See `mending.py`.
+        expected = tuple(dict.fromkeys((*old.warnings, *of_keys, *command.warnings)))
         is_noted = change.is_stop or any("runs in its place" in e for e in new.warnings[-1:])
         kept = new.warnings[: len(expected)] if is_noted else new.warnings
         if kept != expected[:WARNINGS_MAX] and not (self._has_quota and kept == old.warnings):
