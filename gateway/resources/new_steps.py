@@ -8,7 +8,12 @@ from typing import Any, NamedTuple
 
 from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
 from quorate.cluster.state_machine.new_task import NewTask, forwarding_output
-from quorate.cluster.state_machine.rule_versions import REPLAY_FROM, STEPS_FROM, THIRD_REPLAY_FROM
+from quorate.cluster.state_machine.rule_versions import (
+    CHILD_RETRIES_FROM,
+    REPLAY_FROM,
+    STEPS_FROM,
+    THIRD_REPLAY_FROM,
+)
 from quorate.cluster.state_machine.step_values import (
     AFTER_EXCEPTION,
     AFTER_FAILURE,
@@ -219,11 +224,22 @@ UNTIMED = Field(
     check_seconds,
     "Seconds before the task's `timeout` counts anew, because a function has one of its own.",
 )
-_NEW_STEPS = Shape("NewSteps", LEASE_TOKEN, KNOWN, STEPS, CONTINUES, REPLAY, WARNINGS, UNTIMED)
+MORE = Field(
+    "more",
+    field_types.boolean,
+    "`true` if further children follow. Those that would stop a retry are then left out: send "
+    "them again after the others.",
+    default=False,
+)
+_NEW_STEPS = Shape(
+    "NewSteps", LEASE_TOKEN, KNOWN, STEPS, CONTINUES, REPLAY, WARNINGS, UNTIMED, MORE
+)
 
 
 def rules_for(command: AddSteps) -> int:
     """The version of the rules that *command* needs."""
+    if command.has_more:
+        return CHILD_RETRIES_FROM
     if command.replay != FIRST_REPLAY:
         return rules_for_replay(command.replay)
     has_newer_fields = (
@@ -268,6 +284,7 @@ def _adding_of(body: Body) -> Adding:
         replay=members[REPLAY],
         warnings=tuple(members[WARNINGS]),
         untimed_ms=members.get(UNTIMED, 0),
+        has_more=members[MORE],
     )
 
 

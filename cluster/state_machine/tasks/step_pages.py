@@ -15,6 +15,7 @@ from quorate.cluster.state_machine.records.steps import (
     outcome_size,
 )
 from quorate.cluster.state_machine.records.tasks import Run, Task
+from quorate.cluster.state_machine.rule_versions import CHILD_RETRIES_FROM
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
     BEGUN_PREFIX,
@@ -61,7 +62,7 @@ def page_after(state: State, task: Task, after: StepCursor | None, limit: int) -
         own.warnings if after is None else (),
         own.seen,
         run.losses > 0,
-        _resumable(own) if after is None and own.resumable else (),
+        _resumable(state, own) if after is None and own.resumable else (),
     )
     return _new(StepPage, values)
 
@@ -75,8 +76,10 @@ def page_for(state: State, task: Task, own: Steps, worker_id: str | None, limit:
     return page_after(state, task, after, min(limit, LEASE_STEPS_MAX))
 
 
-def _resumable(own: Steps) -> tuple[tuple[str, str], ...]:
-    return tuple([(name, e.inputs) for name, e in (own.resumable or {}).items() if e.inputs])
+def _resumable(state: State, own: Steps) -> tuple[tuple[str, str], ...]:
+    if state.machine_version < CHILD_RETRIES_FROM:  # With these, a worker may send `more`.
+        return ()
+    return tuple([(name, each.inputs or "") for name, each in (own.resumable or {}).items()])
 
 
 def _collect(state: State, own: Steps, change: int, limit: int, views: list[StepView]) -> int:

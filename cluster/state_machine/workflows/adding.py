@@ -108,6 +108,9 @@ def add_steps(state: State, command: AddSteps) -> Accepted | Refused:
         if isinstance(planned, Refused):
             return planned
         plan = planned
+        if command.has_more:
+            stopped = {each.step.name: None for each in plan.stops}
+            news, plan = [new for new in news if new.name not in stopped], plan._replace(stops=[])
     objection = _objection(state, news)
     siblings = resuming.siblings(state, plan, news) if plan.stops and not objection else {}
     if plan.stops or objection:  # Nothing else may start, but what has happened is saved.

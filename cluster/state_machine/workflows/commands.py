@@ -96,6 +96,9 @@ class AddSteps(Command[Accepted | Refused]):
     warnings: tuple[str, ...] = field(default=(), metadata={"since": 5})
     # How long the task's timeout does not count, because a function has one of its own.
     untimed_ms: int = field(default=0, metadata={"since": 5})
+    # Whether further children follow. Those that would stop a retry are then left out, and the
+    # worker sends them again at the end.
+    has_more: bool = field(default=False, metadata={"since": 7})
 
 
 @dataclass(frozen=True, slots=True)

@@ -186,10 +186,17 @@ class _TreeRun(_AttemptRun):
         if splits and [new.task for new in news] == [0, 1]:  # As in two batches.
             await self._add(news[:1], continues=continues)
             news, continues = [news[1]._replace(task=0)], True
+        if knobs["has_mending"] and [new.task for new in news] == [0, 1] and self._may_say_more():
+            await self._add_batch(news[:1], continues=continues, has_more=True)
+            continues |= news[0].name in self._copy.steps
         await super()._add(news, continues=continues)
         children = [self._copy.steps.get(new.name) for new in news if new.task is not None]
         if any(each is None or (each.error or "").startswith(STOPPED) for each in children):
             raise RunEnded  # The cluster has taken the lease, because a child cannot go on.
+
+    def _may_say_more(self) -> bool:
+        page = self._lease.steps
+        return page is not None and bool(page.resumable) and self._dice.random() < 0.5
 
     def _seed_of(self, name: str) -> int:
         # A stop at a later child must wait for the earlier ones, which have been resumed.

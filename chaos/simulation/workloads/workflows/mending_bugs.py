@@ -15,6 +15,7 @@ from quorate.cluster.state_machine.tasks import (
 )
 from quorate.cluster.state_machine.tasks.commands import Retry
 from quorate.cluster.state_machine.workflows import resuming
+from quorate.cluster.state_machine.workflows.commands import AddSteps
 
 PROFILE = "mending"
 
@@ -26,6 +27,7 @@ _skipped(reopening, "tell", "failures-stay-known", "a parent learns that its chi
 _skipped(reopening, "detach", "lone-children-resumed", "a child that ran alone stays alone")
 _skipped(erased_children, "note", "erased-children-return", "no retry revives an erased child")
 _skipped(step_retries, "warn_of_kept_key", "keys-shared-silently", "a key with other inputs warns")
+_overridden(AddSteps, "stops-come-early", "a stop waits for further children", has_more=False)
 _overridden(Retry, "children-always-alone", "a child runs alone on request", may_be_alone=True)
 _overridden(Retry, "hidden-children-resumed", "a retry keeps to its token's queues", visible=None)
 

@@ -255,6 +255,9 @@ class Run:
         await self._send(lambda _tag: batch)
 
     async def _add(self, news: list[NewStep], *, continues: bool = False) -> None:
+        await self._add_batch(news, continues=continues, has_more=False)
+
+    async def _add_batch(self, news: list[NewStep], *, continues: bool, has_more: bool) -> None:
         depth, cursor = self._program.depth + 1, self._copy.cursor
         children = [
             new_workflow(
@@ -273,7 +276,14 @@ class Run:
         def command(tag: str) -> AddSteps:
             # As in the gateway, the children get new ids whenever the request is repeated.
             tasks = tuple(child._replace(id=f"{tag}.{n}") for n, child in enumerate(children))
-            return AddSteps(*self._run, tuple(news), tasks, cursor=cursor, continues=continues)
+            return AddSteps(
+                *self._run,
+                tuple(news),
+                tasks,
+                cursor=cursor,
+                continues=continues,
+                has_more=has_more,
+            )
 
         await self._send(command)
         await self._read_on()

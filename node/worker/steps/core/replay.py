@@ -386,14 +386,15 @@ class Replay:
         """A running function has failed for good."""
         failed = Unsaved(step, fields, size, self.running.pop(step))
         if step.is_racing:
-            self.backlog.add(*failed)
+            self.backlog.steps[step.name] = failed
         else:  # A compensation must not overtake a function that is still running.
             self._held.append(failed)
 
     def release_held(self) -> None:
         """Save the final failures, if no function runs beside them any more."""
         while self._held and not self.running:
-            self.backlog.add(*self._held.pop(0))
+            failed = self._held.pop(0)
+            self.backlog.steps[failed.step.name] = failed
 
     def backs_off(self, step: Single, fields: Object) -> None:
         """A running function has failed, and runs again when the cluster says so."""
@@ -456,11 +457,14 @@ class Replay:
             return False
         self.has_news = True
         self.to_interrupt += [each for each in self.running if not each.compensates]
-        for step, _fields, _size, wait in list(self.backlog.steps.values()):
+        self._withdraw_queued()
+        return True
+
+    def _withdraw_queued(self) -> None:
+        for step, _fields, _size, wait, _ in list(self.backlog.steps.values()):
             if step.kind != "function" and wait is not None and not step.compensates:
                 del self.backlog.steps[step.name]
                 step.is_started = False
-        return True
 
     def show_cancel(self) -> bool:
         """Let the cancellation hit the open waits, if its time has come. Later steps run."""
@@ -519,6 +523,15 @@ class Replay:
             self.backlog.keep_only_outcomes()
         elif len(batch) == 1:
             self.backlog.add(batch[0].step, {"error": str(error)}, 0, batch[0].wait)
+
+    def put_off_unsaved(self, batch: list[Unsaved], *, continues: bool) -> list[Unsaved]:
+        """Queue again what the cluster has left out of a request with `more`. Returns the rest."""
+        saved = [each for each in batch if each.step.name in self.saved]
+        left_out = [each for each in batch if each.step.name not in self.saved]
+        self.backlog.put_off(left_out, continues=continues or bool(saved))
+        if "cancelling" in self.phases:
+            self._withdraw_queued()
+        return saved
 
     def load(self, pages: Iterable[Object]) -> None:
         """Add pages to the journal. The last one must have no `more`."""

@@ -24,6 +24,7 @@ class Unsaved(NamedTuple):
     fields: Object
     size: int = 0
     wait: Wait | None = None  # The wait that has started it.
+    is_put_off: bool = False  # Whether it is a child that would stop a retry, and so comes last.
 
     @property
     def is_beginning(self) -> bool:
@@ -85,6 +86,19 @@ class Backlog:
         self.steps = {each.step.name: each for each in batch} | self.steps
         self._batch_max = max(len(batch) // 2, 1)
         for each in batch:
+            if each.wait is not None:
+                each.wait.continues = continues
+
+    @property
+    def has_children_to_resume(self) -> bool:
+        """Whether the stop of a retry would keep queued children back."""
+        queued = self.steps.values() if self._journal.resumable else ()
+        return any("task" in each.fields and not each.is_put_off for each in queued)
+
+    def put_off(self, left_out: list[Unsaved], *, continues: bool) -> None:
+        """Queue these children again, behind all others."""
+        for each in left_out:
+            self.steps.setdefault(each.step.name, each._replace(is_put_off=True))
             if each.wait is not None:
                 each.wait.continues = continues
 

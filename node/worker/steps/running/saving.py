@@ -158,6 +158,7 @@ class Saver:
         self._untimed_seconds = engine.attempts.untimed_seconds
         self._on_answer = engine.advance
         self._trace = carried()  # Children appear under the span of this run.
+        self._has_said_more = False
         self._request: Pending | None = None
         self._poll: Pending | None = None
 
@@ -210,7 +211,7 @@ class Saver:
         if not batch and "warnings" not in newer:
             return _Exchange(self._link, ("steps", {"cursor": cursor}, {}), on_end)
         steps, has_children = [], False
-        for step, fields, _size, _wait in batch:
+        for step, fields, *_ in batch:
             steps.append(sent := {"name": step.name, **fields})
             if step.inputs is not None:
                 sent["inputs"] = step.inputs
@@ -219,6 +220,9 @@ class Saver:
                 sent["compensates"] = CLEANUP if self._replay.restart else step.compensates
             has_children |= "task" in fields
         body = {"steps": steps, "continues": continues, "cursor": cursor, **newer}
+        self._has_said_more = has_children and self._backlog.has_children_to_resume
+        if self._has_said_more:
+            body["more"] = True
         call = "add_steps", body, self._trace if has_children else {}
         return _Exchange(self._link, call, on_end, has_children=has_children)
 
@@ -244,6 +248,8 @@ class Saver:
             else:
                 self._shared.is_upgraded = True
                 self._replay.load(read)
+                if self._has_said_more:
+                    batch = self._replay.put_off_unsaved(batch, continues=continues)
                 for each in batch:
                     if "attempt" not in each.fields:
                         self.has_added |= each.wait is not None

@@ -20,7 +20,7 @@ from quorate.cluster.state_machine.searches.reach import CountReach
 from quorate.cluster.state_machine.searches.retry_preview import PreviewRetry
 from quorate.cluster.state_machine.tasks.commands import Cancel, Retry, Submit
 from quorate.cluster.state_machine.workflows import resuming
-from quorate.cluster.state_machine.workflows.commands import NewStep
+from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep
 from tests.cluster.state_machine.archive.archiving import TINY
 from tests.cluster.state_machine.workflows.conftest import DAY_MS, new, saved, sleep
 from tests.cluster.state_machine.workflows.test_resuming import RAISED, Family
@@ -548,3 +548,16 @@ def test_a_kept_key_with_other_inputs_gives_a_warning(driver, is_uncertain, inpu
 
     assert not any(each.inputs for each in shown)
     assert bool(driver.task("b").warnings) == is_warned
+
+
+def test_a_stop_waits_while_further_children_follow(driver):
+    driver.fail_both()
+    driver.do(Retry("a"))
+    changed = new("b2", type="b")._replace(payload=b"[]")
+    command = AddSteps("a", driver.start("a").token, (NewStep("b", task=0),), (changed,), replay=3)
+
+    driver.do(replace(command, has_more=True))
+    assert (driver.status("a"), "b" in driver.steps("a")) == ("processing", False)
+    driver.do(command)
+
+    assert driver.task("a").error.startswith("retry_stopped")

@@ -127,6 +127,9 @@ class Change(NamedTuple):
     def stored(self) -> Sequence[NewStep]:
         """The steps of a worker's command that the cluster must have stored."""
         given = self.command.steps if isinstance(self.command, AddSteps) else ()
+        if isinstance(self.command, AddSteps) and self.command.has_more:
+            task = self.after[self.command.task_id]
+            return [e for e in given if e.name in task.steps or e.name not in task.resumable]
         if not self.is_stop:
             return given
         return [e for e in given if e.cancel or e.result or e.error or self._is_sibling(e)]

@@ -36,6 +36,8 @@ class MendingPromises:
         self._tasks.update(change.after)
         if change.version < CHILD_RETRIES_FROM:
             return
+        if isinstance(change.command, AddSteps) and change.command.has_more and change.is_stop:
+            yield "no retry stops while further children follow", change.command.task_id
         for task_id in change.erased:
             self._close(change.before[task_id], "no plain retry revives an erased child")
         for event in change.events:
