@@ -10,6 +10,7 @@ from quorate.cluster.state_machine.commands import RaiseVersion, Refusal
 from quorate.cluster.state_machine.erasing.erasures import EraseTenant
 from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.new_task import Debounce
+from quorate.cluster.state_machine.operations.archived_tasks import PlanAction
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, RetryDead
 from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.operations.records import OperationKind
@@ -18,7 +19,7 @@ from quorate.cluster.state_machine.resubmitting import exporting
 from quorate.cluster.state_machine.searches.failures import ListFailures
 from quorate.cluster.state_machine.searches.reach import CountReach
 from quorate.cluster.state_machine.searches.retry_preview import PreviewRetry
-from quorate.cluster.state_machine.tasks.commands import Cancel, Retry, Submit
+from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, Retry, Submit
 from quorate.cluster.state_machine.workflows import resuming
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep
 from tests.cluster.state_machine.archive.archiving import TINY
@@ -561,3 +562,14 @@ def test_a_stop_waits_while_further_children_follow(driver):
     driver.do(command)
 
     assert driver.task("a").error.startswith("retry_stopped")
+
+
+def test_a_bulk_retry_passes_by_a_child_that_was_deleted_after_the_search(driver):
+    driver.fail_child()
+    driver.do(IN_BULK)
+    found = driver.machine.answer(PlanAction())
+
+    driver.do(DeleteTask("b"))
+    driver.do(found)
+
+    assert driver.machine.answer(GetOperation("o")).done == 0

@@ -2,6 +2,8 @@
 
 import pytest
 
+from quorate.cluster.state_machine.archive.lookups import read_task
+from quorate.cluster.state_machine.archiving.part import SetArchive
 from quorate.cluster.state_machine.commands import RaiseVersion, Refused
 from quorate.cluster.state_machine.new_task import Backoff
 from quorate.cluster.state_machine.output.commands import Emit
@@ -9,6 +11,7 @@ from quorate.cluster.state_machine.scheduling.commands import Offer, Register
 from quorate.cluster.state_machine.step_values import WARNINGS_MAX
 from quorate.cluster.state_machine.tasks.commands import Cancel, Fail, Release, Retry
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep, Suspend
+from tests.cluster.state_machine.archive.archiving import TINY
 from tests.cluster.state_machine.workflows.conftest import failed, new, saved, sleep
 from tests.cluster.state_machine.workflows.functions import FunctionDriver, begun, raised, undoing
 
@@ -319,6 +322,22 @@ def test_a_lease_says_until_the_next_step_that_other_code_was_cut_off(driver, co
     assert lease(code) == is_told
     driver.suspend("a", "s")
     assert not lease("v3")
+
+
+def test_the_archive_keeps_that_other_code_was_cut_off(driver):
+    driver.put("a", backoff=Backoff(initial_ms=0))
+    driver.start("a")
+    driver.add("a", saved("s"))
+    driver.kill_process()
+    driver.after(1)
+    driver.start("a")
+    driver.fail("a", retry=False)
+
+    driver.do(SetArchive(TINY._replace(block_rows=1)))
+    driver.after(3_600_000)
+
+    assert driver.machine.state.task("a") is None
+    assert driver.machine.state.answer(read_task, "a", {}).run.other_code_was_cut_off
 
 
 @pytest.mark.parametrize(("replay", "discarded"), [(2, (("f", 1),)), (3, ())])
