@@ -144,10 +144,14 @@ def _save(
     if refused := _refusal(state, task, command, news, added):
         return refused
     ancestors = family.lineage(state, task) if given else []
-    if error := _excess(state, steps_of(task), news, len(ancestors)):
+    own = steps_of(task)
+    if error := _excess(state, own, news, len(ancestors)):
         cancellation.abort(state, task, FAILED, error)
         return Accepted(task.id, task.status)
     _add(state, task, command, news, ancestors, resumed)
+    for new in news:
+        if own is not None and BEGUN_PREFIX + new.name in own.by_name:
+            step_retries.warn_of_kept_key(state, task, own, own.by_name[new.name])
     return None
 
 
@@ -262,8 +266,6 @@ def _add(
             children.add(state, ancestors, wanted, resumed)
             wanted = []
         step = own.by_name.get(new.name) or _step(state, new)
-        if BEGUN_PREFIX + new.name in own.by_name:
-            step_retries.warn_of_kept_key(state, task, own, step)
         step.code_version = run.code_version
         step.is_uncertain |= new.is_uncertain and task.spec.plain.replay >= THIRD_REPLAY
         is_unwanted = is_too_late and not new.compensates and step.kind is not StepKind.FUNCTION

@@ -187,8 +187,8 @@ class _TreeRun(_AttemptRun):
             await self._add(news[:1], continues=continues)
             news, continues = [news[1]._replace(task=0)], True
         if knobs["has_mending"] and [new.task for new in news] == [0, 1] and self._may_say_more():
-            await self._add_batch(news[:1], continues=continues, has_more=True)
-            continues |= news[0].name in self._copy.steps
+            await self._add_batch([news[1]._replace(task=0)], continues=continues, has_more=True)
+            continues |= news[1].name in self._copy.steps
         await super()._add(news, continues=continues)
         children = [self._copy.steps.get(new.name) for new in news if new.task is not None]
         if any(each is None or (each.error or "").startswith(STOPPED) for each in children):

@@ -191,9 +191,12 @@ def test_a_retry_warns_if_an_alert_gets_the_key_of_another_item(quorate_cluster,
         if item == (second if keys else "a"):
             refuse()
 
+    def note(key):  # The variables that a function uses itself are among its inputs.
+        keys.append(key)
+        return len(keys)
+
     async def alert(context, _item):
-        keys.append(context.step_key)
-        if len(keys) == 1:
+        if note(context.step_key) == 1:
             await asyncio.Event().wait()
 
     @task("flow", max_attempts=1)
