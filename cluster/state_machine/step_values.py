@@ -44,6 +44,8 @@ BEGUN_PREFIX: Final = "begun:"  # Of what a retry leaves of a step that no run m
 PATCH_PREFIX: Final = "patch:"  # Of the saved answer of `context.patched`.
 REJECTION_PREFIX: Final = "invalid:"  # Of the step which saves that a signal's data do not fit.
 STOPPED: Final = "retry_stopped"  # The start of the error if a retry cannot resume a child.
+# The error of a child that waits for its workflow to be retried: see `tasks/dormancy.py`.
+DORMANT: Final = "resubmitted: this child is from a backup, and goes on with its workflow"
 RETRIES_FROM: Final = "from:"  # The key in `StepPage.discarded` for the retries from a step.
 
 
@@ -146,3 +148,13 @@ def signal_of(step: str) -> tuple[str, int]:
     """The inverse of `signal_step`."""
     name, _, number = step.removeprefix(SIGNAL_PREFIX).rpartition("#")
     return name, int(number)
+
+
+def advice_for_failed(parent: str | None) -> str:
+    """What to tell somebody who wants to cancel a failed task, which has this *parent*."""
+    advice = "A retry would still run it. To prevent that, delete it"
+    if parent is None:
+        return advice
+    return (
+        f"{advice}, and retry its siblings instead of its parent: quorate retry --parent {parent}"
+    )

@@ -122,16 +122,18 @@ async def checked(call: Call, command: Retry) -> Retry:
 
 async def plain_retry(call: Call, command: Retry) -> Reply[types.RetriedTask]:
     """Commit a retry without `from`, and name the functions that get new keys."""
-    names: tuple[str, ...] = ()
-    if not command.keeps_keys:
-        caller = renewed_caller()
-        query = GetNewKeys(command.task_id, None if caller is None else caller.queues)
-        found = (await call.service.read(query, queries.FRESH)).value
-        names = () if found is None else found.names
+    names = [] if command.keeps_keys else await _new_keys(call, command.task_id)
     reply = cast("Reply[types.RetriedTask]", await moved(call, command))
     if names:
-        reply.value["new_keys"] = list(names)
+        reply.value["new_keys"] = names
     return reply
+
+
+async def _new_keys(call: Call, task_id: str) -> list[str]:
+    caller = renewed_caller()
+    query = GetNewKeys(task_id, None if caller is None else caller.queues)
+    found = (await call.service.read(query, queries.FRESH)).value
+    return [] if found is None else list(found.names)
 
 
 async def _check_descendants(call: Call, task_id: str, ids: tuple[str, ...]) -> None:
@@ -158,7 +160,8 @@ async def get_retry_preview(call: Call, task_id: str, query: Members) -> Reply[t
     retry_previews.check(command, found)
     if anew:
         await _check_descendants(call, task_id, anew)
-    return Reply(retry_previews.shown(found))
+    new_keys = [] if command.from_step else await _new_keys(call, task_id)
+    return Reply(retry_previews.shown(found, new_keys))
 
 
 @resource.get(

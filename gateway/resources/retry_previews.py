@@ -60,7 +60,7 @@ def check(retry: Retry, found: RetryPreview) -> None:
             raise invalid([FieldError("anew", f"{child.id} {what}, so it cannot start anew")])
 
 
-def shown(found: RetryPreview) -> types.RetryPreview:
+def shown(found: RetryPreview, new_keys: list[str]) -> types.RetryPreview:
     """The response. The children that may surprise come before those that have simply failed."""
     children = [e for e in found.children if not e.is_completed or e.status == "erased"]
     children.sort(key=lambda each: (each.status, each.action) == ("failed", "resume"))
@@ -69,6 +69,7 @@ def shown(found: RetryPreview) -> types.RetryPreview:
         "children": [_shown_child(each) for each in children[:LISTED_MAX]],
         "others": len(children[LISTED_MAX:]),
         "discarded_steps": found.discarded,
+        "new_keys": new_keys,
         "ancestors": list(found.ancestors),
         "needs_alone": found.alone,
         "complete": found.next is None,
@@ -101,8 +102,12 @@ def _summary(found: RetryPreview, children: list[Child]) -> str:
         parts.append(
             counted(found.discarded, "completed step runs again", "completed steps run again")
         )
+    if found.is_from_backup:
+        parts.append("all that was done after the backup runs again")
+    elif any(each.is_withdrawn and each.action != "stay" for each in children):
+        parts.append("to leave out cancelled and missing ones, retry only the failed children")
     if any(each.type is None and each.action == "anew" for each in found.children):
         parts.append("what the children that are gone have done is repeated")
-    elif not found.discarded and found.next is None:
+    elif not (found.discarded or found.is_from_backup) and found.next is None:
         parts.append("no completed step runs again")
     return "; ".join(parts if found.next is None else [*parts, "not all children were examined"])

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Awaitable, Callable
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from functools import partial
 from typing import Any, Literal, NamedTuple
 
 import click
 
+from quorate.cluster.state_machine.step_values import DORMANT, advice_for_failed
 from quorate.gateway import types
 from quorate.gateway.client.calls import SignalChoice
 from quorate.gateway.client.client import Client
@@ -155,13 +156,12 @@ def retry(
         raise click.UsageError("--alone requires IDs, --parent or --children")
     if not given["task_ids"] and (given["filters"] or given["all"]):
         given["filters"] |= dict.fromkeys(["children"] * children + ["alone"] * alone, True)
-    preview = _RetryPreview(from_step, anew, alone, given["wants_json"])
+    preview = _RetryPreview(from_step, anew, alone, keep_keys, given["wants_json"])
     asks = not given["yes"] and _is_terminal()
 
     async def one(client: Client, task_id: str) -> types.RetriedTask:
         choice = signals or (await _ask_about_signals(client, task_id, from_step))
-        if asks or from_step or anew:
-            await preview.announce(client, task_id, asks=asks)
+        await preview.announce(client, task_id, asks=asks)
         options: Any = {"anew": anew, "keep_keys": keep_keys, "alone": alone}
         task = await client.retry(task_id, from_step=from_step, signals=choice or "keep", **options)
         _tell_of_retry(task, has_chosen=choice is not None)
@@ -188,6 +188,7 @@ class _RetryPreview(NamedTuple):
     from_step: str | None
     anew: tuple[str, ...]
     is_alone: bool
+    keeps_keys: bool
     wants_json: bool
 
     async def announce(self, client: Client, task_id: str, *, asks: bool) -> None:
@@ -223,6 +224,8 @@ class _RetryPreview(NamedTuple):
             echo(as_json({**await client.preview("retry", *task_ids), "retries": previews}))
         for each, found in () if self.wants_json else previews.items():
             echo(f"{each} would be retried: {found['summary']}", *_child_lines(found, None))
+            if found["new_keys"] and not self.keeps_keys:
+                echo(f"these would run with a new step key: {', '.join(found['new_keys'])}")
         return 0
 
 
@@ -313,6 +316,8 @@ def _run(
             if not yes:
                 await confirm_children(client, action.name, task_ids)
             return await each(task_ids, partial(action.one, client), wants_json=wants_json)
+        if action.name == "cancel" and filters:
+            await _warn_of_ended(client, filters)
         if dry_run:
             return await _dry(client, action, task_ids, filters, wants_json=wants_json)
         if not yes and (skips := await _ask(client, action, filters)) is not None:
@@ -393,14 +398,33 @@ async def removed(task_id: str, delete: Callable[[str], Awaitable[types.Reach | 
 
 async def _warn_of_running(client: Client, filters: Any) -> bool:
     """Say so if a deletion would skip tasks, and return whether it would."""
-    if filters.keys() & {"status", "damaged"}:
-        return False
-    wanted = {name: value for name, value in filters.items() if name != "all"}
-    async with aclosing(client.tasks(**wanted, status="processing")) as running:
-        task = await anext(running, None)
+    task = await _first_match(client, filters, status="processing")
     if task is not None:
         echo(f"running tasks match, such as {task['id']}; they are not deleted", err=True)
     return task is not None
+
+
+async def _warn_of_ended(client: Client, filters: Any) -> None:
+    """Say so if a cancel skips tasks that are likely to run again."""
+    with suppress(RequestRefused):  # The token may lack the role `read`.
+        if task := await _first_match(client, filters, status="failed"):
+            told = f"failed tasks match, and are not cancelled. One is {task['id']}"
+            echo(f"quorate: {told}. {advice_for_failed(task.get('parent'))}", err=True)
+        if task := await _first_match(client, filters, status="cancelled", error=DORMANT):
+            echo(
+                f"quorate: children from a backup match, such as {task['id']}. They go on when"
+                " their workflow is retried: pause their queue, and cancel them after that retry",
+                err=True,
+            )
+
+
+async def _first_match(client: Client, filters: Any, **further: Any) -> types.Task | None:
+    """A task that matches the *further* filters too, unless the user has given one of those."""
+    if filters.keys() & {*further, "damaged"}:
+        return None
+    wanted = {name: value for name, value in filters.items() if name != "all"}
+    async with aclosing(client.tasks(**wanted, **further)) as found:
+        return await anext(found, None)
 
 
 async def each(

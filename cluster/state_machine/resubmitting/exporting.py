@@ -34,7 +34,7 @@ from quorate.cluster.state_machine.resubmitting.commands import (
     SavedStep,
 )
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import OPEN, StepKind, StepStatus
+from quorate.cluster.state_machine.step_values import DORMANT, OPEN, StepKind, StepStatus
 from quorate.cluster.state_machine.uploads.queries import whole
 
 # For one command. A larger record has a command of its own.
@@ -46,7 +46,6 @@ _INCOMPLETE: Final = (
     f"{INCOMPLETE} only a part of this workflow has come back from a backup so far. If `quorate "
     "resubmit --workflows` was interrupted, repeat it"
 )
-_DORMANT: Final = f"{RESUBMITTED} this child is from a backup, and goes on with its workflow"
 
 _Record = NewTask | SavedRun | SavedStep | DiscardedStep | str
 
@@ -124,7 +123,7 @@ def _run(state: State, task: Task, own: Steps, *, goes_on: bool) -> SavedRun:
     if not task.spec.is_child:
         status, error = FAILED, _INCOMPLETE
     elif not status.is_final:
-        status, error = TaskStatus.CANCELLED, _DORMANT if goes_on else None
+        status, error = TaskStatus.CANCELLED, DORMANT if goes_on else None
     result = run.result if status is COMPLETED else None
     return SavedRun(
         status,

@@ -21,6 +21,7 @@ from quorate.cluster.state_machine.records.steps import (
     ERASED,
     ERASURE_AT_STAKE,
     STEPS_AT_STAKE,
+    WITHDRAWN,
     Step,
     Steps,
 )
@@ -40,7 +41,7 @@ _ERROR_CHARACTERS_MAX: Final = 300
 
 
 class Child(NamedTuple):
-    """A descendant. Its parent's steps give the fields up to `error`."""
+    """A descendant. Its parent's steps give the fields up to `is_withdrawn`."""
 
     id: str
     parent: str
@@ -49,6 +50,7 @@ class Child(NamedTuple):
     action: Action
     is_completed: bool = False
     error: str | None = None
+    is_withdrawn: bool = False  # Whether it is gone, or was cancelled but not by its parent.
     status: str = "gone"  # That of the task, or `erased` or `hidden`.
     type: str | None = None
     tenant: str | None = None
@@ -73,6 +75,7 @@ class RetryPreview(NamedTuple):
     refused: Refused | None = None
     alone: str | None = None  # The refusal that only `may_be_alone` overcomes.
     ancestors: tuple[str, ...] = ()  # Those that have failed, and would go on too.
+    is_from_backup: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,7 +99,7 @@ def preview_retry(state: State, query: PreviewRetry) -> RetryPreview | None:
         examined += BLOCK_WORK if state.task(child.id) is None else _TASK_WORK
         task = lookups.read_task(state, child.id)
         if task is None or (task.extras or NO_EXTRAS).parent != child.parent:
-            found.append(_gone(child))
+            found.append(_gone(child._replace(is_withdrawn=True)))
         elif not matches(query.retry.visible, task.spec.queue):
             found.append(child._replace(status="hidden"))
         else:
@@ -104,7 +107,7 @@ def preview_retry(state: State, query: PreviewRetry) -> RetryPreview | None:
             examined += len(own.by_name)
             count = step_retries.completed_work(own.by_name.values())
             discarded += count if child.action == "anew" else 0
-            found.append(Child(*child[:7], task.status, task.spec.type, tenant_of(task), count))
+            found.append(Child(*child[:8], task.status, task.spec.type, tenant_of(task), count))
             pending += list(_below(task, own, child, anew))[::-1]
     following = Place(queue, anew, tuple(pending)) if pending else None
     return RetryPreview(queue, tuple(found), discarded, following)
@@ -126,6 +129,7 @@ def _begin(state: State, task: Task, retry: Retry) -> RetryPreview:
         next=Place(queue, anew, pending) if pending else None,
         alone=plain.detail if isinstance(plain, Refused) else None,
         ancestors=tuple([each.id for each in path.ancestors if each.status.is_final]),
+        is_from_backup=own.dormant_at is not None,
     )
 
 
@@ -155,7 +159,14 @@ def _children(task: Task, own: Steps, start: Step | None, anew: dict[str, None])
             action = _action(task, step.task_id, max(step.stake, step.status is OPEN), anew)
         error = first_line(step.outcome.error)[:_ERROR_CHARACTERS_MAX] if step.outcome else ""
         yield Child(
-            step.task_id, task.id, step.name, step.stake, action, is_completed, error or None
+            step.task_id,
+            task.id,
+            step.name,
+            step.stake,
+            action,
+            is_completed,
+            error or None,
+            step.fate == WITHDRAWN,
         )
     last = step_retries.place_of(own, start)
     for name, each in (own.resumable or {}).items():

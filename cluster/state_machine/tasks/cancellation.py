@@ -8,6 +8,7 @@ from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.model import BLOCKED, LOST, PROCESSING, RETRYING, TaskStatus
+from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.records.steps import (
     ABANDONED,
     DETACHED,
@@ -27,6 +28,7 @@ from quorate.cluster.state_machine.step_values import (
     WARNING_CHARACTERS_MAX,
     StepKind,
     StepStatus,
+    advice_for_failed,
 )
 from quorate.cluster.state_machine.tasks import leases, overruns, steps, transitions, warning_texts
 from quorate.cluster.state_machine.tasks.commands import Accepted, Cancel
@@ -46,7 +48,7 @@ def cancel(state: State, command: Cancel) -> Accepted | Refused:
     if task.status.is_final and task.status is not TaskStatus.CANCELLED:
         return Refused(
             Refusal.NOT_CANCELLABLE,
-            f"task {task.id} is {task.status}: it has ended already",
+            f"task {task.id} is {task.status}: it has ended already{_advice(task)}",
             ("not_cancellable", task.id, task.status),
         )
     if task.run and task.run.steps and task.run.steps.dormant_at is not None:
@@ -62,6 +64,11 @@ def cancel(state: State, command: Cancel) -> Accepted | Refused:
     elif not is_repeat:
         request(state, task)
     return Accepted(task.id, task.status, is_duplicate=is_repeat)
+
+
+def _advice(task: Task) -> str:
+    parent = (task.extras or NO_EXTRAS).parent
+    return f". {advice_for_failed(parent)}" if task.status is TaskStatus.FAILED else ""
 
 
 def is_cancellable(task: Task) -> bool:

@@ -161,7 +161,7 @@ def test_a_cancel_says_how_to_keep_a_failed_child_from_running(billing, run):
     run(*advice_in(by_id.stderr))
 
     assert "delete it" in by_id.stderr
-    assert by_id.stderr.split("already. ")[1] in by_filter.stderr
+    assert advice_in(by_id.stderr) == advice_in(by_filter.stderr)
     assert billing.statuses() == "bob:completed run:blocked slow:blocked"
 
 
