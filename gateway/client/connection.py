@@ -115,12 +115,14 @@ class Transfers:
         # The total transfer time. It grows only when data arrives, not during silence.
         self.seconds = 0.0
         self.heard_at = self._loop.time()  # When data last arrived.
+        self.moved_at = -math.inf  # When a further part of a message last arrived.
 
     def go_on(self) -> None:
         """Record that data has arrived."""
         now = self._loop.time()
         if self._continued_at is not None:
             self.seconds += now - self._continued_at
+            self.moved_at = now
         self._continued_at = self.heard_at = now
 
     def end(self) -> None:

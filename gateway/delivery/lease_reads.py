@@ -39,6 +39,20 @@ async def read_leases(replica: Replica, query: WorkerLeases) -> tuple[Lease, ...
         query = _without(query, frozenset(lease.token for lease in unreadable))
 
 
+def with_arriving(
+    replica: Replica, worker_id: str, tokens: tuple[int, ...], after: int | None
+) -> tuple[int, ...]:
+    """The *tokens* that a worker has listed, and those that are still on their way to it.
+
+    A connection delivers leases in the order of their tokens. So while the worker sees that it
+    delivers, those *after* the last one are slow, and not lost.
+    """
+    if after is None or replica.is_out:
+        return tokens
+    arriving = replica.machine.answer(HeldLeases(worker_id, after))
+    return tuple(dict.fromkeys((*tokens, *(lease.token for lease in arriving))))
+
+
 def _needing(
     machine: StateMachine, query: WorkerLeases, bodies: frozenset[Stored]
 ) -> Iterator[HeldLease]:

@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple, TypeVar
 
@@ -33,7 +34,7 @@ from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Offer
 from quorate.cluster.state_machine.scheduling.queries import GetWorker, HeldLeases, WorkerLeases
 from quorate.gateway import time_slices
 from quorate.gateway.delivery.cleanups import Cleanups, until_committed
-from quorate.gateway.delivery.lease_reads import read_leases
+from quorate.gateway.delivery.lease_reads import read_leases, with_arriving
 from quorate.gateway.delivery.leases import leases_fitting, shown_lease
 from quorate.gateway.delivery.notifier import Notifier
 from quorate.gateway.delivery.registrations import NO_ABILITIES, Abilities
@@ -44,6 +45,9 @@ from quorate.gateway.wire.encoding import Format, written
 from quorate.gateway.wire.send_buffer import SendBuffer
 
 LEASED_BYTES_AIMED = 1 << 20  # Target size of a frame with leases; a larger lease is sent alone.
+# While this much waits for the link, no more leases are read. Replies and orders then wait behind
+# little, and a lease that ends meanwhile is never sent.
+UNSENT_BYTES_MAX = 256 << 10
 
 _ENDED_BY_WORKER = frozenset({"completed", "blocked", "restarted"})
 _ENDS_BY_ITSELF = frozenset({"retrying", "snoozed", "failed", "cancelled", "blocked"})
@@ -60,6 +64,7 @@ class Offering(NamedTuple):
     ahead: tuple[tuple[str, int], ...] = ()  # As in `Offer`.
     abilities: Abilities = NO_ABILITIES
     batching: tuple[tuple[str, int, int, bool], ...] = ()  # As in `Offer`.
+    arriving_after: int | None = None  # See `with_arriving`.
 
 
 class Pusher:
@@ -81,14 +86,16 @@ class Pusher:
         self._is_drain_sent = False
         self._gone: str | None = None
 
-    def restate(self, tokens: Iterable[int] | None) -> None:
+    def restate(self, tokens: Iterable[int] | None, arriving_after: int | None = None) -> None:
         """Compare the state with the leases that the worker holds, and send the missing ones.
 
         *tokens* identify the leases that the worker holds. If *tokens* is None, the worker is
-        assumed to hold all leases that were sent to it.
+        assumed to hold all leases that were sent to it. Those after *arriving_after* are not sent
+        a second time either.
         """
         if tokens is not None:
-            self._known = dict.fromkeys(tokens)
+            after = math.inf if arriving_after is None else arriving_after
+            self._known = dict.fromkeys((*tokens, *(sent for sent in self._known if sent > after)))
         self.wake()
 
     def on_event(self, event: Event) -> None:
@@ -124,7 +131,7 @@ class Pusher:
             while self._gone is None:
                 await self._woken.wait()
                 self._woken.clear()
-                await self._buffer.wait_writable()
+                await self._buffer.wait_writable(UNSENT_BYTES_MAX)
                 await self._send_news()
             self._buffer.put(frames.packed_push("gone", frames.packed(str(self._gone))))
 
@@ -276,7 +283,7 @@ class Sessions:
             raise
         if self._by_worker.get(worker_id) is not session:
             raise _superseded(worker_id)
-        self._push(session, tokens)
+        self._pusher(session).restate(tokens, offering.arriving_after)
         return index
 
     def end(self, buffer: SendBuffer) -> None:
@@ -318,7 +325,8 @@ class Sessions:
         if tokens is None:
             index = await self._propose(offer, seconds)
         else:
-            heartbeat = Heartbeat(worker_id, tokens, self._replica.node_id)
+            named = with_arriving(self._replica, worker_id, tokens, offering.arriving_after)
+            heartbeat = Heartbeat(worker_id, named, self._replica.node_id)
             # Only the offer's outcome counts: an error of the heartbeat must not hide its success.
             renewing = self._replica.propose_nowait(heartbeat, timeout_seconds=seconds)
             try:
@@ -336,12 +344,12 @@ class Sessions:
     async def _propose(self, command: Command[R | Refused], seconds: float) -> int:
         return accepted(await self._replica.propose(command, timeout_seconds=seconds)).index
 
-    def _push(self, session: Session, tokens: tuple[int, ...] | None) -> None:
+    def _pusher(self, session: Session) -> Pusher:
         if session.pusher is None:
             session.pusher = Pusher(self._replica, session.worker_id, session.buffer)
             session.task = asyncio.create_task(session.pusher.run(self._notifier))
             session.task.add_done_callback(_note_failure)
-        session.pusher.restate(tokens)
+        return session.pusher
 
     def _end(self, session: Session) -> None:
         self._forget(session)

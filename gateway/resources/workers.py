@@ -31,6 +31,7 @@ from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.gateway import time_slices, types
 from quorate.gateway.access.roles import MONITOR, OPERATE, WORK
 from quorate.gateway.access.scopes import unknown_worker
+from quorate.gateway.delivery.lease_reads import with_arriving
 from quorate.gateway.delivery.leases import shown_lease
 from quorate.gateway.delivery.long_poll import PollRequest
 from quorate.gateway.delivery.registrations import Abilities
@@ -200,7 +201,13 @@ BLOCKED_SLOTS = Field(
     "cancelled or timed out.",
     default=0,
 )
-HEARTBEAT = Shape("Heartbeat", LEASE_TOKENS, BLOCKED_SLOTS)
+ARRIVING_AFTER = Field(
+    "arriving_after",
+    field_types.integer(0, 2**63 - 1),
+    "While leases are still crossing a slow link: the token of the last one that has arrived on "
+    "that connection, or 0. Newer leases then count as held.",
+)
+HEARTBEAT = Shape("Heartbeat", LEASE_TOKENS, BLOCKED_SLOTS, ARRIVING_AFTER)
 
 EPOCH = Field(
     "epoch",
@@ -226,7 +233,18 @@ BATCHES = Field(
     field_types.object_of(check_type, BATCHING.check, entries_max=1_000),
     "The task types that the worker runs in batches. A batch uses one slot.",
 )
-OFFER = Shape("Offer", EPOCH, OFFERED_SLOTS, HELD, AHEAD, BATCHES, STEPS_AGAIN, LARGE_AGAIN, REPLAY)
+OFFER = Shape(
+    "Offer",
+    EPOCH,
+    OFFERED_SLOTS,
+    HELD,
+    ARRIVING_AFTER,
+    AHEAD,
+    BATCHES,
+    STEPS_AGAIN,
+    LARGE_AGAIN,
+    REPLAY,
+)
 
 
 class Registration(NamedTuple):
@@ -291,7 +309,13 @@ def _offering_of(body: Body) -> Offering:
     batches = members.get(BATCHES, None) or {}
     batching = tuple((type_, *each) for type_, each in batches.items())
     return Offering(
-        members[EPOCH], members[OFFERED_SLOTS], _held(members), ahead, _abilities(members), batching
+        members[EPOCH],
+        members[OFFERED_SLOTS],
+        _held(members),
+        ahead,
+        _abilities(members),
+        batching,
+        members.get(ARRIVING_AFTER, None),
     )
 
 
@@ -433,7 +457,11 @@ async def offer(call: Call, worker_id: str, offering: Offering) -> Reply[types.O
         offering = offering._replace(batching=())
     index = await service.sessions.offer(worker_id, offering, call.buffer, service.timeout_seconds)
     service.registrations.enable(worker_id, offering.abilities)
-    offered: types.Offer = {"success": True, "complete_batch": service.rules >= COMPLETE_BATCH_FROM}
+    offered: types.Offer = {
+        "success": True,
+        "complete_batch": service.rules >= COMPLETE_BATCH_FROM,
+        "arriving_after": True,
+    }
     if offering.batching:
         offered["batches"] = True
     return Reply(offered, headers={"Quorate-Applied-Index": str(index)})
@@ -456,7 +484,8 @@ async def heartbeat(call: Call, worker_id: str, body: Members) -> Reply[types.Or
     """
     service, tokens = call.service, _distinct(body[LEASE_TOKENS])
     blocked_slots = body[BLOCKED_SLOTS] if service.rules >= BLOCKED_SLOTS_FROM else 0
-    command = Heartbeat(worker_id, tokens, service.node_id, blocked_slots=blocked_slots)
+    named = with_arriving(service.replica, worker_id, tokens, body.get(ARRIVING_AFTER, None))
+    command = Heartbeat(worker_id, named, service.node_id, blocked_slots=blocked_slots)
     committed = await service.propose(await service.replica.idle_heartbeats.wait_for_round(command))
     renewed = committed.reply
     return Reply(

@@ -120,6 +120,7 @@ class Leases(TypedDict):
 class Offer(Success):
     batches: NotRequired[Annotated[bool, "Present if the offer's `batches` are in effect."]]
     complete_batch: bool
+    arriving_after: bool
 
 
 class Orders(TypedDict):

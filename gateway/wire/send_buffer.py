@@ -53,9 +53,9 @@ class SendBuffer:
         with suppress(ConnectionError, TimeoutError):  # The connection's reader then ends too.
             await self._send(message_of([frame]))
 
-    async def wait_writable(self) -> None:
-        """Wait until the buffer is below its limit."""
-        while not self.is_writable:
+    async def wait_writable(self, bytes_max: int | None = None) -> None:
+        """Wait until the buffer is below its limit, or below a lower one."""
+        while self.size >= (bytes_max or QUEUED_BYTES_MAX):
             self._sent.clear()
             await self._sent.wait()
 

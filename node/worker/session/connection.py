@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import zlib
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from functools import partial
@@ -97,6 +98,13 @@ class WorkerConnection:
     def url(self) -> str:
         """The URL of the connected node, or of the next one to try."""
         return self._nodes.first if self._connection is None else self._connection.url
+
+    @property
+    def seconds_since_part(self) -> float:
+        """How long ago a part of a large message arrived on the present connection."""
+        if self._connection is None:
+            return math.inf
+        return asyncio.get_running_loop().time() - self._connection.transfers.moved_at
 
     async def run(self) -> None:
         """Stay connected until cancelled."""

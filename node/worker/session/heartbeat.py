@@ -45,6 +45,9 @@ class HeartbeatListener(Protocol):
     def count_blocked_slots(self) -> int:
         """Return how many slots cannot take tasks. Called before each heartbeat."""
 
+    def arriving_after(self) -> int | None:
+        """Return the last lease that has arrived, if newer ones may be crossing a slow link."""
+
     def on_orders(self, worker_id: str, orders: Mapping[str, Any]) -> None:
         """Handle the response to a successful heartbeat.
 
@@ -212,7 +215,10 @@ class HeartbeatSender:
     def _receive(self, kind: str, *content: Any) -> None:
         self._has_answered = True
         if kind == "ask":
-            self._send(blocked_slots=self._listener.count_blocked_slots())
+            self._send(
+                blocked_slots=self._listener.count_blocked_slots(),
+                arriving_after=self._listener.arriving_after(),
+            )
         elif kind == "orders":
             self._listener.on_orders(*content)
         elif kind == "over":

@@ -69,6 +69,7 @@ class HeartbeatLoop:
         self._ask_at = self._beat_at = math.inf
         self._is_answer_due = False
         self._blocked_slots = 0  # The number of blocked slots that the worker last reported.
+        self._arriving_after: int | None = None  # From the same report.
         self._is_reported_stuck = False  # The last heartbeat said that all slots are blocked.
         self._refused_since = math.inf  # Since when each heartbeat has been refused for its token.
 
@@ -105,6 +106,7 @@ class HeartbeatLoop:
         if "blocked_slots" in message:
             self._is_answer_due = False
             self._blocked_slots = message["blocked_slots"]
+            self._arriving_after = message.get("arriving_after")
             if self._is_reported_stuck:
                 self._beat_at = time.monotonic()
             return
@@ -184,17 +186,16 @@ class HeartbeatLoop:
 
     def _send(self, url: str, session: Any, tokens: list[int], blocked: int) -> tuple[int, Any]:
         place = f"{url}/workers/{session['worker_id']}/heartbeat"
-        body = {"lease_tokens": tokens}
-        seconds = session["answer_seconds"]
+        body: dict[str, object] = {"lease_tokens": tokens}
         if blocked:
-            status, answer = self._node.request(
-                place, body | {"blocked_slots": blocked}, seconds=seconds
-            )
-            # Nodes of version 0.1 reject `blocked_slots`. For them, send the heartbeat again
-            # without it.
-            if status != _INVALID:
+            body["blocked_slots"] = blocked
+        if self._arriving_after is not None and not self._is_answer_due:
+            body["arriving_after"] = self._arriving_after
+        while True:
+            status, answer = self._node.request(place, body, seconds=session["answer_seconds"])
+            if status != _INVALID or len(body) == 1:
                 return status, answer
-        return self._node.request(place, body, seconds=seconds)
+            body.popitem()  # Older nodes refuse the newer fields.
 
     def _is_settled(self, session: Any, status: int, answer: Any) -> bool:
         """Handle a response. Return False if the heartbeat must be sent to another node."""

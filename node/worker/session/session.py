@@ -13,6 +13,7 @@ idempotent: each one sets an absolute value or carries a lease token.
 from __future__ import annotations
 
 import logging
+import math
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
@@ -61,6 +62,9 @@ class Session:
         # Whether the cluster has accepted the latest offer of slots.
         self._is_offer_accepted = False
         self._lacks_batches = False  # Whether the cluster has ignored the `batches` of that offer.
+        # The last lease that this connection has delivered, and when.
+        self._arrived_token, self._arrived_at = 0, -math.inf
+        self._may_name_arriving = False  # Whether its node knows the field `arriving_after`.
 
     @property
     def is_draining(self) -> bool:
@@ -86,6 +90,16 @@ class Session:
         """Whether the worker still holds leases, and all of them are in the slots *tokens*."""
         return bool(self.leases) and tokens >= self.leases.slots(*Hold)
 
+    def arriving_after(self, seconds_since_part: float) -> int | None:
+        """The last lease that has arrived, if the connection is still delivering.
+
+        The cluster revokes a missing lease after a heartbeat interval. A connection that has lost
+        it has been silent for that long, so this delays no such revocation.
+        """
+        silence = min(seconds_since_part, self._clock() - self._arrived_at)
+        is_delivering = silence < (self.heartbeat_seconds or 0) / 2
+        return self._arrived_token if is_delivering and self._may_name_arriving else None
+
     def take_actions(self) -> list[Action]:
         """Return the pending actions in order, and clear the list."""
         actions, self.calls.actions = self.calls.actions, []
@@ -97,7 +111,8 @@ class Session:
         """Handle a new connection: register or ask for tasks, and repeat the unanswered calls."""
         self.calls.connection += 1
         self.calls.is_connected = True
-        self._is_leaving = False
+        self._is_leaving = self._may_name_arriving = False
+        self._arrived_token, self._arrived_at = 0, -math.inf
         if self.heartbeat_seconds is None:
             self._register()
         else:
@@ -113,6 +128,8 @@ class Session:
         """Handle a message that the node pushed. Unknown kinds are ignored."""
         if kind == "leased":
             self.leases.accept(content)
+            if content:
+                self._arrived_token, self._arrived_at = content[-1]["lease_token"], self._clock()
         elif kind == "orders":
             self.ordered(content)
         elif kind == "gone":
@@ -300,6 +317,8 @@ class Session:
         body: dict[str, Any] = {"id": self.worker_id, "epoch": self._epoch, "slots": self._offered}
         if lists_leases:
             body["lease_tokens"] = self.tokens
+            if self._may_name_arriving:
+                body["arriving_after"] = self._arrived_token
             body["steps"] = True  # The node that took the registration may have been too old.
             body["replay"] = NEWEST_REPLAY
             if self._description.takes_large:
@@ -312,6 +331,7 @@ class Session:
 
     def _offer_answered(self, ask: Ask, status: int, value: Object) -> None:
         code = value.get("code")
+        self._may_name_arriving |= "arriving_after" in value
         if code in _SESSION_OVER:
             self.ended(ask.body["id"])
         elif code == "offer_superseded" and self._is_newest(ask):

@@ -167,6 +167,11 @@ class SessionDriver(ABC):
         with self._lock:
             return len(self._session.blocked)
 
+    def arriving_after(self) -> int | None:
+        """Return the last lease that has arrived, if newer ones may be crossing a slow link."""
+        with self._lock:
+            return self._session.arriving_after(self._link.seconds_since_part)
+
     def on_orders(self, worker_id: str, orders: Mapping[str, Any]) -> None:
         """Handle a heartbeat's response, which can cancel tasks, revoke leases or start a drain."""
         with self._lock:

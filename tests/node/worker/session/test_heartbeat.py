@@ -43,6 +43,9 @@ class Ear:
     def count_blocked_slots(self) -> int:
         return self.blocked_slots
 
+    def arriving_after(self) -> None:
+        return None
+
     def on_orders(self, worker_id: str, orders: Mapping[str, Any]) -> None:
         self.heard.put_nowait(("orders", worker_id, tuple(orders["lost"])))
 
