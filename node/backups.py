@@ -174,10 +174,26 @@ class RegularBackups:
 
     def _due_in_seconds(self) -> float:
         """An incomplete backup counts here, because an early repetition would not be better."""
-        return self.interval_seconds - _seconds_since(self._saved[-1].made_ms) if self._saved else 0
+        if not self._saved:
+            return 0
+        made_ms, own = self._saved[-1].made_ms, self._replica.node_id
+        members = sorted({own, *(each.id for each in self._replica.status().members)})
+        pause = self.interval_seconds
+        if len(members) > 1:
+            pause = pause_seconds(made_ms / 1000, pause, turn=members.index(own) / len(members))
+        return pause - _seconds_since(made_ms)
 
     def _told(self) -> str:
         return f"{self.age_seconds / 3600:.1f} hours old" if self._whole() else "none"
+
+
+def pause_seconds(made_at: float, interval: float, *, turn: float) -> float:
+    """The time from one backup to the next, for a node whose *turn* is that share of each interval.
+
+    It is between half an interval and a whole one, so a node may need two steps to reach its turn.
+    """
+    until_turn = interval - (made_at - turn * interval) % interval
+    return until_turn if until_turn >= interval / 2 else (until_turn + interval) / 2
 
 
 def _seconds_since(time_ms: int) -> float:

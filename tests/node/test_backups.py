@@ -16,7 +16,7 @@ from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.snapshots.copies import save
 from quorate.cluster.snapshots.restore import read_backup
 from quorate.cluster.state_machine.tasks.queries import GetCounts
-from quorate.node.backups import BackupSettings, RegularBackups
+from quorate.node.backups import BackupSettings, RegularBackups, pause_seconds
 from quorate.node.local.cluster import wait_until
 from tests.cluster import conftest
 from tests.cluster.bodies.test_store import data_on, filled, until
@@ -204,3 +204,28 @@ def test_the_metrics_of_a_node_have_the_age_of_its_backup(
     assert float(metrics["quorate_backup_age_seconds"]) < 60
     assert float(metrics["quorate_backup_failing"]) == 0
     assert len(files(tmp_path / "b")) == 1
+
+
+@pytest.mark.parametrize("first", [0, 1, 599, 1_200, 1_799, 3_599])
+def test_nodes_that_start_together_reach_their_turns_without_a_longer_pause(first):
+    for number in range(3):
+        made_at = first
+        for _ in range(3):
+            pause = pause_seconds(made_at, 3_600, turn=number / 3)
+            assert 1_800 <= pause <= 3_600
+            made_at += pause + 5  # A backup takes a while.
+
+        assert made_at % 3_600 == pytest.approx(number * 1_200 + 5)
+
+
+@pytest.mark.slow
+async def test_each_member_has_its_own_turn(cluster, tmp_path):
+    due = []
+    for id_, replica in sorted((await cluster(3)).replicas.items()):
+        (tmp_path / f"quorate-{id_}-20200101T000000.000Z.backup").touch()
+        backups = RegularBackups(replica, BackupSettings(tmp_path, 3_600, keep=1))
+        with backups._thread:
+            await backups._look()
+        due.append(backups._due_in_seconds() + backups.age_seconds)
+
+    assert due == pytest.approx([3_600, 2_400, 2_400], abs=60)  # node2 then waits until 1:20.
