@@ -162,6 +162,7 @@ class Components:
             upgrade=self.upgrade,
             key_retention_ms=round(settings.idempotency_seconds * 1000),
             archive=settings.archive,
+            erase_seconds=settings.erase_seconds,
         )
         self.planners: tuple[Planner, ...] = (
             SchedulePlanner(machine, sequencer=sequencer, clock=self.clock),

@@ -8,13 +8,16 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections.abc import Callable
 from functools import partial
 from typing import Any
 
+from quorate.cluster import codec
 from quorate.cluster.clock import FAR_OFF_MS, MajorityClock
 from quorate.cluster.raft.disk_speed import Outpaced
 from quorate.cluster.raft.driver import Driver
+from quorate.cluster.raft.log import REGULAR
 from quorate.cluster.replication.membership_changes import MembershipChanges
 from quorate.cluster.replication.sequencer import Duty, Sequencer
 from quorate.cluster.replication.upgrade import Upgrade
@@ -36,6 +39,8 @@ logger = logging.getLogger(__name__)
 SILENCE_SECONDS = 1.0
 # While tasks wait, the leader writes an entry if it has written none for a whole such period.
 QUIET_SECONDS = 5.0
+# The share of `erase_seconds` for which an entry with data may be the last one of the log.
+_NEWEST_SHARE = 1 / 12
 _LOOK_SECONDS = 0.1
 _TRANSFER_PAUSE_SECONDS = 5.0  # Seconds between two attempts to transfer leadership.
 
@@ -54,6 +59,7 @@ class Upkeep:
         upgrade: Upgrade,
         key_retention_ms: int,
         archive: ArchiveSettings,
+        erase_seconds: float,
     ) -> None:
         self._driver = driver
         self._engine = driver.engine
@@ -71,6 +77,8 @@ class Upkeep:
         self._transfers_next = 0.0
         self._quiet_until = 0.0
         self._quiet_index = 0  # The applied index when the current period began.
+        self._newest_seconds = erase_seconds * _NEWEST_SHARE
+        self._newest = (0, math.inf)  # The last entry, and when it must get a successor.
         driver.disk_speed.on_outpaced = self._transfer_from_slow_disk
 
     def begin(self) -> None:
@@ -94,6 +102,7 @@ class Upkeep:
             "setting the retention of keys": self._key_retention,
             "configuring the archive": self._archive_settings,
             "recording the time": partial(self._tick_if_quiet, now),
+            "releasing the last entry": partial(self._tick_after_data, now),
         }
         for work, decision in decisions.items():
             if attempt(work, partial(self._propose, decision)):
@@ -172,6 +181,20 @@ class Upkeep:
             if dict(self._machine.answer(GetCounts()).by_status)[TaskStatus.PENDING]
             else None
         )
+
+    def _tick_after_data(self, now: float) -> Tick | None:
+        """A log keeps its last entry, which may have a deleted value. So end it with a tick."""
+        log = self._engine.log
+        if self._newest[0] != log.last_index:
+            self._newest = (log.last_index, now + self._newest_seconds)
+        if now < self._newest[1] or self._engine.applied_index < log.last_index:
+            return None
+        content = log[-1][0]
+        groups = codec.unpack_entry(content[1:]).groups if content[:1] == REGULAR else ()
+        if all(isinstance(command, Tick) for group in groups for command in group.commands):
+            self._newest = (log.last_index, math.inf)
+            return None
+        return Tick()
 
     def _suspension(self, now: float) -> Command[Any] | None:
         for node, is_suspended in self._machine.worker_nodes.items():

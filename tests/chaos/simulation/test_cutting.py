@@ -7,6 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from quorate.chaos.simulation.hosts.node import SimulatedNode
+from quorate.cluster.state_machine.tasks.commands import Cancel
 from tests.chaos.simulation.findings_stage import Stage, engine
 
 
@@ -94,3 +95,21 @@ def sender_to(node: SimulatedNode) -> str | None:
     assert node.replica is not None
     transfer = node.replica._snapshots._receiver._transfer
     return None if transfer is None else transfer.peer
+
+
+@pytest.mark.slow
+def test_a_value_leaves_the_newest_entry_of_an_idle_cluster(stage: Stage) -> None:
+    for node in stage.nodes:
+        node.configure(erase_seconds=6.0)
+    leader = stage.form()
+    stage.submit(leader, "erased")
+    stage.run(0.1)
+    stage.call(leader, lambda replica: replica.propose(Cancel("erased")))
+    stage.run(0.1)
+    stage.submit(leader, "erased", payload=b"a secret")  # It is in no state, but in the log.
+
+    stage.run(6.0)
+
+    files = [each for node in stage.nodes for each in node.host.disk.files.items()]
+    assert all(fate.is_acknowledged for fate in stage.fates)
+    assert not [name for name, file in files if b"a secret" in file.content]

@@ -173,9 +173,7 @@ class BodyPromises:
         self._holdings.pop(node.name, None)
         for stored in self._lacking(node.name, node.host.disk):
             yield REPAIRED, f"{node.name} still lacks {stored}"
-        # A log always keeps its last entry, in which a client may have repeated a dead body.
-        last = next(reversed(self._judge.ledger.values())).command or b""
-        for stored in (each for each in reversed(dead) if self._bodies.contents[each] not in last):
+        for stored in reversed(dead):
             for name, file in node.host.disk.files.items():
                 if self._bodies.contents[stored] in file.content:
                     yield ERASED, f"{name} of {node.name} still has {stored}"
