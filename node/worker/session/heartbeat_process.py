@@ -118,8 +118,8 @@ class HeartbeatLoop:
         self._session = message
         if is_new:
             self._refused_since = math.inf
+            self._ask()  # This shows the worker that the process has started.
             self._plan(message["interval_seconds"])
-            self._ask_at = time.monotonic()
 
     def _plan(self, seconds: float) -> None:
         self._beat_at = time.monotonic() + seconds

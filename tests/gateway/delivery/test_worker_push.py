@@ -15,7 +15,7 @@ from quorate.cluster.state_machine.scheduling.commands import Drain, Leave, Offe
 from quorate.cluster.state_machine.scheduling.queries import WorkerLeases
 from quorate.cluster.state_machine.tasks.commands import Cancel, Release, Submit
 from quorate.gateway.delivery.notifier import Notifier
-from quorate.gateway.delivery.worker_push import Pusher
+from quorate.gateway.delivery.worker_push import UNSENT_BYTES_MAX, Pusher
 from quorate.gateway.schema.outcomes import accepted
 from quorate.gateway.wire import frames
 from quorate.gateway.wire.frames import Pushed
@@ -128,3 +128,28 @@ async def test_an_end_of_the_session_that_came_unheard_is_told_and_is_the_last_w
 
     assert await receiver.next() == ("gone", "worker_unknown")
     await asyncio.wait_for(receiver.tasks[0], WAIT_SECONDS)
+
+
+async def test_a_list_of_leases_does_not_repeat_those_that_are_arriving(
+    receiver: Receiver, replica: Replica, queue: str
+) -> None:
+    ids = [await submit(replica, queue) for _ in range(2)]
+    receiver.pusher.restate(())
+    await receiver.next()
+
+    receiver.pusher.restate((), arriving_after=(await receiver.tokens())[ids[0]])
+
+    assert [lease["id"] for lease in (await receiver.next())[1]] == ids[:1]
+
+
+async def test_no_lease_is_read_while_much_waits_for_the_link(
+    receiver: Receiver, replica: Replica, queue: str
+) -> None:
+    receiver.tasks[1].cancel()
+    receiver._buffer.put(bytes(UNSENT_BYTES_MAX))
+    await submit(replica, queue)
+
+    receiver.pusher.wake()
+    await submit(replica, queue)
+
+    assert receiver._buffer.size == UNSENT_BYTES_MAX

@@ -690,3 +690,22 @@ def test_a_session_that_ended_while_draining_is_not_begun_anew(wire: Wire) -> No
     wire.session.pushed("gone", "worker_lost")
 
     assert (wire.said(), wire.session.has_left) == ([], True)
+
+
+def test_leases_count_as_arriving_only_while_this_connection_delivers(wire: Wire) -> None:
+    session = wire.session
+    assert session.arriving_after(0) is None  # This node does not know the field.
+    wire.reconnect()
+    wire.actions()
+    wire.answer("offer", 200, {"arriving_after": True})
+    assert (session.arriving_after(9), session.arriving_after(0)) == (None, 0)
+
+    wire.lease(7)
+    assert session.arriving_after(9) == 7
+    wire.now += 2.5
+    assert (session.arriving_after(9), session.arriving_after(0)) == (None, 7)
+    session.drain()
+    assert ("offer", "w1", 3, 0, (7,), 7) in wire.said()
+
+    wire.reconnect()
+    assert ("offer", "w1", 4, 0, (7,)) in wire.said()
