@@ -359,6 +359,11 @@ class Replica:
         """This node's files have nothing of the tenants that were erased before this entry."""
         return self._snapshots.eraser.erased_before
 
+    @property
+    def received_bytes(self) -> int | None:
+        """How much of the leader's snapshot has arrived; None if this node is receiving none."""
+        return self._snapshots.received_bytes
+
     def usage(self) -> Usage:
         """Return how much memory and disk space this node uses."""
         return usage(

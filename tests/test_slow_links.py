@@ -4,16 +4,24 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
+import shutil
+import sys
 import time
 from itertools import permutations
+from subprocess import check_output
 
 import pytest
 
 from quorate import Client, Submission, Worker, WorkerSettings, task
 from quorate.chaos.lab.observer import Observer
+from quorate.chaos.lab.tcp_proxy import Relay
 from quorate.chaos.targets.local import LocalTarget
 from quorate.chaos.targets.target import alone
+from quorate.node.doctor.checks import examine
+from quorate.node.doctor.survey import survey
 from quorate.node.local.cluster import LocalSettings
+from tests.served_nodes import ServedNodes, until
 
 pytestmark = pytest.mark.faults
 
@@ -121,3 +129,34 @@ async def test_a_leader_that_stops_in_a_large_message_is_not_kept_alive_by_buffe
         writing.cancel()
         # Whole buffers of the old leader's bytes would take many seconds to arrive.
         assert await target.held_back() - before < FOUR_MBIT
+
+
+async def test_the_tools_show_how_far_a_new_disk_has_come(tmp_path):
+    async with ServedNodes(tmp_path, 3, tail_entries=0) as nodes:
+        await nodes.start_all()
+        await nodes.stop("node3")
+        shutil.rmtree(tmp_path / "node3")
+        async with Client(nodes.urls["node1"]) as client:
+            await batch_of_8_mb(client)
+        await nodes.stop_all()
+        relay = await Relay.start(own := nodes.members["node3"])
+        relay.throttle(100_000)
+        nodes.members = nodes.members | {"node3": relay.address}
+        for id_ in ("node1", "node2"):
+            await nodes.start(id_)
+        await nodes.settled()
+        for each in nodes.replicas.values():
+            async with each.copy():
+                pass
+        new = await nodes.start("node3", raft_bind=own)
+        try:
+            await until(lambda: new.received_bytes)
+            found = examine(await survey([*nodes.urls.values()], timeout_seconds=9, with_log=False))
+            command = ("-m", "quorate", "cluster", "--url", nodes.urls["node1"])
+            shown = await asyncio.to_thread(check_output, [sys.executable, *command], text=True)
+        finally:
+            await relay.stop()
+
+    assert [each.level for each in found[:2]] == ["warning", "ok"]
+    assert re.fullmatch(r"it has received \d\.\d of about \d\.\d MB", found[0].detail)
+    assert "node3 is catching up, and has received" in shown

@@ -49,6 +49,7 @@ class Peers:
         self._machine = machine
         self._read = read  # Reads from this node only.
         self._run = run
+        self.fetched_bytes = 0  # Since this node started.
         self._count = 0
         self._asked: dict[tuple[str, int], asyncio.Future[Sequence[Any] | None]] = {}
 
@@ -63,11 +64,9 @@ class Peers:
                 continue
             wanted = [stored for stored in bodies if stored not in fetched.bodies]
             for some in pack.batches(wanted, REQUESTS_MAX * REQUEST_BYTES):
-                found = await self._ask(peer, some, timeout_seconds)
-                if found is None:
+                if not await self._ask(peer, some, fetched.bodies, timeout_seconds):
                     fetched.silent.append(peer)
                     break
-                fetched.bodies.update(found)
         return fetched
 
     def message(self, peer: str, content: Any) -> None:
@@ -92,13 +91,15 @@ class Peers:
             self._asked.pop(key).set_result(None)
 
     async def _ask(
-        self, peer: str, bodies: list[Stored], timeout_seconds: float
-    ) -> dict[Stored, bytes] | None:
+        self, peer: str, bodies: list[Stored], found: dict[Stored, bytes], timeout_seconds: float
+    ) -> bool:
+        """Add what *peer* sends to *found*. Return whether it has answered all requests."""
         connection = self._driver.mesh.connections.get(peer)
         greeting = connection.greeting if connection else None
         if greeting is None or greeting.machine_version < STORED_FROM:
-            return None
-        keys = [self._request(peer, some) for some in pack.batches(bodies, REQUEST_BYTES)]
+            return False
+        batches = list(pack.batches(bodies, REQUEST_BYTES))
+        keys = [self._request(peer, some) for some in batches]
         answers = [self._asked[key] for key in keys]
         large = pack.size_of(stored for stored in bodies if stored.size > LARGE_BYTES)
         try:
@@ -106,14 +107,17 @@ class Peers:
         finally:
             for key in keys:
                 self._asked.pop(key, None)
-        contents = [each for answer in answers if answer.done() for each in answer.result() or ()]
-        if len(contents) != len(bodies):
-            return None
-        return {
-            stored: content
-            for stored, content in zip(bodies, contents, strict=True)
-            if isinstance(content, bytes) and pack.is_intact(stored, content)
-        }
+        answered = [
+            pair
+            for some, answer in zip(batches, answers, strict=True)
+            if answer.done() and len(contents := answer.result() or ()) == len(some)
+            for pair in zip(some, contents, strict=True)
+        ]
+        for stored, content in answered:
+            if isinstance(content, bytes) and pack.is_intact(stored, content):
+                found[stored] = content
+                self.fetched_bytes += len(content)
+        return len(answered) == len(bodies)
 
     def _request(self, peer: str, bodies: list[Stored]) -> tuple[str, int]:
         self._count += 1

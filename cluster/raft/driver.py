@@ -33,6 +33,7 @@ from quorate.cluster.raft.log import Generation, Log
 from quorate.cluster.raft.log_replication import CLIENTS_SECONDS
 from quorate.cluster.raft.log_thread import run_on
 from quorate.cluster.raft.membership import Configuration
+from quorate.cluster.transport import remains
 from quorate.cluster.transport.auth import Security
 from quorate.cluster.transport.connection import WRITE_BUFFER_BYTES_MAX, PeerConnection
 from quorate.cluster.transport.mesh import Mesh
@@ -492,9 +493,25 @@ def _seen(connection: PeerConnection) -> Seen:
 
 
 def _deliver(outbox: Outbox) -> None:
-    """Send the messages of each connection as one frame, in order."""
+    """Send the messages of each connection as one frame, in order.
+
+    Large entries get a frame of their own, so that they have the same place in it if they must be
+    sent again (`remains.py`).
+    """
     by_connection: dict[PeerConnection, list[Message]] = {}
     for connection, message in outbox:
         by_connection.setdefault(connection, []).append(message)
     for connection, messages in by_connection.items():
-        connection.write(pack_frame(Channel.RAFT, messages))
+        if len(messages) == 1 or _entry_bytes(messages) < remains.BYTES_MIN:
+            connection.write(pack_frame(Channel.RAFT, messages))
+            continue
+        for message in messages:
+            connection.write(pack_frame(Channel.RAFT, [message]))
+
+
+def _entry_bytes(messages: list[Message]) -> int:
+    size = 0
+    for message in messages:
+        for entry in message.get("entries", ()):
+            size += len(entry[0])
+    return size

@@ -23,6 +23,7 @@ from quorate.cluster.raft.follower import Follower
 from quorate.cluster.raft.interfaces import EngineSettings, Message
 from quorate.cluster.raft.membership import Stage
 from quorate.cluster.raft.progress import PeerProgress
+from quorate.cluster.transport.remains import RESUME_SECONDS
 
 logger = logging.getLogger(__name__)
 
@@ -130,7 +131,8 @@ class Replicator(Follower):
             if not self.is_leader or progress.held_index >= max(index, progress.snapshot_index):
                 progress.snapshot_index = 0
             needed = max(progress.snapshot_index, progress.held_index)
-            if progress.snapshot_index and progress.is_linked and needed >= oldest:
+            is_expected = progress.is_linked or self.clock() < progress.unlinked_at + RESUME_SECONDS
+            if progress.snapshot_index and is_expected and needed >= oldest:
                 start = min(start, needed)
         return start
 

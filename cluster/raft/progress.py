@@ -29,12 +29,14 @@ class PeerProgress:
         "sent_at",
         "sent_commit",
         "snapshot_index",
+        "unlinked_at",
     )
 
     def __init__(self, node: Any, next_index: int) -> None:
         self.node = node  # pysyncobj's object for this peer.
         self.incarnation = ""  # The id of the peer's disk, sent when the peer last connected.
         self.is_linked = False
+        self.unlinked_at = -math.inf
         self.is_counted = False  # Whether the peer is a member whose votes and answers count.
         self.next_index = next_index  # The next entry to send.
         self.match_index = 0  # Up to this index, the peer's log is known to match the leader's.
@@ -142,6 +144,9 @@ class Roster:
             # The peer's disk may have lost entries, so ask again which ones it has.
             progress.next_index = progress.held_index + 1
             progress.match_index = 0
+        else:
+            # Ask with an empty append. On a slow link, a large one would be rejected only late.
+            progress.next_index = next_index
         progress.is_linked = True
         return progress
 

@@ -81,6 +81,7 @@ class MemberTracking(SyncObjAdapter):
         """Record that the connection to *peer* broke."""
         progress = self._roster.unlink(peer)
         if progress is not None:
+            progress.unlinked_at = self.clock()
             self.set_linked(progress.node, is_linked=False)
 
     # These methods change the membership, one member at a time. A change takes effect as soon as it

@@ -164,6 +164,8 @@ class Snapshots:
 
     def consider(self) -> None:
         """Start a snapshot if the log has grown enough and no other node is writing one."""
+        self._sender.look()
+        self._receiver.look()
         if self._engine.is_out:
             self._turns.report(IDLE)
             return
@@ -418,13 +420,18 @@ class Snapshots:
         """Start sending *peer* a snapshot with the entry *index*, unless one is being sent."""
         self._sender.send(peer, index)
 
+    @property
+    def received_bytes(self) -> int | None:
+        """See `SnapshotReceiver`."""
+        return self._receiver.received_bytes
+
     def save_lost_entries(self, first_index: int) -> None:
         """Start saving the entries that the leader lacks, unless that is in progress."""
         if not self._lost.is_saving:
             self.run(self._lost.save(first_index=first_index))
 
     def peer_disconnected(self, peer: str) -> None:
-        """Cancel transfers to and from *peer*, and stop waiting for it to write a snapshot."""
+        """Pause transfers to and from *peer*, and stop waiting for it to write a snapshot."""
         self._turns.peer_disconnected(peer)
         self._sender.peer_disconnected(peer)
         self.bodies.peers.peer_disconnected(peer)
@@ -433,7 +440,7 @@ class Snapshots:
     def leader_changed(self) -> None:
         """Cancel a transfer from the former leader, and reset the order of taking snapshots."""
         self._turns.leader_changed()
-        self._receiver.leader_changed()
+        self._receiver.look()
 
     def message(self, peer: str, content: Any) -> None:
         """Process a message about a transfer, about bodies, or about which node may snapshot next.
@@ -442,9 +449,9 @@ class Snapshots:
             WireError: it is invalid.
         """
         match content:
-            case ["begin" | "frame" | "end", *_]:
+            case ["begin" | "resume" | "frame" | "end", *_]:
                 self._receiver.message(peer, content)
-            case ["got" | "stop", *_]:
+            case ["got" | "have" | "stop", *_]:
                 self._sender.message(peer, content)
             case ["fetch" | "fetched", *_]:
                 self.bodies.peers.message(peer, content)

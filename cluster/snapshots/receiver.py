@@ -26,6 +26,7 @@ from quorate.cluster.snapshots.file import SnapshotPoint
 from quorate.cluster.snapshots.sender import FLIGHT_BYTES, FLIGHT_FRAMES
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.payloads import Stored
+from quorate.cluster.transport.remains import RESUME_SECONDS
 from quorate.cluster.transport.wire import Channel
 
 logger = logging.getLogger(__name__)
@@ -61,15 +62,35 @@ class SnapshotReceiver:
         # When the pause after a failed transfer ends, in event-loop time.
         self._paused_until = float("-inf")
 
-    def peer_disconnected(self, peer: str) -> None:
-        """Cancel a transfer from *peer*."""
-        if self._transfer is not None and self._transfer.peer == peer:
-            self._abandon()
-
-    def leader_changed(self) -> None:
-        """Cancel a transfer that a former leader will not finish."""
+    @property
+    def received_bytes(self) -> int | None:
+        """How much of a snapshot and its bodies has arrived; None if there is no transfer."""
         transfer = self._transfer
-        if transfer is not None and transfer.term < self._engine.term and not transfer.is_whole:
+        if transfer is None:
+            return None
+        return transfer.frame_bytes + self._bodies.peers.fetched_bytes - transfer.fetched_before
+
+    def peer_disconnected(self, peer: str) -> None:
+        """Pause a transfer from *peer*, until *peer* resumes it or begins another."""
+        transfer = self._transfer
+        if transfer is not None and transfer.peer == peer:
+            transfer.broken_at = self._loop.time()
+            transfer.connected.clear()
+            logger.warning(
+                "the connection to %s broke after %d bytes of a snapshot", peer, self.received_bytes
+            )
+
+    def look(self) -> None:
+        """Cancel a transfer that its sender will not finish. Called often."""
+        transfer = self._transfer
+        if transfer is None:
+            return
+        is_outdated = transfer.term < self._engine.term
+        if transfer.connected.is_set():
+            if is_outdated and not transfer.is_whole:
+                self._abandon()
+        elif is_outdated or self._loop.time() > transfer.broken_at + RESUME_SECONDS:
+            logger.warning("giving up the snapshot, because %s has not resumed it", transfer.peer)
             self._abandon()
 
     def message(self, peer: str, content: list[Any]) -> None:
@@ -81,6 +102,8 @@ class SnapshotReceiver:
         match content:
             case ["begin", int(number), int(term), int(log_index)]:
                 self._begin(peer, number, term, log_index)
+            case ["resume", int(number), int(term)]:
+                self._resume(peer, number, term)
             case ["frame", int(number), int(count), bytes(frame)]:
                 self._queue(peer, number, count, frame)
             case ["end", int(number), int(count)]:
@@ -103,8 +126,17 @@ class SnapshotReceiver:
             return
         self._abandon()
         reach("snapshot.transfer_begins")
-        self._transfer = _Transfer(peer, number, term)
+        self._transfer = _Transfer(peer, number, term, self._bodies.peers.fetched_bytes)
         self._transfer.task = self._run(self._receive(self._transfer))
+
+    def _resume(self, peer: str, number: int, term: int) -> None:
+        paused = self._transfer
+        if paused is None or (paused.peer, paused.number, paused.term) != (peer, number, term):
+            self._stop(peer, number)
+            return
+        paused.connected.set()
+        for answer in (["got", number, paused.written], ["have", number, paused.queued]):
+            self._driver.tell(peer, answer, channel=Channel.SNAPSHOT)
 
     def _queue(self, peer: str, number: int, count: int, frame: bytes | None) -> None:
         """Queue *frame* if the current transfer expects it next. None marks the end."""
@@ -153,6 +185,7 @@ class SnapshotReceiver:
             await self._write(draft.add, file.frame(content))
             reach("snapshot.frame_received")
             transfer.written += 1
+            transfer.frame_bytes += len(content)
             transfer.waiting_bytes -= len(content)
             answer = ["got", transfer.number, transfer.written]
             self._driver.tell(transfer.peer, answer, channel=Channel.SNAPSHOT)
@@ -161,13 +194,13 @@ class SnapshotReceiver:
         machine = loader.finish()
         await self._prepare(transfer.peer, machine)
         async with self._bodies.keeping_packs():
-            await self._fetch_bodies(live, transfer.peer)
+            await self._fetch_bodies(live, transfer)
             reach("snapshot.before_received_committed")
             await self._write(draft.add, file.END)
             await self._write(draft.commit, file.name_of(place.log_index, place.term))
         return machine, place
 
-    async def _fetch_bodies(self, live: LiveList, sender: str) -> None:
+    async def _fetch_bodies(self, live: LiveList, transfer: _Transfer) -> None:
         """Store the snapshot's bodies. What was fetched stays, even if the transfer fails.
 
         A sender that lacks a body repairs its packs, and takes a new snapshot. If it lacks the
@@ -175,9 +208,14 @@ class SnapshotReceiver:
         """
         if not live.references:
             return
-        short = await self._bodies.receive(live, sender)
-        if sender in short.silent:
-            raise StorageError("it does not answer requests for bodies")
+        while True:
+            await transfer.connected.wait()
+            broken_at = transfer.broken_at
+            short = await self._bodies.receive(live, transfer.peer)
+            if transfer.peer not in short.silent:
+                break
+            if transfer.broken_at == broken_at:
+                raise StorageError("it does not answer requests for bodies")
         missed, self._missed = self._missed, short.bodies
         if not short.bodies <= missed:
             raise StorageError(f"it lacks {len(short.bodies)} bodies")
@@ -203,7 +241,7 @@ class SnapshotReceiver:
 class _Transfer:
     """A transfer from the leader."""
 
-    def __init__(self, peer: str, number: int, term: int) -> None:
+    def __init__(self, peer: str, number: int, term: int, fetched_before: int) -> None:
         self.peer = peer
         self.number = number
         self.term = term  # The leader's term.
@@ -211,6 +249,11 @@ class _Transfer:
         self.draft: Draft | None = None
         self.queued = 0
         self.written = 0
+        self.frame_bytes = 0  # The size of the written frames.
+        self.fetched_before = fetched_before  # `Peers.fetched_bytes` when it began.
+        self.broken_at = float("-inf")  # When its connection last broke.
+        self.connected = asyncio.Event()  # Clear from then until the sender resumes it.
+        self.connected.set()
         self.waiting_bytes = 0  # The size of the frames that are queued but not written.
         self.frames: asyncio.Queue[bytes | None] = asyncio.Queue()
         self.task: asyncio.Task[None] | None = None

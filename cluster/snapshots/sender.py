@@ -2,6 +2,9 @@
 
 Each follower gets its own transfer, of which only a limited number of bytes may be unacknowledged
 at a time. A file must not be deleted while it is sent.
+
+A transfer outlasts a broken connection. On the next one, the sender says "resume", the receiver
+says how many frames it has, and the sender repeats the others.
 """
 
 from __future__ import annotations
@@ -17,6 +20,7 @@ from quorate.cluster.crash_points import reach
 from quorate.cluster.errors import StorageError, WireError
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.snapshots.copies import SnapshotCopy
+from quorate.cluster.transport.remains import RESUME_SECONDS
 from quorate.cluster.transport.wire import Channel
 
 logger = logging.getLogger(__name__)
@@ -54,13 +58,29 @@ class SnapshotSender:
             return
         is_recent = connection.greeting.machine_version >= _FLIGHT_BYTES_FROM
         self._count += 1
-        self._transfers[peer] = _Transfer(peer, self._count, FLIGHT_BYTES if is_recent else 0)
-        self._run(self._send(self._transfers[peer], index))
+        transfer = _Transfer(peer, self._count, FLIGHT_BYTES if is_recent else 0)
+        self._transfers[peer] = transfer
+        self._run(self._send(transfer, index))
 
     def peer_disconnected(self, peer: str) -> None:
-        """Stop a transfer to *peer*."""
-        if peer in self._transfers:
-            self._transfers[peer].stop()
+        """Pause a transfer to *peer*, if it has begun."""
+        transfer = self._transfers.get(peer)
+        if transfer is not None and transfer.term is not None:
+            transfer.paused_at, transfer.has_asked = self._engine.clock(), False
+
+    def look(self) -> None:
+        """Resume or stop the transfers whose connections have broken. Called often."""
+        for transfer in self._transfers.values():
+            if transfer.paused_at is None or transfer.has_asked:
+                continue
+            connection = self._driver.mesh.connections.get(transfer.peer)
+            is_current = self._engine.is_leader and self._engine.term == transfer.term
+            if not is_current or self._engine.clock() > transfer.paused_at + RESUME_SECONDS:
+                transfer.stop()
+            elif connection is not None and connection.can_resume:
+                transfer.has_asked = self._tell(transfer, "resume", transfer.term)
+            elif connection is not None:
+                transfer.stop()
 
     def message(self, peer: str, content: list[Any]) -> None:
         """Process an answer from the receiver.
@@ -73,12 +93,24 @@ class SnapshotSender:
                 transfer = self._transfers.get(peer)
                 if transfer is not None and transfer.number == number:
                     transfer.answered(count)
+            case ["have", int(number), int(count)]:
+                transfer = self._transfers.get(peer)
+                if transfer is not None and transfer.number == number:
+                    self._resume(transfer, count)
             case ["stop", int(number)]:
                 transfer = self._transfers.get(peer)
                 if transfer is not None and transfer.number == number:
                     transfer.stop()
             case _:
                 raise WireError(f"invalid answer to a snapshot transfer: {content!r:.80}")
+
+    def _resume(self, transfer: _Transfer, count: int) -> None:
+        transfer.paused_at = None
+        for number, content in enumerate(transfer.in_flight, transfer.acknowledged):
+            if number >= count:
+                self._tell(transfer, "frame", number, content)
+        if transfer.is_whole and transfer.sent >= count:
+            self._tell(transfer, "end", transfer.sent)
 
     async def _send(self, transfer: _Transfer, index: int) -> None:
         try:
@@ -95,19 +127,22 @@ class SnapshotSender:
         engine, term = self._engine, self._engine.term
         if not self._tell(transfer, "begin", term, copy.log_index):
             return
+        transfer.term = term
         engine.snapshot_begun(transfer.peer, copy.log_index)
         async for content in copy.contents():
             may_send = await transfer.wait_for_credit() and engine.is_leader
             if not may_send or engine.term != term:
                 return
-            self._tell(transfer, "frame", transfer.sent, content)
+            if transfer.paused_at is None:
+                self._tell(transfer, "frame", transfer.sent, content)
             reach("snapshot.frame_sent")
-            transfer.note_sent(len(content))
+            transfer.note_sent(content)
         # Wait until the follower has stored everything, which may take long on a slow disk.
         # Otherwise the next heartbeat would start a second transfer and cancel this one.
+        transfer.is_whole = True
         self._tell(transfer, "end", transfer.sent)
         await transfer.wait_until_over()
-        if engine.term == term:
+        if engine.term == term and transfer.paused_at is None:
             engine.snapshot_sent(transfer.peer, copy.log_index)
 
     def _tell(self, transfer: _Transfer, kind: str, *content: Any) -> bool:
@@ -124,20 +159,29 @@ class _Transfer:
         self.number = number
         self.sent = 0
         self._credit_bytes = flight_bytes
-        self._in_flight: deque[int] = deque()  # The size of each unacknowledged frame.
+        self.in_flight: deque[bytes] = deque()  # The unacknowledged frames.
+        self.term: int | None = None  # None until it has begun.
+        self.is_whole = False  # Whether there are no further frames.
+        self.paused_at: float | None = None  # When its connection broke, until it goes on.
+        self.has_asked = False  # Whether "resume" was sent on the present connection.
         self._is_stopped = False
         self._moved = asyncio.Event()
 
-    def note_sent(self, size: int) -> None:
+    @property
+    def acknowledged(self) -> int:
+        """How many frames the follower has written."""
+        return self.sent - len(self.in_flight)
+
+    def note_sent(self, content: bytes) -> None:
         """Record that the next frame was sent."""
         self.sent += 1
-        self._in_flight.append(size)
-        self._credit_bytes -= size
+        self.in_flight.append(content)
+        self._credit_bytes -= len(content)
 
     def answered(self, count: int) -> None:
         """Record how many frames the follower has written."""
-        while self._in_flight and self.sent - len(self._in_flight) < count:
-            self._credit_bytes += self._in_flight.popleft()
+        while self.in_flight and self.acknowledged < count:
+            self._credit_bytes += len(self.in_flight.popleft())
         self._moved.set()
 
     def stop(self) -> None:
@@ -154,7 +198,7 @@ class _Transfer:
     async def wait_for_credit(self) -> bool:
         """Wait until one more frame may be sent; False if the transfer was stopped."""
         while not (
-            self._is_stopped or self._credit_bytes > 0 or len(self._in_flight) < FLIGHT_FRAMES
+            self._is_stopped or self._credit_bytes > 0 or len(self.in_flight) < FLIGHT_FRAMES
         ):
             self._moved.clear()
             await self._moved.wait()

@@ -14,6 +14,7 @@ from typing import Any, Protocol, cast
 from quorate.cluster.crash_points import reach
 from quorate.cluster.errors import QuorateError, WireError
 from quorate.cluster.raft.peer_clock import MEASURED_VERSION, Measured, PeerClock
+from quorate.cluster.transport import remains
 from quorate.cluster.transport.auth import Security
 from quorate.cluster.transport.pacing import PACED_VERSION, Pacer
 from quorate.cluster.transport.wire import (
@@ -28,7 +29,8 @@ from quorate.cluster.transport.wire import (
 
 # While more data than this waits to be sent to a peer, the peer gets only heartbeats.
 WRITE_BUFFER_BYTES_MAX = 8 * 1024 * 1024
-_PART, _RECEIPT = Channel.PART, Channel.RECEIPT  # Looking up an enum member is slow in Python 3.11.
+# Looking up an enum member is slow in Python 3.11.
+_PART, _RECEIPT, _REMAINS = Channel.PART, Channel.RECEIPT, Channel.REMAINS
 
 
 class Receiver(Protocol):
@@ -125,6 +127,7 @@ class PeerConnection(asyncio.Protocol):
         self._reader = FrameReader()
         self._parts = FrameReader()  # For the frames that come in parts.
         self._parts.bytes_max = OVERSIZED_BYTES_MAX
+        self._remains = b""  # The start of a frame from the last connection.
         self._part_at = -math.inf  # When a part of entries or of commands last arrived.
         self._pacer: Pacer | None = None  # Set once the peer is known to understand parts.
         self._transport: asyncio.Transport | None = None
@@ -158,6 +161,25 @@ class PeerConnection(asyncio.Protocol):
         self.write_urgent(pack_frame(Channel.PING, ping))
         if self._pacer is not None:
             self._pacer.look(self.clock.delay_ms / 1000)
+
+    @property
+    def can_resume(self) -> bool:
+        """Whether both sides go on with frames and transfers after a broken connection."""
+        assert self.greeting is not None
+        version = min(self.greeting.machine_version, self._mine.machine_version)
+        return version >= remains.RESUMED_VERSION
+
+    def take_remains(self) -> bytes:
+        """What the next connection may use, now that this one is closed."""
+        kept, self._remains = self._remains, b""
+        start = self._parts.incomplete
+        return bytes(start[: remains.BYTES_MAX]) if len(start) >= remains.BYTES_MIN else kept
+
+    def offer_remains(self, start: bytes) -> None:
+        """Tell the peer that it need not send this start of a frame again."""
+        if start and self.can_resume:
+            self._remains = start
+            self.write_urgent(pack_frame(Channel.REMAINS, ["have", *remains.Remains.of(start)]))
 
     @property
     def is_dialled(self) -> bool:
@@ -288,6 +310,8 @@ class PeerConnection(asyncio.Protocol):
                 self._take_part(content)
             elif channel is _RECEIPT and self._pacer is not None:
                 self._pacer.confirmed(content)
+            elif channel is _REMAINS:
+                self._resume_frame(content)
             else:
                 self._owner.receiver.frame_received(self, channel, content)
         elif self.greeting is None:
@@ -307,6 +331,17 @@ class PeerConnection(asyncio.Protocol):
             self._owner.receiver.frame_received(self, channel, whole)
         if part and self._parts.arriving not in (None, Channel.SNAPSHOT):
             self._part_at = self.heard_at
+
+    def _resume_frame(self, content: Any) -> None:
+        start = self._parts.incomplete
+        match content:
+            case ["have", int(size), bytes(digest)] if self._pacer is not None:
+                self._pacer.remains = remains.Remains(size, digest)
+            case ["use"] if remains.HEADER_BYTES <= len(start) < len(self._remains):
+                start.extend(self._remains[len(start) :])
+                self._remains = b""
+            case _:
+                raise WireError("invalid message about an incomplete frame")
 
     def _take_greeting(self, channel: Channel, content: Any) -> None:
         if channel is not Channel.GREETING:

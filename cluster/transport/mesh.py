@@ -76,6 +76,7 @@ class Mesh:
         # What absent members last claimed as their cluster. It is only shown, and needs no proof.
         self.other_clusters: dict[str, str] = {}
         self._peers: dict[str, str] = {}
+        self._remains: dict[str, bytes] = {}  # Of each absent peer: see `remains.py`.
         self._bind = bind
         self._diallers: dict[str, asyncio.Task[None]] = {}
         self._pinger: asyncio.Task[None] | None = None
@@ -125,6 +126,7 @@ class Mesh:
         changed = {peer for peer in self._peers if peers.get(peer) != self._peers[peer]}
         self._peers = {peer: address for peer, address in peers.items() if peer != me}
         for peer in sorted(changed):
+            self._remains.pop(peer, None)
             if peer in self._diallers:
                 self._diallers.pop(peer).cancel()
             if peer not in self._peers and peer in self.connections:
@@ -255,6 +257,7 @@ class Mesh:
         reach("transport.before_link_up")
         self.connections[connection.peer] = connection
         connection.ping(wall_ms=self._wall_ms())
+        connection.offer_remains(self._remains.pop(connection.peer, b""))
         self.receiver.peer_connected(connection)
 
     def opened(self, connection: PeerConnection) -> None:
@@ -284,6 +287,8 @@ class Mesh:
         if self.connections.get(connection.peer) is connection:
             reach("transport.before_link_down")
             del self.connections[connection.peer]
+            if connection.peer in self._peers:
+                self._remains[connection.peer] = connection.take_remains()
             self.receiver.peer_disconnected(connection)
 
     async def _keep_dialling(self, peer: str) -> None:

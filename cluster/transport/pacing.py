@@ -12,6 +12,7 @@ from collections import deque
 from collections.abc import Callable
 
 from quorate.cluster.errors import WireError
+from quorate.cluster.transport.remains import HEADER_BYTES, Remains
 from quorate.cluster.transport.wire import Channel, channel_of, pack_frame
 
 PACED_VERSION = 6  # Nodes that support this state machine version understand parts and receipts.
@@ -29,6 +30,7 @@ class Pacer:
     def __init__(self, write: Callable[[bytes], None], clock: Callable[[], float]) -> None:
         self.waiting_bytes = 0
         self.moved_at = -math.inf  # When the link last took a part of entries or of commands.
+        self.remains: Remains | None = None  # What the peer has kept from the last connection.
         self._write = write
         self._clock = clock
         self._waiting: deque[memoryview] = deque()
@@ -96,6 +98,8 @@ class Pacer:
     def _send_parts(self, window: int) -> None:
         size = min(window // _PARTS_A_WINDOW + 1, _PART_BYTES_MAX)
         while self._waiting and self._sent - self._confirmed < window:
+            if self.remains is not None:
+                self._skip(self.remains)
             first = self._waiting[0]
             if len(first) == len(first.obj):  # type: ignore[arg-type]
                 self._is_copy = channel_of(first) == Channel.SNAPSHOT
@@ -109,6 +113,18 @@ class Pacer:
             self._send_part(first[:size])
         if self._waiting and self._asked < self._sent:
             self._send_part(b"")
+
+    def _skip(self, remains: Remains) -> None:
+        """Leave out what the peer has of the first large frame, once its header is sent."""
+        frame = memoryview(self._waiting[0].obj)
+        sent = len(frame) - len(self._waiting[0])
+        if not HEADER_BYTES <= sent < remains.size < len(frame):
+            return
+        self.remains = None
+        if Remains.of(frame[: remains.size]) == remains:
+            self._write(pack_frame(Channel.REMAINS, ["use"]))
+            self._waiting[0] = frame[remains.size :]
+            self.waiting_bytes -= remains.size - sent
 
     def _send_part(self, part: bytes | memoryview) -> None:
         self._sent = self._asked = self._sent + len(part)

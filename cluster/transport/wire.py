@@ -42,6 +42,7 @@ class Channel(IntEnum):
     # Some bytes of other frames, and a count that the peer returns as a receipt. Likewise.
     PART = 9
     RECEIPT = 10
+    REMAINS = 11  # About a frame that the last connection left incomplete. Likewise.
 
 
 _CHANNELS = {int(channel): channel for channel in Channel}  # Faster than calling `Channel`.
@@ -124,6 +125,11 @@ class FrameReader:
     def arriving(self) -> int | None:
         """The channel of the frame that has arrived in part, if any."""
         return channel_of(self._buffer)
+
+    @property
+    def incomplete(self) -> bytearray:
+        """What has arrived of that frame."""
+        return self._buffer
 
     def feed(self, content: bytes) -> Iterator[tuple[Channel, Any]]:
         """Add *content* to the stream, and yield each frame that is now complete.

@@ -134,6 +134,7 @@ def _own_view(service: Service) -> types.Cluster:
         "applied_index": status.applied_index,
         "members": [_member(each, usage.disk_quotas.get(each.id)) for each in status.members],
         "joining": _joining(service.replica.joining()),
+        "received_bytes": service.replica.received_bytes,
         "quorum": status.has_quorum,
         "forming": status.is_forming,
         "majority_lost": bool(status.lost_majority),

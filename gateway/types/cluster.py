@@ -79,6 +79,7 @@ class Cluster(SharedOptions):
     applied_index: Count
     members: list[Member]
     joining: Annotated[JoiningMember | None, "On the leader: the new node that is catching up."]
+    received_bytes: Annotated[Count | None, "While this node gets a snapshot: what has arrived."]
     quorum: bool
     forming: Annotated[bool, "Whether the cluster is new or restored, and still needs all members."]
     majority_lost: Annotated[bool, "Whether too many members have a `new_disk` to elect a leader."]

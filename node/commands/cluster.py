@@ -22,6 +22,7 @@ from quorate.node.commands.calls import ListGroup, hand_down, with_client
 from quorate.node.commands.options import DIRECTORY, client_options
 from quorate.node.commands.output import Row, as_json, print_object, print_table
 from quorate.node.commands.roll import roll
+from quorate.node.doctor.progress import progress
 from quorate.node.local.cluster import wait_until
 from quorate.node.terminal import echo
 
@@ -50,6 +51,9 @@ def cluster(context: click.Context, *, url: str, patience: float, wants_json: bo
         for lines in (*dict.fromkeys(map(_exception, views)), *map(_findings, views)):
             for line in lines:
                 echo(line, err=wants_json)
+        for each in views:
+            if so_far := progress(each, views):
+                echo(f"{each['node_id']} is catching up, and {so_far}", err=wants_json)
         return 0 if view["quorum"] and not any(each.get("trouble") for each in views) else 1
 
     return with_client(url, patience, work)
@@ -275,7 +279,7 @@ def _show(view: Row, *, wants_json: bool) -> None:
     if wants_json:
         echo(as_json(view))
         return
-    apart = ("members", "trouble", "joining")
+    apart = ("members", "trouble", "joining", "received_bytes")
     print_object({name: value for name, value in view.items() if name not in apart})
     quota = ("disk_bytes_max",) if view.get("disk_bytes_max") else ()
     priority = ("priority",) if any(each.get("priority") for each in view["members"]) else ()

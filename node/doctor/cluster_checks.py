@@ -13,9 +13,9 @@ from quorate.cluster.raft.retirement import OLD_NODES
 from quorate.cluster.state_machine.rule_versions import FIRST_VERSION
 from quorate.gateway.access.shared_settings import SharedSettings
 from quorate.node.doctor.findings import Finding, Level, duration, origin
+from quorate.node.doctor.progress import BEHIND_ENTRIES, progress
 from quorate.node.doctor.survey import LONG_WAIT_SECONDS, Node, Survey
 
-BEHIND_ENTRIES = 10_000
 CLOCK_SECONDS = 1.0  # How far a node's clock may be from the majority's.
 OWN_CLOCK_SECONDS = 5.0  # And from this host's, which is measured less exactly.
 _BUGS = "docs/operating/bugs.md"
@@ -100,12 +100,15 @@ def _lag(node: Node, survey: Survey) -> Iterator[Finding]:
         max(each.view["commit_index"] for each in survey.answering) - node.view["applied_index"]
     )
     advice = "If it does not catch up, look at its processor, disk and network."
+    so_far = progress(node.view, (each.view for each in survey.answering))
     is_empty = node.view.get("rules") == FIRST_VERSION and behind > BEHIND_ENTRIES
     if is_empty or node.id in _new_disks(survey):
         if not any(each.view["quorum"] for each in survey.answering):
             advice = "Only a leader can send it the data: see `quorum` below."
         message = "has a new disk, and does not vote until it has all data"
-        yield Finding(Level.WARNING, message, advice, (node.id,))
+        yield Finding(Level.WARNING, message, advice, (node.id,), so_far and f"it {so_far}")
+    elif so_far and node.view.get("received_bytes") is not None:
+        yield Finding(Level.WARNING, f"is catching up, and {so_far}", advice, (node.id,))
     elif behind > BEHIND_ENTRIES:
         yield Finding(Level.WARNING, f"is {behind:,} log entries behind", advice, (node.id,))
 

@@ -242,7 +242,7 @@ async def test_a_transfer_given_up_amid_a_write_closes_its_file_behind_that_writ
     assert receives is not None
     assert receives.task is not None
 
-    back._parts.driver.mesh.connections[leader.node_id].abort()
+    back._snapshots._receiver._abandon()
     await asyncio.wait([receives.task])
     was_closed = host.directory.closed_amid_a_write
     host.directory.may_end.set()
