@@ -53,18 +53,23 @@ def read_directory(data: Path, until: Until = THE_END) -> Backup:
         with ReadOnlyDirectory(data) as files:
             if not segments.names(files):
                 raise StorageError(f"{data} is not a node's data directory: it contains no log")
-            machine, place = _snapshot_before(files, until)
-            entries = _entries_after(files, place)
+            return read_files(files, until)
     except StorageDamaged as error:
         # The rest of the message says how to repair a node.
         what = str(error).partition(". ")[0]
         raise StorageDamaged(f"{what}. Use the data directory of another node") from None
     except OSError as error:
         raise StorageError(f"cannot read {data}: {error.strerror}") from error
+
+
+def read_files(files: Files, until: Until = THE_END) -> Backup:
+    """As `read_directory`, for any storage. It also raises `OSError`."""
+    machine, place = _snapshot_before(files, until)
+    entries = _entries_after(files, place)
     last_index = entries[-1][1] if entries else place.log_index
     if last_index < until.log_index < math.inf:
         raise StorageError(
-            f"the log in {data} ends at entry {last_index}, so it does not have entry "
+            f"the log in {files.path('')} ends at entry {last_index}, so it does not have entry "
             f"{until.log_index}. Use the data directory of another node"
         )
     for content, _, _ in entries:

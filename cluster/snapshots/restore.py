@@ -120,20 +120,25 @@ def restore(backup: Backup, data: Path, *, cluster_id: str, wall_ms: int) -> Non
         StorageError: the directory is not empty, or it cannot be written.
     """
     check_empty(data)
-    machine, old = backup
-    new_cluster.leap(machine, log_index=old.log_index, wall_ms=wall_ms)
-    record_restore(machine.state, date_ms=wall_ms)
-    configuration = Configuration(Stage.UNFORMED, cluster_id, ())
-    place = SnapshotPoint(machine.applied_index, old.term, configuration)
     storage = Directory(data)
     try:
-        _write(storage, machine, place)
+        restore_to(backup, storage, cluster_id=cluster_id, wall_ms=wall_ms)
     except OSError as error:
         for name in storage.names():
             storage.remove(name)
         raise StorageError(f"cannot write to {data}: {error.strerror}") from error
     finally:
         storage.close()
+
+
+def restore_to(backup: Backup, storage: Storage, *, cluster_id: str, wall_ms: int) -> None:
+    """As `restore`, for any empty storage. It raises `OSError`."""
+    machine, old = backup
+    new_cluster.leap(machine, log_index=old.log_index, wall_ms=wall_ms)
+    record_restore(machine.state, date_ms=wall_ms)
+    configuration = Configuration(Stage.UNFORMED, cluster_id, ())
+    place = SnapshotPoint(machine.applied_index, old.term, configuration)
+    _write(storage, machine, place)
 
 
 def check_empty(data: Path) -> None:

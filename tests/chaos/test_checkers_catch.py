@@ -80,6 +80,11 @@ UNSEEN = {
         for name, bug in bugs().items()
         if bug.profile in ("preferred-leader", "narrow-links")
     },
+    **{
+        name: "the history has neither the link to a worker nor what follows a restore"
+        for name, bug in bugs().items()
+        if bug.profile in ("far-workers", "restored")
+    },
     "acks-of-another-term": _SLOW,
     "cluster-time-jumps": "leases end early, as they may",
     "commit-beyond-vouched": _NOT_YET,

@@ -76,8 +76,11 @@ class Caller(ABC):
         operation: Operation,
         *,
         patience_seconds: float = PATIENCE_SECONDS,
+        sending_seconds: float = 0.0,
     ) -> Any:
         """Run *operation* on *node* and return its result.
+
+        On a narrow link, the request takes *sending_seconds*. It arrives even after a timeout.
 
         Raises:
             NotServed: no process listened on the node.
@@ -87,7 +90,7 @@ class Caller(ABC):
         """
         answer: asyncio.Future[Any] = self.process.create_future()
         there = self._network.latency(self.name, node.name)
-        self.world.after(there, self._arrive, node, operation, answer)
+        self.world.after(there + sending_seconds, self._arrive, node, operation, answer)
         async with asyncio.timeout(patience_seconds):
             return await answer
 

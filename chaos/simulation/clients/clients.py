@@ -15,6 +15,7 @@ from quorate.chaos.simulation.clients.padding import label_of, padded
 from quorate.chaos.simulation.history import Attempt, History, Outcome, RequestKind
 from quorate.chaos.simulation.hosts.clock import Dice
 from quorate.chaos.simulation.hosts.node import Operation, SimulatedNode
+from quorate.cluster.codec import pack_command
 from quorate.cluster.errors import BodyUnavailable, NotCaughtUp, NotCommitted
 from quorate.cluster.replica import Replica
 from quorate.cluster.results import Consistency
@@ -79,6 +80,7 @@ class Client(Caller):
         self.history = history
         self.seen_index = 0
         self._tags = 0
+        self._sent_at = 0.0  # When its link has carried all earlier commands.
 
     def knows(self, version: int) -> bool:
         """Whether any running node's state machine has reached *version* or a later version."""
@@ -156,11 +158,19 @@ class Client(Caller):
         self.history.attempts.append(attempt)
         return attempt
 
+    def _sending_seconds(self, attempt: Attempt) -> float:
+        """How long a command takes on a narrow link, behind this client's earlier ones."""
+        rate, now = self.plan.knobs["client_bytes_per_second"], self.world.now
+        if not rate or not isinstance(attempt.asked, Command):
+            return 0.0
+        self._sent_at = max(self._sent_at, now) + len(pack_command(attempt.asked)) / rate
+        return self._sent_at - now
+
     async def _carry_out(
         self, attempt: Attempt, node: SimulatedNode, operation: Operation
     ) -> Attempt:
         try:
-            value = await self.ask(node, operation)
+            value = await self.ask(node, operation, sending_seconds=self._sending_seconds(attempt))
         except (NotCommitted, NotCaughtUp, NotServed):
             attempt.outcome = Outcome.FAIL
         except BodyUnavailable as error:

@@ -1,0 +1,1 @@
+"""Restores after which the old nodes return."""

@@ -1,0 +1,198 @@
+"""Restores a finished run from one of its disks, and boots its hosts with mixes of disks.
+
+The run's judge knows one log, and here there are two. So this part has its own world and checks.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
+from itertools import count, permutations
+from typing import TYPE_CHECKING, Any
+
+from quorate.chaos.simulation.clients.caller import Broken, Caller, NotServed
+from quorate.chaos.simulation.hosts.clock import World, dice
+from quorate.chaos.simulation.hosts.disk import Disk, SimulatedStorage
+from quorate.chaos.simulation.hosts.network import Link, Network
+from quorate.chaos.simulation.hosts.node import RAFT_PORT, NodeHost, SimulatedNode
+from quorate.cluster.errors import ClusterReplaced, QuorateError
+from quorate.cluster.lineage import successor_id
+from quorate.cluster.replica import Replica
+from quorate.cluster.snapshots.offline import read_files
+from quorate.cluster.snapshots.restore import restore_to
+from quorate.cluster.state_machine.new_task import NewTask
+from quorate.cluster.state_machine.tasks.commands import Submit
+from quorate.gateway.client.known_cluster import KnownCluster, OtherCluster
+
+if TYPE_CHECKING:
+    from quorate.chaos.simulation.invariants.entries import Finding
+    from quorate.chaos.simulation.runner import Simulation
+
+OLD, NEW, EMPTY = "old", "new", "empty"
+MEET_SECONDS = 4.0
+SERVE_SECONDS = 40.0
+
+RETIRED = "an old node that has met its successor never serves again"
+SPARED = "only a successor that has the secret stops a node"
+USABLE = "a restored cluster with a majority accepts writes"
+STAYS = "a client does not return to the cluster that it has left"
+APART = "no node stays connected to another cluster"
+
+
+def aftermath(run: Simulation) -> list[Finding]:
+    """What goes wrong after a restore, if the plan has one."""
+    if not run.plan.knobs["reboots"]:
+        return []
+    site = _Site(run)
+    try:
+        site.play(run.plan.knobs["reboots"])
+    finally:
+        site.world.end()
+    run.judge.happened["nodes retired"] += len(site.retired)
+    return site.findings[:1]
+
+
+class _Writer(Caller):
+    """Writes through any node that the product's client would use."""
+
+    known: KnownCluster
+    written_to: list[str]  # The cluster of each acknowledged write.
+
+    async def run(self) -> None:
+        for number in count():
+            await self.rest(0.2)
+            with suppress(NotServed, Broken, TimeoutError, QuorateError):
+                await self.ask(self.pick(), partial(self._write, number), patience_seconds=1)
+
+    async def _write(self, number: int, replica: Replica) -> None:
+        with suppress(OtherCluster):
+            self.known.meet(replica.node_id, replica.cluster_id)
+            task = NewTask.of(f"later-{number}", "echo", b"", "text/plain")
+            await replica.propose(Submit((task,)))
+            self.written_to.append(replica.cluster_id)
+
+
+class _Site:
+    """The hosts, each with a node for each of its volumes. It is also their `Witness`."""
+
+    def __init__(self, run: Simulation) -> None:
+        self._plan = plan = run.plan
+        self._dice = dice(plan.seed, "aftermath")
+        self.world = World()
+        self._network = Network(self.world, self._dice, Link(plan.latency, split=plan.split))
+        self.findings: list[Finding] = []
+        self.retired: set[SimulatedNode] = set()
+        self._names = [node.name for node in run.cluster.nodes]
+        self._is_replacing, self._has_secret = self._dice.choice(
+            ((True, True), (True, True), (True, False), (False, True))
+        )
+        self._nodes = {
+            volume: [self._node(name, volume) for name in self._names]
+            for volume in (OLD, NEW, EMPTY)
+        }
+        for node, former in zip(self._nodes[OLD], run.cluster.nodes, strict=True):
+            node.host.disk.put_back(former.host.disk.copy())
+        self._booted: list[SimulatedNode] = []
+        self._writer = _Writer(self.world, self._network, "writer", self._booted, self._dice)
+        self._writer.known, self._writer.written_to = KnownCluster(), []
+        self._new_id = self._rescue(self._dice.randrange(len(self._names)))
+
+    def play(self, reboots: int) -> None:
+        """Form the new cluster. Only the last boot has empty disks, which take others' places."""
+        self._writer.begin()
+        self._boot([NEW] * len(self._names))
+        for left in reversed(range(reboots)):
+            volumes = self._dice.choice(((OLD, NEW), (OLD, NEW), (OLD,)))
+            mix = [self._dice.choice(volumes) for _ in self._names]
+            if not left:
+                mix = self._dice.sample([EMPTY, OLD, *[NEW] * (len(mix) - 2)], len(mix))
+            self._boot(mix)
+
+    def _node(self, name: str, volume: str) -> SimulatedNode:
+        plan = self._plan
+        disk = Disk(self._dice, sync_seconds=plan.sync_seconds)
+        node = SimulatedNode(
+            self.world,
+            self._network,
+            NodeHost(self.world, name, self._dice, disk),
+            {each: f"{each}:{RAFT_PORT}" for each in self._names},
+            self,
+            node_id=name,
+            lease_seconds=plan.lease_seconds,
+            disk_quotas=(),
+            segment_bytes=plan.segment_bytes,
+            snapshot_bytes=plan.snapshot_bytes,
+            tail_entries=plan.tail_entries,
+        )
+        node.configure(secret=b"old" if volume == OLD or self._has_secret else b"new")
+        return node
+
+    def _rescue(self, number: int) -> str:
+        old, new = self._nodes[OLD][number].host, self._nodes[NEW][number].host
+        backup = read_files(SimulatedStorage(old.disk, old.name))
+        old_id = backup.place.configuration.cluster_id
+        for name in self._names:
+            self._writer.known.meet(name, old_id)
+        new_id = successor_id(new.token(), [old_id] if self._is_replacing else [])
+        storage = SimulatedStorage(new.disk, new.name)
+        restore_to(backup, storage, cluster_id=new_id, wall_ms=new.wall_ms())
+        return new_id
+
+    def _boot(self, mix: list[str]) -> None:
+        """Mount these volumes. At first, the old nodes may be cut off from the others."""
+        world, written_to = self.world, self._writer.written_to
+        nodes = [self._nodes[volume][number] for number, volume in enumerate(mix)]
+        for node in self._booted:
+            if node not in nodes:
+                node.kill()
+                node.host.disk.cut_power()
+        self._booted[:] = nodes
+        old = {node.name: node for node in nodes if node in self._nodes[OLD]}
+        cuts = [(a, b) for a, b in permutations(self._names, 2) if (a in old) != (b in old)]
+        self._network.cut(cuts if self._dice.random() < 0.5 else ())
+        for node in nodes:
+            world.after(self._dice.random(), node.start)
+        world.run(world.now + self._dice.uniform(1, 8))
+        self._network.heal(cuts)
+        world.run(world.now + MEET_SECONDS)
+        if self._is_replacing and self._has_secret and NEW in mix:
+            running = (name for name, node in old.items() if node.is_up)
+            self.findings += [(RETIRED, f"{name} still runs in {mix}") for name in running]
+        if 2 * mix.count(NEW) > len(mix):
+            before, deadline = len(written_to), world.now + SERVE_SECONDS
+            while len(written_to) == before and world.now < deadline:
+                world.run(world.now + 0.5)
+            if len(written_to) == before:
+                self.findings.append((USABLE, f"it has accepted none in {mix}"))
+        if set(written_to) - {self._new_id}:
+            self.findings.append((STAYS, f"it has written to the old cluster in {mix}"))
+        self._check_connections()
+
+    def _check_connections(self) -> None:
+        joined = {e.name: e.replica for e in self._booted if e.replica and e.replica.cluster_id}
+        for name, replica in joined.items():
+            for member in replica.status().members:
+                peer = joined.get(member.id, replica)
+                if member.is_reachable and peer.cluster_id != replica.cluster_id:
+                    self.findings.append((APART, f"{name} is connected to {member.id}"))
+
+    # The methods of `Witness`.
+
+    def started(self, node: SimulatedNode) -> None:
+        if node in self.retired:
+            self.findings.append((RETIRED, f"{node.name} has started again"))
+
+    def failed(self, node: SimulatedNode, error: BaseException) -> None:
+        is_due = self._is_replacing and self._has_secret and node in self._nodes[OLD]
+        if is_due and isinstance(error, ClusterReplaced):
+            self.retired.add(node)
+        else:
+            self.findings.append((SPARED, f"{node.name} has stopped: {error!r}"))
+
+    def went_wrong(self, node: SimulatedNode, context: dict[str, Any]) -> None:
+        self.findings.append((SPARED, f"{node.name} has raised {context.get('exception')!r}"))
+
+    def _ignore(self, *_facts: Any, **_named: Any) -> None:
+        """The run itself has checked these things."""
+
+    applied = configured = moved = ended = _ignore
