@@ -22,6 +22,7 @@ from quorate.chaos.experiments import (
     scale_up,
     the_lost_reply,
     thundering_herd,
+    two_clusters,
     zombie_worker,
 )
 from quorate.chaos.experiments.sheet import Sheet
@@ -50,6 +51,7 @@ SHEETS: dict[str, Sheet] = {
         a_slow_link,
         pull_the_plug,
         flip_one_bit,
+        two_clusters,
         thundering_herd,
         every_node_has_the_same_bug,
         one_node_computes_something_else,

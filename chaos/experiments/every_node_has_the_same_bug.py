@@ -6,7 +6,7 @@ import asyncio
 from typing import Any
 
 from quorate.chaos.checkers.evidence import EVERYONE
-from quorate.chaos.experiments.sheet import PROMISES, Sheet
+from quorate.chaos.experiments.sheet import PROMISES_OF_RESTORES, Sheet
 from quorate.chaos.lab.history import Row, Type
 from quorate.chaos.lab.lab import START_SECONDS, Lab, submission
 from quorate.chaos.lab.observer import told
@@ -15,9 +15,6 @@ from quorate.chaos.lab.setting import POISON, Setting
 from quorate.node.local.cluster import wait_until
 
 BUGGY = Setting(bug="submission-raises")
-# These checkers need every event. The last ones before the halt may not have reached the lab, and a
-# restored cluster does not have them.
-_NEED_ALL_EVENTS = ("fence", "lease", "transitions", "conservation", "order and priority")
 
 
 async def method(lab: Lab) -> None:
@@ -103,7 +100,7 @@ SHEET = Sheet(
         "The operator restores the cluster, but does not refuse the task's type. The client had no"
         " answer, so it submits its task again, and all nodes halt again."
     ),
-    promises=tuple(name for name in PROMISES if name not in _NEED_ALL_EVENTS),
+    promises=PROMISES_OF_RESTORES,
     reason="the nodes halted, and a new cluster went on from the state before that task",
     reason_broken="the client repeated its task, and the restored cluster halted too",
 )

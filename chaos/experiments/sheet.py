@@ -16,6 +16,10 @@ PROMISES = tuple(
     for checker in CHECKERS
     if checker.name not in ("witness", "idempotent", *WORKFLOW_PROMISES)
 )
+# These checkers need every event. The last ones before a stop may not have reached the lab, and a
+# restored cluster does not have them.
+_NEED_ALL_EVENTS = ("fence", "lease", "transitions", "conservation", "order and priority")
+PROMISES_OF_RESTORES = tuple(name for name in PROMISES if name not in _NEED_ALL_EVENTS)
 
 
 class Sheet(NamedTuple):

@@ -58,6 +58,15 @@ def put_aside(directory: Path) -> str:
     return aside.name
 
 
+def swap(directory: Path) -> str:
+    """Exchange a node's data with the first that was put aside, and return that folder's name."""
+    first, newest = directory / f"{ASIDE}1", directory / put_aside(directory)
+    for path in list(first.iterdir()):
+        path.rename(directory / path.name)
+    newest.replace(first)
+    return first.name
+
+
 def main() -> int:
     """Run the command that the arguments name."""
     verb, directory, *kind = sys.argv[1:]
@@ -65,7 +74,7 @@ def main() -> int:
         if verb == "flip":
             done = flip_bit(Path(directory), "snapshot" if kind == ["snapshot"] else "log")
         else:
-            done = put_aside(Path(directory))
+            done = (swap if verb == "swap" else put_aside)(Path(directory))
     except Unsupported as error:
         echo(error, err=True)
         return 2

@@ -13,6 +13,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from quorate.chaos.checkers.evidence import ENDED, EVERYONE, REPLACED, STOPPED, Fault
+from quorate.chaos.lab import rescue
 from quorate.chaos.lab.cluster import TestCluster
 from quorate.chaos.lab.recording_client import RecordingClient
 from quorate.chaos.lab.tcp_proxy import Direction, Relay
@@ -216,17 +217,51 @@ class FaultInjector(TestCluster):
         These are the steps of docs/operating/bugs.md. The cluster is then in maintenance mode, and
         its workers are still stopped.
         """
-        first, *others = self.target.nodes
+        first = self.target.nodes[0]
         self.say("the workers are stopped, and then the nodes")
         # Asked to stop, a worker would try for half a minute to tell the halted nodes.
         await asyncio.gather(*map(self.target.kill, self.target.workers))
         await asyncio.gather(*map(self.target.end, self.target.nodes))
         self.say(f"on {first}: quorate backup --until {index}, then quorate restore --maintenance")
-        await self.target.restore_before(first, index)
+        await self._restore(first, str(index))
+
+    async def rescue(self, survivor: str) -> None:
+        """Lose all disks but one, and follow docs/operating/lost-majority.md."""
+        self.say(f"all nodes stop, and only {survivor} keeps its disk")
+        await asyncio.gather(*map(self.target.kill, self.target.nodes))
+        option = " --replace" if self.setting.is_restore_replacing else ""
+        self.say(f"on {survivor}: quorate backup --data, then quorate restore{option}")
+        await self._restore(survivor, rescue.REPLACE if option else rescue.COPY)
+
+    @asynccontextmanager
+    async def old_disks_mounted(self, *nodes: str) -> AsyncIterator[None]:
+        """After a rescue, run these nodes on their former disks while the context is open."""
+        swaps = 0
+
+        async def swap() -> None:
+            nonlocal swaps
+            await asyncio.gather(*map(self.target.kill, nodes))
+            for node in nodes:
+                await self.target.swap_disks(node)
+                self.begun_anew.append((node, self.now()))
+                swaps += 1
+            await asyncio.gather(*map(self.target.revive, nodes))
+
+        async def count_effect() -> int:
+            return swaps
+
+        async with self._fault(
+            "old disks mounted", ", ".join(nodes), swap(), count_effect, swap, counted="disks"
+        ):
+            yield
+
+    async def _restore(self, first: str, how: str) -> None:
+        await self.target.restore(first, how)
         self.restores.append(self.now())
         self.begun_anew.append((first, self.now()))
-        for node in others:
-            await self._put_disk_aside(node)
+        for node in self.target.nodes:
+            if node != first:
+                await self._put_disk_aside(node)
         await asyncio.gather(*map(self.target.revive, self.target.nodes))
 
     async def restart(

@@ -1,7 +1,7 @@
-"""Take a stopped node back to its state before a log entry, with the commands of the manual.
+"""Make a new cluster's first disk from that of a stopped node, with the commands of the manual.
 
 The module can also be run as a program, inside a container that mounts the node's disk:
-`python -m quorate.chaos.lab.rescue DIRECTORY INDEX PROGRAM…`. If a command fails, it prints why to
+`python -m quorate.chaos.lab.rescue DIRECTORY HOW PROGRAM…`. If a command fails, it prints why to
 standard error and exits with status 2.
 """
 
@@ -17,10 +17,13 @@ from quorate.cluster.errors import QuorateError, StorageError
 from quorate.node.local.child_process import PYTHON
 from quorate.node.terminal import echo
 
+REPLACE, COPY = "replace", "copy"
 
-def restore_before(directory: Path, index: int, program: Sequence[str]) -> None:
-    """Move the data aside, and restore its state before the entry *index* in maintenance mode.
 
+def restore(directory: Path, how: str, program: Sequence[str]) -> None:
+    """Move the data aside, and restore it.
+
+    *how* is `REPLACE`, `COPY`, or the index of an entry before which to stop in maintenance mode.
     *program* is what the node runs, so that the commands have the same bug as the node.
 
     Raises:
@@ -28,9 +31,11 @@ def restore_before(directory: Path, index: int, program: Sequence[str]) -> None:
     """
     halted = directory / put_aside(directory)
     backup, restored = halted / "rescue.backup", halted / "restored"
-    _run(program, "backup", str(backup), "--data", str(halted), "--until", str(index))
+    until = ("--until", how) if how.isdigit() else ()
+    options = {REPLACE: ("--replace",), COPY: ()}.get(how, ("--maintenance", "--replace"))
+    _run(program, "backup", str(backup), "--data", str(halted), *until)
     # A restore needs an empty directory, and a container can write only inside the node's.
-    _run(program, "restore", str(backup), "--data", str(restored), "--maintenance")
+    _run(program, "restore", str(backup), "--data", str(restored), *options)
     for path in list(restored.iterdir()):
         path.rename(directory / path.name)
 
@@ -45,9 +50,9 @@ def _run(program: Sequence[str], command: str, *arguments: str) -> None:
 
 def main() -> int:
     """Restore the directory that the arguments name."""
-    directory, index, *program = sys.argv[1:]
+    directory, how, *program = sys.argv[1:]
     try:
-        restore_before(Path(directory), int(index), program)
+        restore(Path(directory), how, program)
     except QuorateError as error:
         echo(error, err=True)
         return 2

@@ -25,6 +25,7 @@ class Setting(NamedTuple):
     has_sagas: bool = False  # Workers also serve `saga_tasks.py`, and the checkers examine steps.
     buggy_node: str | None = None  # The only node that has the bug. If None, all have it.
     is_cause_removed: bool = True  # The operator refuses the type that has made the nodes halt.
+    is_restore_replacing: bool = True  # The operator gives `--replace` in a rescue.
 
     def program_of(self, node: str) -> tuple[str, ...]:
         """The module that *node* runs, and its first arguments."""

@@ -190,8 +190,11 @@ class DockerTarget(Impairing):
     async def put_disk_aside(self, node: str) -> None:
         await self._at_disk(node, "disk_corruption", "aside", "/data")
 
-    async def restore_before(self, node: str, index: int) -> None:
-        await self._at_disk(node, "rescue", "/data", str(index), *self._setting.program_of(node))
+    async def swap_disks(self, node: str) -> None:
+        await self._at_disk(node, "disk_corruption", "swap", "/data")
+
+    async def restore(self, node: str, how: str) -> None:
+        await self._at_disk(node, "rescue", "/data", how, *self._setting.program_of(node))
 
     # Network links.
 

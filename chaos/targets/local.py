@@ -150,9 +150,12 @@ class LocalTarget(Impairing):
     async def put_disk_aside(self, node: str) -> None:
         disk_corruption.put_aside(self._disk_of(node))
 
-    async def restore_before(self, node: str, index: int) -> None:
+    async def swap_disks(self, node: str) -> None:
+        disk_corruption.swap(self._disk_of(node))
+
+    async def restore(self, node: str, how: str) -> None:
         program = self.cluster.programs.get(node, self.cluster.settings.node_program)
-        await asyncio.to_thread(rescue.restore_before, self._disk_of(node), index, program)
+        await asyncio.to_thread(rescue.restore, self._disk_of(node), how, program)
 
     # Network links.
 

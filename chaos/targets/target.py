@@ -126,10 +126,13 @@ class Target(Protocol):
         data again from the other nodes.
         """
 
-    async def restore_before(self, node: str, index: int) -> None:
-        """Replace the data of a node that has ended by its state before the log entry *index*.
+    async def swap_disks(self, node: str) -> None:
+        """Exchange the data of a node that has ended with the first that was put aside."""
 
-        The node then starts a new cluster, in maintenance mode. The other nodes need empty disks.
+    async def restore(self, node: str, how: str) -> None:
+        """Replace the data of a node that has ended by a restore. `rescue.py` explains *how*.
+
+        The node then starts a new cluster. The other nodes need empty disks.
 
         Raises:
             QuorateError: the node is running, or the backup or the restore has failed.
