@@ -120,12 +120,11 @@ async def get_cluster_history(call: Call) -> Reply[types.History]:
 
 def _own_view(service: Service) -> types.Cluster:
     """This node's own view of the cluster, and the memory and disk space that it uses."""
-    status, usage = service.replica.status(), service.replica.usage()
-    installation, backups = service.installation, service.backups
-    maintenance = service.replica.machine.state.of(Maintenance)
+    replica, installation, backups = service.replica, service.installation, service.backups
+    status, usage, held = replica.status(), replica.usage(), replica.machine.state.of(Maintenance)
     return {
         **_shared(service.shared),
-        "cluster_id": service.replica.cluster_id or None,
+        "cluster_id": replica.cluster_id or None,
         "node_id": status.node_id,
         "role": status.role.value,
         "term": status.term,
@@ -133,8 +132,8 @@ def _own_view(service: Service) -> types.Cluster:
         "commit_index": status.commit_index,
         "applied_index": status.applied_index,
         "members": [_member(each, usage.disk_quotas.get(each.id)) for each in status.members],
-        "joining": _joining(service.replica.joining()),
-        "received_bytes": service.replica.received_bytes,
+        "joining": _joining(replica.joining()),
+        "received_bytes": replica.received_bytes,
         "quorum": status.has_quorum,
         "forming": status.is_forming,
         "majority_lost": bool(status.lost_majority),
@@ -143,8 +142,8 @@ def _own_view(service: Service) -> types.Cluster:
         "version": status.version,
         "rules": status.rules_version,
         "upgrade_pending": status.is_upgrade_pending,
-        "maintenance": maintenance.mode is not None,
-        "refused_types": len(maintenance.refused_types),
+        "maintenance": held.mode is not None,
+        "refused_types": len(held.refused_types),
         "clock_error": number(round(status.clock_error_seconds * 1000)),
         "state_bytes": usage.state_bytes,
         "state_bytes_max": usage.state_bytes_max,
@@ -167,7 +166,7 @@ def _own_view(service: Service) -> types.Cluster:
         "trouble": shown_trouble(status.trouble),
         "heals": status.heals,
         "evidence_files": usage.evidence_files,
-        "erased_before": service.replica.erased_before,
+        "erased_before": replica.erased_before,
         "sync_seconds": service.recorder.recent_syncs().percentile(0.99),
         "uptime_seconds": round(status.uptime_seconds, 3),
     }

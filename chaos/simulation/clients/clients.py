@@ -160,7 +160,7 @@ class Client(Caller):
 
     def _sending_seconds(self, attempt: Attempt) -> float:
         """How long a command takes on a narrow link, behind this client's earlier ones."""
-        rate, now = self.plan.knobs["client_bytes_per_second"], self.world.now
+        rate, now = float(self.plan.knobs["client_bytes_per_second"]), self.world.now
         if not rate or not isinstance(attempt.asked, Command):
             return 0.0
         self._sent_at = max(self._sent_at, now) + len(pack_command(attempt.asked)) / rate
