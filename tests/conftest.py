@@ -31,6 +31,7 @@ else:
 
 from quorate.node.local.child_process import PARENT_VARIABLE
 from quorate.node.local.cluster import LocalCluster, LocalSettings
+from quorate.node.worker.steps.running import staying
 from tests.command_server import CommandServer
 from tests.ports import next_base
 from tests.seeds import IS_FIXED, SEED
@@ -49,6 +50,8 @@ if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:  # `nohup` does the same w
 
 # Thousands of collected tests make each full garbage collection slow, so collect less often.
 gc.set_threshold(20_000)
+# Such a collection must not make a workflow look costly, because tests count its runs.
+staying.COSTLY_SECONDS = 5
 
 # Hypothesis tries 30 examples for each property, or 100 if QUORATE_TEST_EXAMPLES is set.
 EXAMPLES = 100 if "QUORATE_TEST_EXAMPLES" in os.environ else 30

@@ -117,6 +117,7 @@ SEAMS_OF_TIME = {
     "node/local/demo.py": "prints how many seconds each step took",
     "node/worker/retry.py": "turns the time that a handler has chosen into a delay",
     "node/worker/builtin_tasks.py": "the built-in types put a timestamp into their results",
+    "node/worker/steps/running/staying.py": "measures the CPU time that a replay would take",
     "node/logs.py": "limits how often a line is repeated",
     "node/backup_storage/s3.py": "a thread repeats failed requests for a limited time",
     "gateway/tracing/spans.py": "spans of the past need the time when they ended",

@@ -161,3 +161,4 @@ class Lease(NamedTuple):
     batch: tuple[int, bool] | None = None
     other_code_was_cut_off: bool = False  # See `Run`.
     origin_tenant: str | None = None  # The task's tenant, or the one from which it is derived.
+    holds_units: bool = False  # Whether a named limit or one of its queue counts the run.

@@ -28,6 +28,7 @@ def leases_fitting(leases: Sequence[Lease], bytes_max: int) -> int:
 # Copying this is much quicker than building so large a dict for each task.
 _EMPTY = cast("types.LeasedTask", dict.fromkeys(types.LeasedTask.__annotations__))
 del _EMPTY["data_bytes"], _EMPTY["batch"], _EMPTY["other_code_was_cut_off"], _EMPTY["origin_tenant"]
+del _EMPTY["holds_units"]
 
 
 def shown_lease(given: Lease) -> types.LeasedTask:
@@ -56,6 +57,8 @@ def shown_lease(given: Lease) -> types.LeasedTask:
         shown["batch"] = {"id": given.batch[0], "more": given.batch[1]}
     if given.other_code_was_cut_off:
         shown["other_code_was_cut_off"] = True
+    if given.holds_units:
+        shown["holds_units"] = True
     if given.origin_tenant is not None:
         shown["origin_tenant"] = given.origin_tenant
     if given.traceparent:

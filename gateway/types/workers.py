@@ -111,6 +111,9 @@ class LeasedTask(TypedDict):
     other_code_was_cut_off: NotRequired[
         Annotated[bool, "Present if a run with other code may have begun a step that is not saved."]
     ]
+    holds_units: NotRequired[
+        Annotated[bool, "Present if a named limit, or one of the queue, counts this run."]
+    ]
 
 
 class Leases(TypedDict):

@@ -27,6 +27,14 @@ def kept(value: Any) -> Any:
     return kept_with_size(value)[0]
 
 
+def kept_checkpoint(value: Any) -> Any:
+    """Like `kept`, with an error that names the checkpoint."""
+    try:
+        return kept(value)
+    except ValueError as error:
+        raise ValueError(f"the checkpoint cannot be saved: {error}") from None
+
+
 def kept_with_size(value: Any, bytes_max: int = PAYLOAD_BYTES_MAX) -> tuple[Any, int]:
     """Like `kept`, but also return the serialized size in bytes (0 for None and for integers)."""
     if value is None or (type(value) is int and INTEGER_MIN <= value <= INTEGER_MAX):

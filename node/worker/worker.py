@@ -281,6 +281,9 @@ class _Runner(SessionDriver):
         self._variables.run(Waiting(self._settings.slots).watch)
         self._variables.run(compensation.of_program.set, sys.exception())
         self._shared = Shared(self._loop, self._settings.replay, await self_check.refusal())
+        self._shared.has_free_slot = lambda: (
+            len(self._runs) + len(set(self._batches.values())) < self._settings.slots
+        )
         if self._shared.refusal:
             log.warning("%s", self._shared.refusal)
         with cluster_of_worker(self._urls, self._credentials):

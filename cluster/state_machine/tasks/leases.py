@@ -346,6 +346,7 @@ def lease_of(state: State, task: Task, worker: Worker, token: int, steps: StepPa
         (spec.tenant or extras.origin_tenant)
         if state.machine_version >= ORIGIN_TENANTS_FROM
         else None,
+        spec.has_limiters,
     )
     return _new(Lease, values)
 

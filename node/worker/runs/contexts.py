@@ -14,7 +14,7 @@ from typing import Any, Protocol
 from quorate.gateway.conversion.reports import UNDECLARED
 from quorate.gateway.wire import timestamps
 from quorate.node.worker.context import Cancellation, Context, ignore
-from quorate.node.worker.kept_values import kept
+from quorate.node.worker.kept_values import kept, kept_checkpoint
 from quorate.node.worker.outcomes import Outcome
 from quorate.node.worker.progress import NO_PROGRESS, Progress
 from quorate.node.worker.resources import Resource
@@ -99,7 +99,7 @@ class Reporter:
         self._report(shown=kept(value))
 
     def on_checkpoint(self, value: Any) -> None:
-        self._report(checkpoint=kept(value))
+        self._report(checkpoint=kept_checkpoint(value))
 
     def _report(self, **changes: Any) -> None:
         with _PROGRESS_LOCK:  # A handler may use several threads.

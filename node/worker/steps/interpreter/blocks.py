@@ -25,10 +25,11 @@ _CODES_MAX = 4_096
 class _Blocks:
     """The blocks of one function."""
 
-    __slots__ = ("_ends", "_entries", "_lines", "_starts", "code", "is_exit")
+    __slots__ = ("_depths", "_ends", "_entries", "_lines", "_starts", "code", "is_exit")
 
     def __init__(self, code: CodeType) -> None:
         self.code = code  # Its id is a key, so it must stay alive.
+        self._depths: dict[int, int] = {}
         self.is_exit = code.co_name in _EXITS
         bytecode: Any = dis.Bytecode(code)
         self._entries = [(e.start, e.end, e.target) for e in bytecode.exception_entries]
@@ -46,10 +47,13 @@ class _Blocks:
 
     def depth_at(self, offset: int) -> int:
         """How many exceptions the function is handling at this instruction."""
+        if offset in self._depths:
+            return self._depths[offset]
         depth, target = 0, self._target_of(offset) if self._ends else None
         while target is not None:  # Follow an exception on its way out of the function.
             depth += (target in self._ends) - (target in self._starts)
             target = self._target_of(target)
+        self._depths[offset] = depth
         return depth
 
     def catches_at(self, offset: int) -> bool:

@@ -17,7 +17,7 @@ from typing import Any, Literal, NoReturn, Protocol, cast
 
 from quorate.cluster.state_machine.step_values import CANCEL, CLEANUP
 from quorate.node.worker.context import Context, GiveUp, NotStarted
-from quorate.node.worker.kept_values import kept
+from quorate.node.worker.kept_values import kept, kept_checkpoint
 from quorate.node.worker.outcomes import Suspended
 from quorate.node.worker.session.actions import Object
 from quorate.node.worker.session.output import OfStep
@@ -32,6 +32,7 @@ from quorate.node.worker.steps.running.attempts import Attempts
 from quorate.node.worker.steps.running.cancels import Cancels
 from quorate.node.worker.steps.running.functions import call_on, calling_step, check_caller
 from quorate.node.worker.steps.running.saving import Link, Saver, Shared
+from quorate.node.worker.steps.running.staying import Stay
 from quorate.node.worker.steps.running.timeouts import Timeouts
 from quorate.node.worker.steps.running.waiters import TaskWaiter, ThreadWaiter, Waiter
 from quorate.node.worker.steps.step import Step
@@ -93,6 +94,7 @@ class Engine:
         self.branches = Branches(root)
         self.cancelled = context.cancelled  # That of the run, also if a function is calling.
         self.attempts = Attempts(self, lease)
+        self.stay = Stay(self.replay, shared, lease)
         self.saver = Saver(self)
         self.woken: set[Waiter] = set()  # Their branches have not continued yet.
         self._may_replay = is_resumed(page) or (not is_loaded and context.deliveries > 1)
@@ -172,7 +174,7 @@ class Engine:
         check_caller(self.replay, "restart")
         with self.lock:
             if self.replay.restart is None and "ended" not in self.phases:
-                self.replay.restart = {"checkpoint": kept(checkpoint)}
+                self.replay.restart = {"checkpoint": kept_checkpoint(checkpoint)}
                 self._restarter = self.branches.current().owner
 
     def _restart_ending(self) -> Suspended | GiveUp:
@@ -258,6 +260,7 @@ class Engine:
 
     def _begin(self, waiter: Waiter) -> None:
         if "ended" not in self.phases:
+            self.stay.on_wait()
             if self.branches.uses:  # Reading its dependencies does not make a task a workflow.
                 self.link.tell("use")
             if waiter.step.is_protected and waiter.step.undoes:
@@ -291,6 +294,7 @@ class Engine:
 
     def _leave(self, waiter: Waiter) -> None:
         with self.lock:
+            self.stay.on_code()
             self.woken.discard(waiter)
             is_abandoned = waiter in self.replay.waits
             if is_abandoned:
@@ -472,6 +476,8 @@ class Engine:
             self._end(replay.failure)
         elif "running" not in self.phases and not (self.phases.has_shown_cancel or owes_steps):
             self._leave_branches()
+        elif self.stay.until and self.stay.goes_on:
+            self.wakeup = self.loop.call_at(self.stay.until, self.advance, context=self._variables)
         elif replay.waits or "running" not in self.phases:
             self._await_quiet(_QUIET_TURNS, self.branches.uses)
 
@@ -488,7 +494,9 @@ class Engine:
             self._finish()
 
     def _must_poll(self) -> bool:
-        """Whether to wait for steps here, because a function or a timeout keeps the run alive."""
+        """Whether to wait for steps here, because something keeps the run alive."""
+        if self.stay.until and self.stay.goes_on:
+            return True
         is_awaited = bool(self.replay.running) and self.replay.waits_for_cluster
         return is_awaited or (self.timeouts is not None and self.timeouts.needs_cluster)
 

@@ -88,6 +88,7 @@ class Shared:
     # Whether a handler has used steps. Until its first run has ended, it may.
     uses_steps: dict[str, bool] = field(default_factory=dict)
     searched_loops: set[tuple[str, str]] = field(default_factory=set)  # See `hash_order.py`.
+    has_free_slot: Callable[[], bool] = bool  # Only a worker knows that it has one.
     new_replay: Callable[..., Replay] = Replay  # `node/checking` has one that starts no steps.
 
 
@@ -155,7 +156,7 @@ class Saver:
         self.has_added = False  # Then the cluster counts the attempts anew.
         self._context, self._link, self._shared = engine.context, engine.link, engine.shared
         self._replay, self._backlog, self._lock = engine.replay, engine.replay.backlog, engine.lock
-        self._untimed_seconds = engine.attempts.untimed_seconds
+        self._untimed_seconds, self._stay = engine.attempts.untimed_seconds, engine.stay
         self._on_answer = engine.advance
         self._trace = carried()  # Children appear under the span of this run.
         self._has_said_more = False
@@ -207,8 +208,8 @@ class Saver:
         batch, continues = self._backlog.take_batch()
         on_end = partial(self._on_exchanged, batch, continues)
         cursor = self._replay.journal.cursor
-        newer = self._newer_fields()
-        if not batch and "warnings" not in newer:
+        if not (batch or (self._backlog.warnings and self._replay.rules.is_versioned)):
+            self._newer_fields()  # The first version only logs its warnings.
             return _Exchange(self._link, ("steps", {"cursor": cursor}, {}), on_end)
         steps, has_children = [], False
         for step, fields, *_ in batch:
@@ -219,7 +220,9 @@ class Saver:
                 # A worker of 0.5.0 restarts at once, and would stop at a compensation after that.
                 sent["compensates"] = CLEANUP if self._replay.restart else step.compensates
             has_children |= "task" in fields
-        body = {"steps": steps, "continues": continues, "cursor": cursor, **newer}
+        if has_children and self._replay.rules.is_versioned:
+            self._stay.begin()
+        body = {"steps": steps, "continues": continues, "cursor": cursor, **self._newer_fields()}
         self._has_said_more = has_children and self._backlog.has_children_to_resume
         if self._has_said_more:
             body["more"] = True
@@ -235,7 +238,7 @@ class Saver:
                 log.warning(
                     "task %s of type %s: %s", self._context.task_id, self._context.type, text
                 )
-        if seconds := self._untimed_seconds():
+        if seconds := max(self._untimed_seconds(), self._stay.until and self._stay.seconds_left):
             fields["untimed"] = round(seconds, 3)
         return fields if self._replay.rules.is_versioned else {}
 

@@ -15,7 +15,7 @@ from quorate.cluster.state_machine.step_values import signal_step
 from quorate.gateway.client.signals import as_sent
 from quorate.node.worker.context import Context, as_current
 from quorate.node.worker.handler import Handler
-from quorate.node.worker.kept_values import kept
+from quorate.node.worker.kept_values import kept, kept_checkpoint
 from quorate.node.worker.outcomes import Completed
 from quorate.node.worker.steps.core.journal import Journal, Saved
 from quorate.node.worker.steps.core.replay import Replay
@@ -73,7 +73,7 @@ class BareShell:
 
     def restart(self, checkpoint: Any) -> NoReturn:
         context, read = self.context, self.replay.read
-        written = kept(context._reports.write("checkpoint", checkpoint))
+        written = kept_checkpoint(context._reports.write("checkpoint", checkpoint))
         context.last_checkpoint = context._reports.read("checkpoint", written)
         context.signals = {name: each[read.get(name, 0) :] for name, each in self._signals.items()}
         context._workflow = BareShell(context, self._results).workflow

@@ -1,0 +1,67 @@
+"""Lets a run whose replay is costly wait for new children, for as long as that replay would take.
+
+So a quick child saves a replay, and a slow one wastes at most the time of one. Call the methods
+while holding the engine's lock.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from typing import TYPE_CHECKING
+
+from quorate.node.worker.session.actions import Object
+from quorate.node.worker.steps.core.replay import Replay
+from quorate.node.worker.steps.kinds import Single, Wait
+
+if TYPE_CHECKING:
+    from quorate.node.worker.steps.running.saving import Shared
+
+COSTLY_SECONDS = 0.025  # A shorter replay is not worth a slot.
+
+
+class Stay:
+    """Measures the CPU time of the handler's code between its waits, which a replay repeats."""
+
+    until = 0.0  # By the clock of the event loop.
+    _cost_seconds = 0.0
+
+    def __init__(self, replay: Replay, shared: Shared, lease: Object) -> None:
+        self._replay, self._shared = replay, shared
+        self._holds_units = "holds_units" in lease
+        self._since = {threading.get_ident(): time.thread_time()}
+
+    def on_code(self) -> None:
+        """The handler's code goes on, on this thread."""
+        self._since[threading.get_ident()] = time.thread_time()
+
+    def on_wait(self) -> None:
+        """It has come to a wait."""
+        if (since := self._since.pop(threading.get_ident(), None)) is not None:
+            self._cost_seconds += time.thread_time() - since
+
+    def begin(self) -> None:
+        """Decide whether the run may wait for the children that it is adding."""
+        is_costly = self._cost_seconds >= COSTLY_SECONDS
+        may_stay = is_costly and not self._holds_units and self._shared.has_free_slot()
+        self.until = self._shared.loop.time() + self._cost_seconds if may_stay else 0
+
+    @property
+    def seconds_left(self) -> float:
+        """How long the run may still stay, which must not count towards the task's timeout."""
+        return max(self.until - self._shared.loop.time(), 0)
+
+    @property
+    def goes_on(self) -> bool:
+        """Whether the run stays, instead of being suspended."""
+        replay = self._replay
+        is_usual = all(each in replay.phases for each in ("working", "forward", "running"))
+        if not (is_usual and replay.waits and self.seconds_left):
+            return False
+        return all(map(_is_for_children, replay.waits))
+
+
+def _is_for_children(wait: Wait) -> bool:
+    """A sleep may limit the wait."""
+    kinds = {each.kind if type(each) is Single else "signal" for each in wait.step.unended()}
+    return wait.is_started and kinds - {"sleep"} == {"task"}
