@@ -24,8 +24,9 @@ from quorate.gateway.conversion.dropped_fields import dropped_fields
 from quorate.node.checking.findings import Finding
 from quorate.node.checking.local_run import LocalRun, Program, Start
 from quorate.node.checking.saved_tasks import SavedTask
+from quorate.node.checking.step_use import may_use_steps
 from quorate.node.worker.context import NotStarted
-from quorate.node.worker.outcomes import CANCELLED, Failed, Suspended
+from quorate.node.worker.outcomes import CANCELLED, Completed, Failed, Suspended
 from quorate.node.worker.progress import Progress
 from quorate.node.worker.session.actions import Object
 from quorate.node.worker.steps.core.journal import is_asked_for, is_of_code
@@ -64,11 +65,17 @@ def can_start(findings: Iterable[Finding]) -> bool:
 
 async def judge_steps(program: Program, saved: SavedTask) -> tuple[list[Finding], LocalRun | None]:
     """Replay a workflow whose handler can start. Returns the findings, and the dry run."""
-    if not program.handlers[saved.task["type"]].has_context:
-        text = "the handler takes no context now, so it would do all its work again"
+    if not may_use_steps(program.handlers[saved.task["type"]], saved):
+        text = (
+            "the handler takes no context now, so it would do all its work again. If it still"
+            " uses steps, give it the parameter `context`, so that it can be checked"
+        )
         return [Finding("repeats", text)], None
     run = LocalRun(program, saved)
     await run.run(RUN_SECONDS_MAX)
+    is_plain = not (program.handlers[saved.task["type"]].has_context or run.made)
+    if is_plain and isinstance(run.outcome, Completed) and any(map(_is_work, saved.steps)):
+        return [Finding("repeats", "the handler makes no steps now, so it repeats its work")], run
     return judge_run(saved, run), run
 
 
@@ -106,6 +113,10 @@ def listed(names: Iterable[str]) -> str:
 def _dropped(annotation: Annotation, value: object, place: str) -> Iterator[Finding]:
     for name in dropped_fields(annotation, value):
         yield Finding("dropped_field", f"the saved field {name} in {place} would be dropped")
+
+
+def _is_work(step: Object) -> bool:
+    return is_of_code(step["name"]) and step["kind"] != StepKind.SLEEP
 
 
 def _has_effect(step: Object) -> bool:

@@ -31,6 +31,7 @@ from quorate.node.checking.judging import (
 from quorate.node.checking.local_run import LocalRun, Program
 from quorate.node.checking.programs import opened
 from quorate.node.checking.saved_tasks import SavedTask, read_task
+from quorate.node.checking.step_use import may_use_steps
 from quorate.node.commands.calls import confirm, yes_option
 from quorate.node.commands.check import resources_option
 from quorate.node.commands.options import patience_option, url_option
@@ -127,7 +128,7 @@ class _Session:
         if not can_start(findings):
             return status
         effects = "the whole handler"
-        if self._saved.is_workflow and handler.has_context:
+        if self._saved.is_workflow and may_use_steps(handler, self._saved):
             run = asyncio.run(self._run(with_resources=with_resources, runs_functions=False))
             findings = judge_run(self._saved, run)
             if isinstance(run.outcome, Failed):  # `_print_end` shows its error.

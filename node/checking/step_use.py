@@ -1,0 +1,56 @@
+"""Decides whether a handler may still use steps. A dry run of any other would do all its work."""
+
+from __future__ import annotations
+
+import gc
+import inspect
+import re
+from collections.abc import Iterator
+from functools import cache
+from types import CodeType, FunctionType, MethodType, ModuleType
+from typing import Any
+
+from quorate.node.checking.saved_tasks import SavedTask
+from quorate.node.worker.handler import Handler
+
+_FUNCTIONS_MAX = 500
+_OF_AGENT = re.compile(r" \d+/model \d+#")
+
+
+def may_use_steps(handler: Handler[..., Any], saved: SavedTask) -> bool:
+    """Whether it takes a context, has run an agent, or has a way to `Context.current()`."""
+    if handler.has_context or any(_OF_AGENT.search(each["name"]) for each in saved.steps):
+        return True
+    return _leads_to_current(handler.function)
+
+
+@cache
+def _leads_to_current(function: object) -> bool:
+    found = list(_functions_in(function, set()))
+    for each in found:
+        names = set(_names_in(each.__code__))
+        if {"Context", "current"} <= names:
+            return True
+        used = [each.__globals__.get(name) for name in sorted(names)]
+        used += gc.get_referents(*each.__closure__ or ())  # A cell may be empty.
+        for value in used if len(found) < _FUNCTIONS_MAX else ():
+            found += [other for other in _functions_in(value, names) if other not in found]
+    return False
+
+
+def _names_in(code: CodeType) -> Iterator[str]:
+    yield from code.co_names
+    for each in code.co_consts:
+        if isinstance(each, CodeType):
+            yield from _names_in(each)
+
+
+def _functions_in(value: object, names: set[str]) -> Iterator[FunctionType]:
+    """*value* itself, or its attributes with these *names*. This runs no code of the program."""
+    owner = value if issubclass(type(value), type | ModuleType) else type(value)
+    for each in (value, *(inspect.getattr_static(owner, name, None) for name in sorted(names))):
+        function: Any = each
+        if type(function) in (MethodType, staticmethod, classmethod):
+            function = function.__func__
+        if type(function) is FunctionType:
+            yield function
