@@ -56,6 +56,8 @@ async def chat(context: Context) -> None:
             text = await context.signal(message, timeout=timedelta(days=1))
         except TimeoutError:
             return
+        except ValueError:  # The message is no text.
+            continue
         context.emit(Question(text))
         try:
             history = (await agent.run(text, message_history=history)).all_messages()

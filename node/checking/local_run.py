@@ -72,7 +72,7 @@ class LocalRun:
         self.runs_functions = runs_functions
         self.steps = _LocalSteps(saved.page)
         self._program = program
-        self._saved = saved
+        self._saved = saved.without_last_failure_notes()
         self._ended = asyncio.Event()
 
     async def run(self, seconds_max: float = math.inf) -> None:

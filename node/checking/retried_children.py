@@ -37,6 +37,8 @@ async def judge_children(client: Client, saved: SavedTask, run: LocalRun) -> lis
 
 
 def _is_recognized(step: Object, made: Single | None) -> bool:
+    if made is not None and made.kind == "task" and made.call[0] is None:
+        return True  # An adapter has come to it without its code.
     if made is None or made.inputs is None or made.inputs != step.get("inputs"):
         return False
     return not getattr(made.call[0], "former_names", ())  # The digest may be of a former type.

@@ -16,7 +16,7 @@ from quorate.cluster.state_machine.step_values import (
 from quorate.gateway import types
 from quorate.gateway.client.client import Client
 from quorate.node.worker.session.actions import Object
-from quorate.node.worker.steps.core.journal import is_asked_for
+from quorate.node.worker.steps.core.journal import NOTE_PREFIX, is_asked_for
 
 
 class SavedTask(NamedTuple):
@@ -51,6 +51,16 @@ class SavedTask(NamedTuple):
             "replay": task.get("replay", FIRST_REPLAY if self.is_workflow else NEWEST_REPLAY),
             "steps": self.page,
         }
+
+    def without_last_failure_notes(self) -> SavedTask:
+        """A dead letter without the notes that a retry discards, so that mended code may go on."""
+        if self.page is None or self.task["status"] != "failed":
+            return self
+        last = max((e["added"] for e in self.steps if is_asked_for(e["name"])), default=0)
+        notes = (e for e in self.steps if e["name"].startswith(NOTE_PREFIX) and e["added"] > last)
+        lost = {each["name"] for each in notes if each["status"] == "failed"}
+        steps = [each for each in self.steps if each["name"] not in lost]
+        return SavedTask(self.task, {**self.page, "steps": steps})
 
     def before(self, name: str) -> SavedTask:
         """The task without the step *name* and the later ones, but with all its signals.

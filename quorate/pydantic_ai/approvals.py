@@ -19,9 +19,11 @@ from pydantic_ai import ToolCallPart, ToolDenied
 from pydantic_ai.durable_exec import ExternalEventError, ExternalEventWaiter
 
 from quorate.node.worker.context import SleepTime
+from quorate.node.worker.retry import SECONDS_MAX
+from quorate.node.worker.steps.adapters import encrypted, steps_of
 from quorate.node.worker.steps.errors import InvalidSignal, SignalTimeout
-from quorate.pydantic_ai.backend import legal
-from quorate.pydantic_ai.steps import Saved, encrypted, run_step, running_context
+from quorate.pydantic_ai.calls import APPROVE, Call
+from quorate.pydantic_ai.steps import Saved, legal, run_step, running_context
 
 _KEY_CHARACTERS = 12
 
@@ -51,7 +53,7 @@ async def ask(call: ToolCallPart, on_approval: OnApproval | None, *, encrypt: bo
     """Emit an `Approval` for *call* in a step, and return the name of its signal."""
 
     async def asking() -> Saved:
-        signal = _signal_for(f"approve-{call.tool_name}")
+        signal = _signal_for(APPROVE + call.tool_name)
         approval = Approval(signal, call.tool_name, call.args_as_dict())
         if on_approval is not None:
             # A plain function may block. An async one only makes its coroutine on the thread.
@@ -61,11 +63,20 @@ async def ask(call: ToolCallPart, on_approval: OnApproval | None, *, encrypt: bo
         running_context().emit(approval)
         return {"value": signal}
 
-    return str(await run_step("ask", asking, encrypt=encrypt, options={}))
+    return str((await run_step("ask", asking, encrypt=encrypt, options={}))["value"])
+
+
+def saved_question(call: Call | None) -> str | None:
+    """The step in which an earlier run has asked about *call*, unless this run has come to it."""
+    if call is None:
+        return None
+    return next((each for each in call.ahead if call.kind_of(each) == "question"), None)
 
 
 async def decision(signal: str, patience: SleepTime | None) -> bool | ToolDenied:
     """Wait for True or False. Other data leave the question open."""
+    if patience is None and steps_of(running_context()).has_timeout(signal):
+        patience = SECONDS_MAX  # The saved sleep has its own duration.
     while True:
         try:
             with suppress(InvalidSignal):
@@ -91,7 +102,8 @@ class SignalWaiter(ExternalEventWaiter):
             signal = _signal_for(name)
             return {"value": [signal, await ask(signal)]}
 
-        signal, answer = await run_step(legal(name), asking, encrypt=self.encrypt, options={})
+        saved = await run_step(legal(name), asking, encrypt=self.encrypt, options={})
+        signal, answer = saved["value"]
         if answer is None:
             hint = encrypted(Any) if self.encrypt else Any
             try:

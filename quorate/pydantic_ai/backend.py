@@ -5,17 +5,23 @@ A name has the number of the agent's request to the model, so it does not depend
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, cast
 
 from pydantic_ai import ModelResponse, ToolsetTool
 from pydantic_ai import durable_exec as durable
+from pydantic_ai.exceptions import ModelRequestTimeout
 
 from quorate.node.worker.steps.step import StepOptions
-from quorate.pydantic_ai.steps import Saved, run_step, running_context
+from quorate.pydantic_ai import text
+from quorate.pydantic_ai.runs import Run, run_of
+from quorate.pydantic_ai.steps import Saved, legal, run_step, running_context
 from quorate.pydantic_ai.tools import refuse_bare_handler
 
 METADATA_KEY = "quorate"  # In a tool's metadata, for the options of its steps.
+RELAY_ID = "quorate relay"  # See `toolsets.Relay`.
 
 Operation = durable.DurableOperation[Any, Any, Any]
 
@@ -37,6 +43,7 @@ _NAMES = {
 class Backend(durable.DurableOperationBackend[StepOptions]):
     """The steps of one agent."""
 
+    stream: bool
     encrypt: bool
     model_options: StepOptions
     tool_options: StepOptions
@@ -74,33 +81,63 @@ class _Bound:
     backend: Backend
 
     async def __call__(self, params: Any, *, config: object | None = None) -> Any:
-        operation, backend = self.operation, self.backend
-
-        async def call() -> Saved:
-            result = await operation.handler(params)
-            saved: Saved = {"value": operation.result_codec.dump(result)}
-            # A streamed result may wrap its response.
-            if isinstance(response := getattr(result, "response", result), ModelResponse):
-                saved["model"] = response.model_name or ""
-                saved["input_tokens"] = response.usage.input_tokens
-                saved["output_tokens"] = response.usage.output_tokens
-            return saved
-
+        operation, kind = self.operation, self.operation.operation_id
+        is_tool = isinstance(kind, durable.ToolsetCallToolId)
+        run = run_of(params.run_context) if isinstance(kind, durable.ModelRequestId) else None
+        if run is not None:
+            run.begin_turn(params.run_context.run_step)
         if config is None:
-            config = backend.options_of(operation)
-        value = await run_step(
-            _name_of(operation.operation_id, params),
-            call,
-            encrypt=backend.encrypt,
+            config = self.backend.options_of(operation)
+        saved = await run_step(
+            _name_of(kind, params),
+            partial(self._call, params) if run is None else partial(self._request, params, run),
+            encrypt=self.backend.encrypt,
             options=cast("StepOptions", config),
             inputs=_prompt_in(params),
+            usage=params.ctx.usage if is_tool else None,
+            may_have_steps=getattr(kind, "toolset_id", None) == RELAY_ID,
         )
-        return operation.result_codec.load(value)
+        result = operation.result_codec.load(saved["value"])
+        if run is not None:
+            is_held = "held" in saved.get("facts", ())
+            run.held_text = text.text_of(_response_in(result)) if is_held else ""
+        return result
+
+    async def _call(self, params: Any) -> Saved:
+        return self._saved_form(await self.operation.handler(params))
+
+    async def _request(self, params: durable.ModelRequestParams, run: Run) -> Saved:
+        text.is_held.set(self.backend.stream and text.may_be_rejected(params))
+        try:
+            async with asyncio.timeout(run.request_seconds) as limit:
+                result = await self.operation.handler(params)
+        except TimeoutError:
+            if not limit.expired():
+                raise
+            model = cast("durable.ModelRequestId", self.operation.operation_id).model_name
+            raise ModelRequestTimeout(model, run.request_seconds or 0) from None
+        facts, response = run.news.copy(), _response_in(result)
+        if called := run.offered.intersection(each.tool_name for each in response.tool_calls):
+            facts["tools"] = sorted(called)
+        if text.is_held.get() and (words := text.text_of(response)):
+            if called:  # The text is no answer, so nothing rejects it.
+                running_context().emit(words)
+            else:
+                facts["held"] = True
+        return {**self._saved_form(result), "facts": facts}
+
+    def _saved_form(self, result: Any) -> Saved:
+        saved: Saved = {"value": self.operation.result_codec.dump(result)}
+        if isinstance(response := _response_in(result), ModelResponse):
+            saved["model"] = response.model_name or ""
+            saved["input_tokens"] = response.usage.input_tokens
+            saved["output_tokens"] = response.usage.output_tokens
+        return saved
 
 
-def legal(name: str) -> str:
-    """*name* without the characters that a step's name must not have."""
-    return name.replace("#", "_").replace(":", "_")
+def _response_in(result: Any) -> Any:
+    """A streamed result may wrap its response."""
+    return getattr(result, "response", result)
 
 
 def _name_of(operation: durable.DurableOperationId, params: Any) -> str:

@@ -5,46 +5,52 @@ Outside a task, and inside the function of a step, it changes nothing.
 
 from __future__ import annotations
 
+import asyncio
+import math
 import uuid
 from collections.abc import AsyncGenerator, AsyncIterable, Iterator, Mapping
-from contextlib import ExitStack, aclosing, contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import replace
+from datetime import datetime
 from typing import Any, TypeVar
 
 from pydantic_ai import (
+    AbstractToolset,
+    Agent,
     AgentRunResult,
     AgentStreamEvent,
+    ApprovalRequired,
     DeferredToolRequests,
     DeferredToolResults,
-    ModelResponse,
-    PartDeltaEvent,
-    PartStartEvent,
+    ModelRequestNode,
+    ModelSettings,
     RunContext,
-    TextPart,
-    TextPartDelta,
     ToolCallPart,
     ToolDefinition,
 )
+from pydantic_ai import capabilities as hooks
 from pydantic_ai import durable_exec as durable
 from pydantic_ai.agent import EventStreamHandler
 from pydantic_ai.capabilities import (
     CapabilityOrdering,
     HandleDeferredToolCalls,
     ValidatedToolArgs,
-    WrapRunHandler,
-    WrapToolExecuteHandler,
 )
-from pydantic_ai.models import Model
+from pydantic_ai.models import Model, ModelRequestContext
+from pydantic_ai.output import OutputContext
 from pydantic_ai.tool_manager import ToolManager
 
-from quorate.gateway.conversion.annotations import Annotation
-from quorate.gateway.conversion.reports import ReportTypes
-from quorate.node.worker.context import Context, GiveUp, SleepTime
-from quorate.node.worker.steps.adapters import Steps, checked_options, sleep_fields
+from quorate.node.worker.context import Context, GiveUp, NotStarted, SleepTime
+from quorate.node.worker.steps import adapters
+from quorate.node.worker.steps.adapters import checked_options, sleep_fields, steps_of
 from quorate.node.worker.steps.step import StepOptions
-from quorate.pydantic_ai import approvals, errors
-from quorate.pydantic_ai.backend import METADATA_KEY, Backend, legal
-from quorate.pydantic_ai.steps import encrypted, running_context, workflow_context
+from quorate.pydantic_ai import approvals, clocks, errors, model_settings, toolsets
+from quorate.pydantic_ai.backend import METADATA_KEY, Backend
+from quorate.pydantic_ai.calls import Call, call_of, executing
+from quorate.pydantic_ai.outputs import Answer
+from quorate.pydantic_ai.runs import Run, run_of
+from quorate.pydantic_ai.steps import legal, running_context, workflow_context
+from quorate.pydantic_ai.text import emitting
 from quorate.pydantic_ai.tools import refuse_clear_task
 
 Deps = TypeVar("Deps")
@@ -106,11 +112,11 @@ class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
             sleep_fields("approval_timeout", approval_timeout)
         if not (on_approval is None or callable(on_approval)):
             raise TypeError(f"on_approval must be a function, not {on_approval!r}")
-        handler = _emitting(event_stream_handler) if stream else event_stream_handler
+        handler = emitting(event_stream_handler) if stream else event_stream_handler
         super().__init__(models=models, event_stream_handler=handler, name=name)
-        self._stream = stream
+        self._relay: AbstractToolset[Any] | None = None
         self._has_own_handler = event_stream_handler is not None
-        self._backend = Backend(encrypt, model_options or {}, tool_options or {})
+        self._backend = Backend(stream, encrypt, model_options or {}, tool_options or {})
         self._approvals = approvals
         self._approval_timeout = approval_timeout
         self._on_approval = on_approval
@@ -130,25 +136,57 @@ class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
     def get_default_run_id(self) -> str | None:
         if (context := workflow_context()) is None:
             return None
-        steps, name = Steps(context), f"id of {self.name}"
+        steps, name = steps_of(context), f"id of {self.name}"
         place = (context.task_id, steps.restarts, steps.scoped(name))
         return str(uuid.uuid5(uuid.NAMESPACE_URL, f"{place} {steps.count_use(name)}"))
 
     def get_default_conversation_id(self, run_id: str) -> str | None:
         return durable.conversation_id_from_run_id(run_id) if self.in_durable_context else None
 
+    def get_run_clock(self) -> clocks.Clock | None:
+        adapters.on_nested_step.get()()  # This is the first hook that each run calls.
+        context = workflow_context()
+        clocks.starting.set(clocks.Clock() if context and steps_of(context).is_durable else None)
+        return clocks.starting.get()
+
+    async def get_run_start_time(self, run_id: str) -> datetime | None:
+        del run_id
+        if (clock := clocks.starting.get()) is None:
+            return None
+        clock.has_timeout = True
+        return clock.start
+
+    def get_wrapper_toolset(self, toolset: AbstractToolset[Deps]) -> AbstractToolset[Deps] | None:
+        found = super().get_wrapper_toolset(toolset)
+        if not self.in_durable_context or isinstance(toolset, toolsets.Relay):
+            return found
+        return toolsets.wrapped(found or toolset, self._durable_relay)
+
+    def _durable_relay(self) -> AbstractToolset[Any]:
+        """Pydantic AI makes only those toolsets durable with which an agent was created."""
+        if self._relay is None:
+            relay, backend = toolsets.Relay(), self._backend
+            alike = QuorateDurability[Any](
+                encrypt=backend.encrypt, tool_options=backend.tool_options
+            )
+            owner = Agent("test", name=self.name, toolsets=[relay], capabilities=[alike])
+            bound = alike.from_agent(owner)
+            self._relay = bound.get_wrapper_toolset(relay) if bound else None
+        assert self._relay is not None, "the relay's agent has this capability"
+        return self._relay
+
     async def wrap_run(
-        self, ctx: RunContext[Deps], *, handler: WrapRunHandler
+        self, ctx: RunContext[Deps], *, handler: hooks.WrapRunHandler
     ) -> AgentRunResult[Any]:
         if (context := workflow_context()) is None:
             return await handler()
         with ExitStack() as stack:
-            steps, name = Steps(context), legal(self.name)
+            steps, name = steps_of(context), legal(self.name)
             stack.enter_context(context.scope(f"{name} {steps.count_use(name)}"))
             stack.enter_context(durable.replay_scope())
             if self._backend.encrypt:
                 stack.enter_context(_encrypting(context))
-            elif context._secrets is not None and context._secrets.has_values:
+            elif adapters.has_secrets(context):
                 steps.warn(
                     f"the task has encrypted values, but the agent {self.name!r} saves its"
                     " conversation in clear: use QuorateDurability(encrypt=True)"
@@ -156,7 +194,65 @@ class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
             # Only on the worker's event loop do branches replay in a fixed order.
             if not steps.orders_branches:
                 stack.enter_context(ToolManager.parallel_execution_mode("sequential"))
+            await steps.load()
+            stack.enter_context((run := Run(steps, ctx.run_id)).entered())
+            if (clock := clocks.starting.get()) is not None:
+                stack.enter_context(clock.limiting(run, ctx.deadline))
             return await super().wrap_run(ctx, handler=handler)
+
+    async def on_run_error(
+        self, ctx: RunContext[Deps], *, error: BaseException
+    ) -> AgentRunResult[Any]:
+        if (run := run_of(ctx)) is not None:
+            error = errors.as_final(error, run.last_answer)
+            try:
+                run.check_error(error)
+            except asyncio.CancelledError:  # Pydantic AI would show the handler *error* instead.
+                raise NotStarted("steps_changed: the run has ended") from None
+        raise error
+
+    async def before_node_run(
+        self, ctx: RunContext[Deps], *, node: hooks.AgentNode[Deps]
+    ) -> hooks.AgentNode[Deps]:
+        if isinstance(node, ModelRequestNode) and (run := run_of(ctx)) and run.turn:
+            run.conclude_turn(node.request)
+        return await super().before_node_run(ctx, node=node)
+
+    async def prepare_model_request(
+        self, ctx: RunContext[Deps], request_context: ModelRequestContext
+    ) -> ModelRequestContext:
+        if (run := run_of(ctx)) is not None:
+            model_settings.move_timeout(request_context, run)
+        return await super().prepare_model_request(ctx, request_context)
+
+    async def resolve_model_settings(self, ctx: object, *, model: Model) -> ModelSettings | None:
+        del ctx
+        return model_settings.for_connection(model)
+
+    async def wrap_output_process(
+        self,
+        ctx: RunContext[Deps],
+        *,
+        output_context: OutputContext,
+        output: Any,
+        handler: hooks.WrapOutputProcessHandler,
+    ) -> Any:
+        if (run := run_of(ctx)) is None or ctx.partial_output:
+            return await handler(output)
+        return await Answer(run, self._backend, ctx, output_context, output).process(handler)
+
+    async def wrap_tool_validate(
+        self,
+        ctx: RunContext[Deps],
+        *,
+        call: ToolCallPart,
+        tool_def: ToolDefinition,
+        args: hooks.RawToolArgs,
+        handler: hooks.WrapToolValidateHandler,
+    ) -> ValidatedToolArgs:
+        del tool_def
+        own = call_of(ctx, call)
+        return await (handler(args) if own is None else own.validate(args, handler))
 
     async def wrap_tool_execute(
         self,
@@ -165,20 +261,28 @@ class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
         call: ToolCallPart,
         tool_def: ToolDefinition,
         args: ValidatedToolArgs,
-        handler: WrapToolExecuteHandler,
+        handler: hooks.WrapToolExecuteHandler,
     ) -> Any:
+        own = call_of(ctx, call)
+        if own is not None and not ctx.tool_call_approved and own.next_kind == "question":
+            raise ApprovalRequired
         with ExitStack() as stack:
             if self._backend.encrypt:
                 refuse_clear_task(tool_def)
             if (context := workflow_context()) is not None:
-                stack.enter_context(context.scope(_scope_of(call, ctx)))
-            return await super().wrap_tool_execute(
+                stack.enter_context(context.scope(_scope_of(own)))
+                stack.callback(executing.set, executing.get())
+                executing.set(own)
+            result = await super().wrap_tool_execute(
                 ctx, call=call, tool_def=tool_def, args=args, handler=handler
             )
+        if own is not None:
+            own.warn_unless_saved(tool_def)
+        return result
 
     @property
     def has_wrap_run_event_stream(self) -> bool:
-        return self._has_own_handler or (self._stream and self.in_durable_context)
+        return self._has_own_handler or (self._backend.stream and self.in_durable_context)
 
     async def wrap_run_event_stream(
         self, ctx: RunContext[Deps], *, stream: AsyncIterable[AgentStreamEvent]
@@ -196,19 +300,26 @@ class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
     async def handle_deferred_tool_calls(
         self, ctx: RunContext[Deps], *, requests: DeferredToolRequests
     ) -> DeferredToolResults | None:
-        if (context := workflow_context()) is None or not self._approvals:
+        if (context := workflow_context()) is None:
             return None
-        signals = {}
-        for call in requests.approvals:
-            with context.scope(_scope_of(call, ctx)):
-                signals[call.tool_call_id] = await approvals.ask(
-                    call, self._on_approval, encrypt=self._backend.encrypt
-                )
-        answers = {
-            call_id: await approvals.decision(signal, self._approval_timeout)
-            for call_id, signal in signals.items()
-        }
-        return requests.build_results(approvals=answers)
+        steps, signals = steps_of(context), {}
+        answers: dict[str, Any] = {}
+        found = [(each, call_of(ctx, each)) for each in requests.approvals]
+        asked = [(part, own, approvals.saved_question(own)) for part, own in found]
+        asked.sort(key=lambda each: steps.saved[each[2]].added if each[2] else math.inf)
+        for part, own, question in asked:
+            while own and question and own.next_kind == "result":
+                await steps.again(own.ahead[0])  # The former tool has asked for the approval.
+            if own and not question and own.has_begun:
+                answers[part.tool_call_id] = True
+            elif question or self._approvals:
+                with context.scope(_scope_of(own)):
+                    signals[part.tool_call_id] = await approvals.ask(
+                        part, self._on_approval, encrypt=self._backend.encrypt
+                    )
+        for call_id, signal in signals.items():
+            answers[call_id] = await approvals.decision(signal, self._approval_timeout)
+        return requests.build_results(approvals=answers) if answers or self._approvals else None
 
     def external_event_waiter(self) -> approvals.SignalWaiter:
         return approvals.SignalWaiter(self._backend.encrypt)
@@ -217,52 +328,16 @@ class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
         await running_context().sleep("wait", seconds)
 
 
-def _scope_of(call: ToolCallPart, ctx: RunContext[Any]) -> str:
-    """Name a call by its place in the model's response, because its id may be any text."""
-    responses = (each for each in reversed(ctx.messages) if isinstance(each, ModelResponse))
-    ids = [each.tool_call_id for each in next(responses, ModelResponse([])).tool_calls]
-    if call.tool_call_id in ids:
-        return f"tool {ctx.run_step}.{ids.index(call.tool_call_id) + 1}"
-    return f"tool {Steps(running_context()).count_use('tool')}"  # Another tool has made the call.
+def _scope_of(call: Call | None) -> str:
+    return call.name if call else f"tool {steps_of(running_context()).count_use('tool')}"
 
 
 @contextmanager
 def _encrypting(context: Context) -> Iterator[None]:
     """Encrypt the task's output from now on, and mask the errors of the block."""
-    declared = context._reports.annotations
-    if "output" not in context._reports.encrypted:
-        hint: Any = declared["output"].declared if "output" in declared else Any
-        output = Annotation(encrypted(hint), owner=f"the output of {context.type!r}")
-        context._reports = ReportTypes({**declared, "output": output})
+    adapters.encrypt_output(context)
     try:
         yield
     except Exception as error:
         errors.mask(error)
         raise
-
-
-def _emitting(own: EventStreamHandler[Deps] | None) -> EventStreamHandler[Deps]:
-    """A handler that emits the model's text, and passes all events on to the program's *own*."""
-
-    async def handle(ctx: RunContext[Deps], events: AsyncIterable[AgentStreamEvent]) -> None:
-        async def passing() -> AsyncGenerator[AgentStreamEvent]:
-            async for event in events:
-                if (text := _text_in(event)) and (context := Context.current()):
-                    context.emit(text)
-                yield event
-
-        async with aclosing(passing()) as passed:
-            if own is not None:
-                await own(ctx, passed)
-            async for _event in passed:
-                pass
-
-    return handle
-
-
-def _text_in(event: AgentStreamEvent) -> str:
-    if isinstance(event, PartStartEvent) and isinstance(event.part, TextPart):
-        return event.part.content
-    if isinstance(event, PartDeltaEvent) and isinstance(event.delta, TextPartDelta):
-        return event.delta.content_delta
-    return ""

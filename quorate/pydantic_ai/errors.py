@@ -21,7 +21,7 @@ from quorate.gateway.conversion.scrubbing import remember
 from quorate.node.worker.context import Context, GiveUp
 from quorate.node.worker.exceptions import ATTRIBUTE_CHARACTERS_MAX
 from quorate.node.worker.retry import SECONDS_MAX, Retry
-from quorate.node.worker.steps.errors import StepFailed, related
+from quorate.node.worker.steps.errors import SavedError, StepFailed, related
 
 _RESTORED = (exceptions.AgentRunError, exceptions.UserError)
 _ABOUT_THE_PROGRAM = (exceptions.UserError, exceptions.UsageLimitExceeded)  # They are not masked.
@@ -69,12 +69,46 @@ def restored(failed: StepFailed) -> Exception:
     return error
 
 
+class _Final(SavedError):
+    """It follows from the saved answers, so another attempt of the task would raise it again."""
+
+
+def as_final(error: BaseException, last_answer: str) -> BaseException:
+    """*error*, or a copy that fails the task at once, if a limit or the retries are used up."""
+    is_limit = isinstance(error, exceptions.UsageLimitExceeded)
+    is_repeated = is_limit or isinstance(error, exceptions.UnexpectedModelBehavior)
+    if isinstance(error, SavedError) or not is_repeated:
+        return error
+    original: type = type(error)
+    kind = _final_class(original)
+    final = kind.__new__(kind, *error.args)
+    vars(final).update(vars(error))
+    final.__cause__, final.__suppress_context__ = error.__cause__, True
+    if not is_limit:
+        final.advise(f"{last_answer!r} (from_step in Python), which asks the model again")
+    return final.with_traceback(error.__traceback__)
+
+
+def is_final(error: BaseException) -> bool:
+    """Whether `as_final` has made *error*."""
+    return isinstance(error, _Final)
+
+
+@cache
+def _final_class(kind: type) -> type[_Final]:
+    return type(kind.__name__, (kind, _Final), {"__module__": kind.__module__})
+
+
 def mask(error: BaseException) -> None:
     """Keep all that *error* and its causes say out of the run's stored errors and logs."""
-    for each in (each for each in related(error) if type(each) not in _ABOUT_THE_PROGRAM):
+    for each in (each for each in related(error) if not _is_about_program(each)):
         texts = [str(each), *getattr(each, "__notes__", ())]
         remember([texts, [line for text in texts for line in text.splitlines()]])
         remember([each.args, _attributes_of(each)])
+
+
+def _is_about_program(error: BaseException) -> bool:
+    return (type(error).__base__ if is_final(error) else type(error)) in _ABOUT_THE_PROGRAM
 
 
 def _is_hopeless(error: Exception) -> bool:

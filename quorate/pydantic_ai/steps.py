@@ -6,17 +6,20 @@ The names and the results of steps are stored in workflows, so they must not cha
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from contextlib import nullcontext
 from typing import Any, NotRequired
 
+from pydantic_ai import RunUsage
 from pydantic_ai.durable_exec import durable_unit_scope, record_durable_unit
 from typing_extensions import TypedDict
 
 from quorate.gateway.conversion.encryption.annotation import Encrypted
 from quorate.node.worker.context import Context
-from quorate.node.worker.steps.adapters import is_in_step
+from quorate.node.worker.steps.adapters import is_in_step, on_nested_step, steps_of
 from quorate.node.worker.steps.errors import StepFailed
 from quorate.node.worker.steps.step import StepOptions
 from quorate.pydantic_ai import errors
+from quorate.pydantic_ai.usage import Spending
 
 
 class _Usage(TypedDict):
@@ -27,20 +30,36 @@ class _Usage(TypedDict):
     output_tokens: NotRequired[int]
 
 
+class Facts(TypedDict, total=False):
+    """What the step of a request saves besides the answer, because other code may decide anew."""
+
+    retried: dict[str, Any]  # Why the previous turn's answer or calls were rejected, by their ids.
+    refused: list[str]  # Those of the calls that have not passed validation.
+    tools: list[str]  # The agent's tools that this answer calls.
+    held: bool  # Present if this answer's text has not been emitted.
+
+
 class Saved(_Usage):
     """The result of a step."""
 
     value: Any
+    facts: NotRequired[Any]
+    has_steps: NotRequired[bool]
 
 
 class _SavedEncrypted(_Usage):
     value: Encrypted[Any]
+    facts: NotRequired[Encrypted[Any]]
+    has_steps: NotRequired[bool]
 
 
-def encrypted(hint: Any) -> Any:
-    """`Encrypted[hint]`, for a type that is known only at run time."""
-    alias: Any = Encrypted
-    return alias[hint]
+class HasOwnSteps(BaseException):
+    """The function makes steps, so it cannot be one. Call it directly."""
+
+
+def legal(name: str) -> str:
+    """*name* without the characters that a step's name must not have."""
+    return name.replace("#", "_").replace(":", "_")
 
 
 def workflow_context() -> Context | None:
@@ -63,34 +82,66 @@ async def run_step(
     encrypt: bool,
     options: StepOptions,
     inputs: object = None,
-) -> Any:
-    """Return the value that *function* gives, or gave in an earlier run.
+    usage: RunUsage | None = None,
+    may_have_steps: bool = False,
+) -> Saved:
+    """Return what *function* gives, or gave in an earlier run.
 
-    A replay compares *inputs* with those of the saved step.
+    A replay compares *inputs* with those of the saved step, and adds to *usage* what the function
+    has added. If it *may_have_steps*, its first one raises `HasOwnSteps` here, in each replay.
     """
-    call = _Call(function, encrypt=encrypt)
-    step = running_context().step(name, call.encrypted if encrypt else call.clear, inputs)
+    context, call = running_context(), _Call(function, encrypt=encrypt, is_trial=may_have_steps)
+    step = context.step(name, call.encrypted if encrypt else call.clear, inputs)
+    if usage is not None:
+        steps = steps_of(context)
+        call.spending = Spending(steps, step.name, usage)
+        if step.name not in steps.saved or steps.saved[step.name].position is None:
+            call.spending.recall()
     try:
-        return (await step.using(**options))["value"]
+        saved: Saved = await step.using(**options)
     except StepFailed as failed:
         raise errors.restored(failed) from None
     finally:
         record_durable_unit(executed=call.has_run)
+        if call.spending is not None:
+            call.spending.recall()
+    if "has_steps" in saved:
+        raise HasOwnSteps
+    return saved
 
 
 class _Call:
     """The function of a step. A closure would make each replay digest the whole conversation."""
 
-    has_run = False
+    has_run = _has_steps = False
+    spending: Spending | None = None
 
-    def __init__(self, function: Callable[[], Awaitable[Saved]], *, encrypt: bool) -> None:
+    def __init__(
+        self, function: Callable[[], Awaitable[Saved]], *, encrypt: bool, is_trial: bool
+    ) -> None:
         self._function = function
         self._encrypt = encrypt
+        self._is_trial = is_trial
 
     async def clear(self, _inputs: object) -> Saved:
         self.has_run = True
-        with durable_unit_scope(), errors.translated(running_context(), encrypt=self._encrypt):
-            return await self._function()
+        if self._is_trial:
+            on_nested_step.set(self._on_nested_step)
+        try:
+            with (
+                durable_unit_scope(),
+                errors.translated(running_context(), encrypt=self._encrypt),
+                self.spending.attempt() if self.spending else nullcontext(),
+            ):
+                saved = await self._function()
+        except BaseException:  # The function may have wrapped or swallowed `HasOwnSteps`.
+            if not self._has_steps:
+                raise
+        return {"value": None, "has_steps": True} if self._has_steps else saved
 
     async def encrypted(self, inputs: object) -> _SavedEncrypted:
         return await self.clear(inputs)
+
+    def _on_nested_step(self) -> None:
+        self._has_steps = True
+        raise HasOwnSteps

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+from collections.abc import Awaitable
 from types import NoneType
 from typing import Any
 
@@ -43,12 +44,7 @@ def task_tool(handler: Handler[..., Any], /, **options: Any) -> Tool[Any]:
         args += given  # Pydantic AI itself passes all by name.
         if (context := workflow_context()) is None:
             return await (await handler.asubmit(*args, **kwargs)).result()
-        try:
-            return await context.step(name, handler, *args, **kwargs)
-        except StepFailed as failed:
-            if failed.exception_type == _MODEL_RETRY:
-                raise ModelRetry(failed.attributes.get("message", "")) from None
-            raise
+        return await outcome_of(context.step(name, handler, *args, **kwargs))
 
     hints = {each: annotation.declared for each, annotation in handler.annotations.items()}
     call.__annotations__ = {
@@ -60,6 +56,21 @@ def task_tool(handler: Handler[..., Any], /, **options: Any) -> Tool[Any]:
     call.__signature__ = inspect.Signature(handler.parameters)  # type: ignore[attr-defined]
     metadata = {**(options.pop("metadata", None) or {}), _CLEAR: _clear_parts(handler)}
     return Tool(call, takes_ctx=False, durable=False, metadata=metadata, **options)
+
+
+async def outcome_of(child: Awaitable[Any]) -> Any:
+    """Await the step of a call. Its task may have asked the model to try again."""
+    try:
+        return await child
+    except StepFailed as failed:
+        if failed.exception_type == _MODEL_RETRY:
+            raise ModelRetry(failed.attributes.get("message", "")) from None
+        raise
+
+
+def is_task(tool: ToolDefinition) -> bool:
+    """Whether `task_tool` has made *tool*."""
+    return _CLEAR in (tool.metadata or {})
 
 
 def refuse_clear_task(tool: ToolDefinition) -> None:

@@ -54,6 +54,7 @@ class Engine:
 
     def _steps(self, status):
         steps = sorted(self._handle.steps(), key=lambda each: each["added"])
+        steps = [each for each in steps if not each["name"].startswith("note:")]
         return [e["name"] for e in steps if e["kind"] == "function" and e["status"] == status]
 
 

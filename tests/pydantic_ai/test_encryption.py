@@ -61,9 +61,9 @@ def test_a_step_shows_only_its_model_and_tokens(start):
     handle = start(Script(echo).agent(encrypt=True), marker("prompt"))
     handle.result(timeout=30)
 
-    (step,) = handle.steps()
+    step, _end = handle.steps()
 
-    assert step["result"].keys() == {"model", "input_tokens", "output_tokens", "value"}
+    assert step["result"].keys() == {"model", "input_tokens", "output_tokens", "value", "facts"}
     assert (places_in(repr(step)), places_in(repr(decrypt(step)))) == (set(), {"prompt"})
     assert list(handle.output()) == [marker("prompt")]
 

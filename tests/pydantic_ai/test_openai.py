@@ -9,10 +9,14 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
+from openai import AsyncOpenAI
+from pydantic_ai import Agent
+from pydantic_ai.models.openai import OpenAIChatModel
+from pydantic_ai.providers.openai import OpenAIProvider
 
 from examples.support.agent import chat, message
 from quorate import Client, Context, task
-from quorate.pydantic_ai import Approval
+from quorate.pydantic_ai import Approval, QuorateDurability
 from tests.manual.pages import code
 
 pytestmark = pytest.mark.integration
@@ -32,7 +36,11 @@ class Service:
         if len(self.times) <= REFUSALS:
             error = {"message": "Slow down", "type": "requests", "code": "rate_limit_exceeded"}
             return web.json_response({"error": error}, status=429, headers={"Retry-After": "2"})
-        assert body["stream"]
+        if not body["stream"]:
+            said = {"role": "assistant", "content": "Dear reader"}
+            choices = [{"index": 0, "message": said, "finish_reason": "stop"}]
+            head = {"id": "1", "object": "chat.completion", "created": 1, "model": "local-1"}
+            return web.json_response(head | {"choices": choices})
         response = web.StreamResponse(headers={"Content-Type": "text/event-stream"})
         await response.prepare(request)
         head = {"id": "1", "object": "chat.completion.chunk", "created": 1, "model": "local-1"}
@@ -111,3 +119,21 @@ async def test_the_recipe_for_any_client_streams_after_a_429(service, quorate_cl
     assert await handle.result() == "Dear reader"
     assert len(service.times) == REFUSALS + 1
     assert all(b - a > 1.9 for a, b in itertools.pairwise(service.times))
+
+
+async def test_plain_handlers_share_a_client_without_losing_an_answer(service, quorate_cluster):
+    service.times += [0] * REFUSALS
+    provider = OpenAIProvider(openai_client=AsyncOpenAI(max_retries=0))
+    model = OpenAIChatModel("local", provider=provider)
+    agent = Agent(model, name="writer", capabilities=[QuorateDurability(stream=False)])
+
+    @task("letter", max_attempts=1, timeout=20)
+    def letter() -> str:
+        return agent.run_sync("a letter").output
+
+    await asyncio.to_thread(quorate_cluster.serve, letter)
+    for _ in range(3):
+        handles = [await letter.asubmit() for _ in range(4)]
+        assert [await each.result() for each in handles] == ["Dear reader"] * 4
+
+    assert len(service.times) == REFUSALS + 12

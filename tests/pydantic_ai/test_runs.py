@@ -24,7 +24,7 @@ pytestmark = pytest.mark.slow
 
 
 def names(handle):
-    return sorted(step["name"] for step in handle.steps())
+    return sorted(step["name"] for step in handle.steps() if "#" in step["name"])
 
 
 def doubling(calls):
@@ -71,7 +71,7 @@ def test_a_step_of_the_model_has_its_name_and_tokens(start):
     handle = start(Script("one two").agent(stream=False))
     handle.result(timeout=30)
 
-    (step,) = handle.steps()
+    step, _end = handle.steps()
 
     assert step["result"]["model"] == "script"
     assert (step["result"]["input_tokens"], step["result"]["output_tokens"]) == (51, 2)

@@ -42,7 +42,7 @@ async def test_ten_times_the_calls_store_ten_times_the_bytes(start_cluster, tmp_
             handle = await client.submit(read, calls)
             await handle.result(timeout=300)
             growth[calls] = stored_bytes(tmp_path / "node1") - before
-            assert len(await handle.steps()) == calls + 1
+            assert len(await handle.steps()) == calls + 2
 
     print(growth)  # noqa: T201 - For `pytest -s`.
     assert growth[50] > 25 * 1000  # The results of the tool are there.

@@ -5,17 +5,43 @@ Adapters use only this module, `step.py` and `errors.py`, so the rest can change
 
 from __future__ import annotations
 
-from quorate.node.worker.context import Context
-from quorate.node.worker.steps import workflow
-from quorate.node.worker.steps.running.functions import calling_step
+import asyncio
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
+from functools import cached_property
+from typing import Any, NoReturn
+
+from quorate.cluster.errors import EncryptionError
+from quorate.cluster.state_machine.step_values import BEGUN_PREFIX, SIGNAL_PREFIX, signal_of
+from quorate.gateway.conversion.annotations import Annotation
+from quorate.gateway.conversion.encryption.annotation import Encrypted
+from quorate.gateway.conversion.encryption.envelopes import decrypt
+from quorate.gateway.conversion.reports import ReportTypes
+from quorate.node.worker.context import Context, NotStarted
+from quorate.node.worker.steps import conditions, workflow
+from quorate.node.worker.steps.core.journal import NOTE_PREFIX, Saved, is_of_code
+from quorate.node.worker.steps.errors import SavedError
+from quorate.node.worker.steps.kinds import Loading, Note, Single, StepsChanged
+from quorate.node.worker.steps.matching import matching
+from quorate.node.worker.steps.running import functions
 from quorate.node.worker.steps.shells.event_loop import AsyncioShell
+from quorate.node.worker.steps.step import Step
 
 checked_options, sleep_fields = workflow.checked_options, workflow.sleep_fields
+base_of, on_nested_step = matching.base_of, functions.on_nested_step
+Objection = conditions.Objection
 
 
 def is_in_step(context: Context) -> bool:
     """Whether the caller is the function of a step, which cannot make further steps."""
-    return context._workflow is not None and calling_step(context._workflow.replay) is not None
+    own = context._workflow
+    return own is not None and functions.calling_step(own.replay) is not None
+
+
+def has_own_loop(context: Context) -> bool:
+    """Whether the caller's event loop is not the worker's, and so ends with the run."""
+    return context._engine is not None and context._engine.loop is not asyncio.get_running_loop()
 
 
 def failure(context: Context) -> BaseException | None:
@@ -28,22 +54,200 @@ def has_shown_cancel(context: Context) -> bool:
     return context._workflow is not None and context._workflow.replay.phases.has_shown_cancel
 
 
-class Steps:
-    """The steps of a run. Create this only if the run is about to make one."""
+def has_secrets(context: Context) -> bool:
+    """Whether the run has decrypted any value."""
+    return context._secrets is not None and context._secrets.has_values
 
-    def __init__(self, context: Context) -> None:
-        self._workflow = own = context._open_workflow()
+
+def encrypted(hint: Any) -> Any:
+    """`Encrypted[hint]`, for a type that is known only at run time."""
+    alias: Any = Encrypted
+    return alias[hint]
+
+
+def encrypt_output(context: Context) -> None:
+    """Encrypt the task's output from now on."""
+    declared = context._reports.annotations
+    if "output" not in context._reports.encrypted:
+        hint: Any = declared["output"].declared if "output" in declared else Any
+        output = Annotation(encrypted(hint), owner=f"the output of {context.type!r}")
+        context._reports = ReportTypes({**declared, "output": output})
+
+
+def steps_of(context: Context) -> Steps:
+    """The steps of a run. Call this only if the run is about to make one."""
+    own = context._open_workflow()
+    with own.lock:
+        own.of_adapters = own.of_adapters or Steps(own)
+        return own.of_adapters
+
+
+class Steps:
+    """The steps of a run. Names are full ones. Await `load` before you ask about saved steps."""
+
+    def __init__(self, own: workflow.Workflow) -> None:
+        self._workflow, self._replay, self._engine = own, own.replay, own.engine
+        self._uses: Counter[str] = Counter()
         self.scoped = own.scoped
-        self.restarts = own.replay.journal.restarts
+        self.saved = own.replay.saved
+        self.is_durable = own.engine is not None  # Otherwise a test has made the `Context`.
         self.orders_branches = type(own.shell) is AsyncioShell  # Equally in each replay.
+
+    @property
+    def restarts(self) -> int:
+        """How often the workflow has restarted."""
+        return self._replay.journal.restarts
 
     def count_use(self, name: str) -> int:
         """Number the uses of *name* in the caller's scope from 1, as for the names of steps."""
-        uses, key = self._workflow.uses_by_adapters, self.scoped(name)
-        uses[key] = uses.get(key, 0) + 1
-        return uses[key]
+        key = self.scoped(name)
+        self._uses[key] += 1
+        return self._uses[key]
 
     def warn(self, text: str) -> None:
         """Give the task a warning, once."""
-        if self._workflow.engine is not None:
-            self._workflow.engine.warn(text)
+        if self._engine is not None:
+            self._engine.warn(text)
+
+    # What earlier runs have saved.
+
+    async def load(self) -> None:
+        """Wait until the worker has read all saved steps."""
+        if "loading" in self._replay.phases:
+            await Loading(self._workflow, "")
+
+    def under(self, scope: str) -> list[str]:
+        """The steps in *scope*, or with that name before their `#`, in the order of adding."""
+        return self._by_scope.get(scope, [])
+
+    def unmade(self, scope: str) -> list[str]:
+        """Those of `under` to which this run has not come."""
+        return [name for name in self.under(scope) if not self.is_made(name)]
+
+    def is_made(self, name: str) -> bool:
+        """Whether this run has come to the step."""
+        return name in self._replay.matching.asked
+
+    def uncertain(self, scope: str) -> list[str]:
+        """The steps in *scope* that a retry has discarded, and that may have had an effect."""
+        return [name.removeprefix(BEGUN_PREFIX) for name in self.under(BEGUN_PREFIX + scope)]
+
+    def later(self) -> list[str]:
+        """The ordinary steps to which an earlier run went on from here. A new run has none."""
+        with self._workflow.lock:
+            if "replaying" not in self._replay.phases:
+                return []
+            names = filter(is_of_code, self._replay.journal.after(self._replay.shown))
+            return [name for name in names if not self.saved[name].compensates]
+
+    def has_waited_for_signal(self) -> bool:
+        """Whether an earlier run was suspended after this place, and a signal is unread."""
+        replay, seen = self._replay, self._replay.journal.seen
+        with self._workflow.lock:
+            signals = [signal_of(name) for name in self.saved if name.startswith(SIGNAL_PREFIX)]
+        is_unread = any(number > replay.read.get(name, 0) for name, number in signals)
+        return is_unread and seen is not None and replay.shown <= seen
+
+    def has_timeout(self, signal: str) -> bool:
+        """Whether an earlier run has waited for *signal* with a timeout."""
+        return bool(self.under(conditions.TIMEOUT_PREFIX + signal))
+
+    @property
+    def was_retried(self) -> bool:
+        """Whether a retry has discarded any step that had begun."""
+        return bool(self._replay.journal.discarded) or BEGUN_PREFIX in self._by_scope
+
+    def was_discarded(self, name: str) -> bool:
+        """Whether a retry has discarded this step, after it had begun."""
+        return name in self._replay.journal.discarded or BEGUN_PREFIX + name in self.saved
+
+    def read(self, name: str) -> Any:
+        """The decrypted result of a completed step, without coming to it."""
+        try:
+            return self._replay.secrets.run(decrypt, self.saved[name].result())
+        except EncryptionError as error:
+            self._workflow.reject(NotStarted(f"step {name!r}: {error}"))
+
+    def again(self, name: str) -> Step[Any]:
+        """Come to a saved child, or to a function that has ended, without having its code."""
+        self._workflow._number(base_of(name))
+        step = Single(self._workflow, name, self.saved[name].kind)
+        step.call, step.inputs = (None, (), {}), self.saved[name].inputs
+        with self._workflow.lock:
+            self._replay.matching.asked[name] = step
+            self._replay.matching.reach(step)
+        return step
+
+    @cached_property
+    def _by_scope(self) -> dict[str, list[str]]:
+        found = defaultdict(list)
+        with self._workflow.lock:
+            for name in sorted(self.saved, key=lambda each: self.saved[each].added):
+                if name.startswith(BEGUN_PREFIX):
+                    found[BEGUN_PREFIX].append(name)
+                scope = base_of(name)
+                while scope:
+                    found[scope].append(name)
+                    scope = scope.rpartition("/")[0]
+        return found
+
+    # Notes. No run has to come to one, so code that does not know it is not disturbed.
+
+    def noted(self, name: str) -> Saved | None:
+        """The note of this *name*, if it is saved."""
+        return self.saved.get(NOTE_PREFIX + name)
+
+    def note(self, name: str, value: Any) -> None:
+        """Save *value* before any further step starts, unless the note exists."""
+        self._save(name, {"result": value})
+
+    def note_failure(self, name: str, error: Exception, text: str) -> None:
+        """Likewise for a failure, which a retry discards unless the handler has reacted to it."""
+        self._save(name, {"error": text, "exception": {"type": type(error).__name__}})
+        with self._workflow.lock:
+            self._replay.show_failure(error if isinstance(error, SavedError) else SavedError())
+
+    def retries_of(self, note: str) -> int:
+        """How often a retry has discarded this note of a failure."""
+        return int(self._replay.journal.discarded.get(NOTE_PREFIX + note, 0))
+
+    def _save(self, name: str, fields: dict[str, Any]) -> None:
+        replay = self._replay
+        with self._workflow.lock:
+            if self._engine is None or self.noted(name) or "ended" in replay.phases:
+                return
+            if replay.failure is None and not replay.matching.conflict():
+                replay.backlog.add(Note(NOTE_PREFIX + name), fields)
+                replay.answers.unsaved = NOTE_PREFIX + name
+                self._engine.on_patch()
+
+    # Conditions.
+
+    def stop(self, name: str, how: str) -> NoReturn:
+        """End the run with `steps_changed`, because of the step *name*."""
+        with self._workflow.lock:
+            cause = self._replay.matching.mix_up() or self._replay.answers.conflict()
+        self._workflow.reject(cause or StepsChanged(name, how))
+
+    def guard(self, check: Callable[[str], Objection | None]) -> AbstractContextManager[None]:
+        """Call *check* with the name of each unsaved step that the block awaits."""
+        return conditions.applied(self._workflow, check)
+
+    @contextmanager
+    def deadline(
+        self, seconds: float | None, error: Callable[[], Exception], *, retries: int = 0
+    ) -> Iterator[Callable[[], float | None]]:
+        """Limit the block's waits by one sleep, which begins anew if *retries* changes.
+
+        When it ends, they cancel their steps, and raise *error*. A saved sleep holds whatever
+        *seconds* is. This yields a function for its end as a Unix time, once that is known.
+        """
+        scope = conditions.TIMEOUT_PREFIX + self.scoped("limit")
+        own = conditions.Deadline(
+            self._workflow, f"{scope}/{retries + 1}", self.under(scope), error
+        )
+        if self._engine is None or (seconds is None and own.sleep.name not in self.saved):
+            yield lambda: None
+            return
+        with own.running(seconds or 0), conditions.applied(self._workflow, own):
+            yield own.end

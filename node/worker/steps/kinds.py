@@ -82,7 +82,7 @@ class Part(Step[Any]):
         return self.workflow.shell.block(self)
 
     def __await__(self) -> Generator[Any, None, Any]:
-        return self.workflow.shell.wait(self)
+        return self.workflow.wait(self)
 
     @property
     def undoes(self) -> bool:
@@ -305,6 +305,13 @@ class Patch(Part):
 
     def until(self) -> Until:
         return [[]]
+
+
+class Loading(Patch):
+    """A wait for the journal alone."""
+
+    def settle(self, _replay: Replay) -> None:
+        self.is_settled = True
 
 
 class Group(Part):

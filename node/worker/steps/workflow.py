@@ -51,6 +51,7 @@ from quorate.node.worker.steps.running.functions import StepContext, calling_ste
 from quorate.node.worker.steps.step import Step, StepOptions
 
 if TYPE_CHECKING:
+    from quorate.node.worker.steps.adapters import Steps
     from quorate.node.worker.steps.running.engine import Engine
 
 G = TypeVar("G", All, First)
@@ -89,7 +90,8 @@ class Workflow:
         self.context, self.shell, self.engine, self.replay = context, shell, engine, shell.replay
         self.replay.secrets = context._secrets or NO_RUN
         self.waits_of_tasks: dict[object, Generator[Any, None, Any]] = {}
-        self.uses_by_adapters: dict[str, int] = {}
+        self.of_adapters: Steps | None = None
+        self.wait: Callable[[Part], Generator[Any, None, Any]] = shell.wait  # See `conditions.py`.
         self.lock = threading.RLock() if engine is None else engine.lock
         self._branches = Branches(None) if engine is None else engine.branches
         self._depends_on = depends_on

@@ -25,6 +25,7 @@ from quorate.node.worker.steps.errors import INVALID_PREFIX, StepFailed
 CACHE_BYTES_MAX = 64 << 20
 _STEP_BYTES = 400  # A step without its outcome.
 KEY_SEPARATOR = "~"  # Follows the id of the key in a keyed digest.
+NOTE_PREFIX = "note:"  # Of a step in which an adapter keeps a fact for later runs.
 SKIPPED_PREFIX = "skipped:"  # Of the step which says that no run must wait for the earlier ones.
 
 
@@ -51,7 +52,7 @@ class Saved:
 
     __slots__ = (
         "_is_packed", "_outcome", "added", "compensates", "failed_attempts", "inputs",
-        "is_backing_off", "kind", "position", "size", "starts_in", "status",
+        "is_backing_off", "kind", "position", "size", "starts_in", "status", "until",
     )  # fmt: skip
 
     def __init__(self, step: Object) -> None:
@@ -62,7 +63,8 @@ class Saved:
         self.inputs: str | None = step.get("inputs")
         self.compensates: str | None = step.get("compensates")
         self.failed_attempts: int = step.get("failed_attempts", 0)
-        self.is_backing_off = self.kind == "function" and step.get("until") is not None
+        self.until: str | None = step.get("until")
+        self.is_backing_off = self.kind == "function" and self.until is not None
         self.starts_in: float | None = step.get("starts_in")
         outcome: Any = step.get("result")
         if self.status in ("failed", "cancelled"):

@@ -24,6 +24,7 @@ from quorate.node.worker.steps.core.unsaved import Backlog, Unsaved
 from quorate.node.worker.steps.errors import SavedError
 from quorate.node.worker.steps.kinds import (
     Group,
+    Loading,
     Part,
     Patch,
     Signal,
@@ -153,7 +154,10 @@ class Replay:
             self.fail(self.matching.mix_up() or error)
         except EncryptionError as error:
             self.refuse(step, error)
-        if type(step) is not Patch:  # Adding a patch must not rename the timers after it.
+        if type(step) not in (
+            Patch,
+            Loading,
+        ):  # Adding a patch must not rename the timers after it.
             self.latest = step.name
         if position > self.shown:
             self.shown = position

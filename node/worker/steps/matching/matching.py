@@ -55,6 +55,7 @@ class Matching:
         self, journal: Journal, lease: Object, rules: Rules, warn: Callable[[str], None]
     ) -> None:
         self.asked: dict[str, Single] = {}
+        self.objections: list[Callable[[], tuple[str, str] | None]] = []  # See `conditions.py`.
         self.answers = Answers(journal, self.asked, lease)
         self.mode: str | None = lease.get("match_steps") if rules.compares_inputs else "number"
         self.renamed: Mapping[str, str] = lease.get("renamed_steps") or {}  # To today's names.
@@ -112,6 +113,9 @@ class Matching:
         if self.answers.is_used and (other_path := self.answers.conflict()):
             return other_path
         if not self._unreached:
+            for objection in self.objections:
+                if found := objection():
+                    return StepsChanged(*found)
             return None
         first, last = next(iter(self._unreached)), next(reversed(self._unreached))
         saved = self._saved.get(last)

@@ -23,6 +23,8 @@ from quorate.node.worker.steps.kinds import Single
 # The step whose function is calling, also on its thread and in a handler's process.
 running_step: ContextVar[Single | None] = ContextVar("quorate.running_step", default=None)
 running_function: ContextVar[Attempt | None] = ContextVar("quorate.function", default=None)
+# An adapter may raise in this, if it cannot know whether a function has steps of its own.
+on_nested_step: ContextVar[Callable[[], None]] = ContextVar("quorate.nested", default=lambda: None)
 
 Ended = Completed | BaseException
 
@@ -155,6 +157,7 @@ def calling_step(replay: Replay) -> Single | None:
 def check_caller(replay: Replay, name: str) -> None:
     """Fail the task if the function of a step uses the step *name*."""
     if running_step.get() is not None and (outer := calling_step(replay)) is not None:
+        on_nested_step.get()()
         mistake = (
             f"the function of step {outer.name!r} uses the step {name!r}, which a replay would"
             " skip: call the function directly, or make it a @task handler"

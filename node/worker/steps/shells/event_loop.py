@@ -182,7 +182,7 @@ class AsyncioShell:
 
     def _end_early_patch(self) -> bool:
         """Answer a patch that has waited for the journal. No timer may be named after it."""
-        wait = next((each for each in self._order.fresh if type(each.step) is Patch), None)
+        wait = next((each for each in self._order.fresh if isinstance(each.step, Patch)), None)
         self._may_have_early_patch = wait is not None
         if wait is None or wait not in self.replay.waits or not self.replay.settle(wait.step):
             return False

@@ -1,0 +1,148 @@
+"""Conditions that an adapter puts on all waits in a block: deadlines, and guards of new steps.
+
+A workflow without an adapter never runs this code.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from itertools import count
+from typing import Any, TypeAlias
+
+from quorate.gateway.wire import timestamps
+from quorate.node.worker.retry import SECONDS_MAX
+from quorate.node.worker.steps.core.replay import Replay
+from quorate.node.worker.steps.kinds import All, First, Note, Part, Patch, Single
+from quorate.node.worker.steps.workflow import Workflow
+
+TIMEOUT_PREFIX = "timeout:"
+
+# Returns a step's name and what is wrong with it, for as long as no step may start.
+Objection: TypeAlias = Callable[[], tuple[str, str] | None]
+Condition: TypeAlias = "Deadline | Callable[[str], Objection | None]"
+
+_conditions: ContextVar[tuple[tuple[Workflow, Condition], ...]] = ContextVar(
+    "quorate.conditions", default=()
+)
+
+
+@contextmanager
+def applied(workflow: Workflow, condition: Condition) -> Iterator[None]:
+    """Apply *condition* to the block, and to the asyncio tasks that it creates."""
+    workflow.wait, outer = _wait, _conditions.get()
+    _conditions.set((*outer, (workflow, condition)))
+    try:
+        yield
+    finally:
+        _conditions.set(outer)
+
+
+class Deadline:
+    """A sleep that races against many steps. It starts with the first of them that is open."""
+
+    is_running = False
+
+    def __init__(
+        self, workflow: Workflow, name: str, earlier: list[str], error: Callable[[], Exception]
+    ) -> None:
+        """*earlier* has the sleeps that were saved for this block. A cancelled one is replaced."""
+        self.error, self._workflow, saved = error, workflow, workflow.replay.saved
+        names = (f"{name}#{number}" for number in count(1))
+        free = next(e for e in names if e not in saved or saved[e].status != "cancelled")
+        self.sleep = Single(workflow, free, "sleep")
+        with workflow.lock:
+            for each in earlier:
+                workflow.replay.matching.add(Note(each, "sleep"))
+
+    @contextmanager
+    def running(self, seconds: float) -> Iterator[None]:
+        """Cancel the sleep after the block, unless the run is only suspended."""
+        workflow, sleep = self._workflow, self.sleep
+        sleep.request = {"sleep": min(max(seconds, 0), SECONDS_MAX)}
+        sleep.compensates, self.is_running = workflow.compensation_for(sleep), True
+        with workflow.lock:
+            workflow.replay.matching.add(sleep)
+        try:
+            yield
+        finally:
+            self.is_running = False
+            with workflow.lock:
+                if "ended" not in workflow.replay.phases:
+                    workflow.replay.cancel(sleep)
+
+    def end(self) -> float | None:
+        """When the sleep ends as a Unix time, if it is saved."""
+        saved = self._workflow.replay.saved.get(self.sleep.name)
+        moment = timestamps.as_datetime(None if saved is None else saved.until)
+        return None if moment is None else moment.timestamp()
+
+    def limits(self, step: Part) -> bool:
+        """Whether it applies to *step*. A cleanup inside the block finishes."""
+        return self.is_running and (bool(self.sleep.compensates) or not step.is_protected)
+
+
+class _Lasting(All):
+    """The sleep of a deadline, which goes on after a lost race."""
+
+    container = list
+
+    def lose(self, _replay: Replay) -> None:
+        pass
+
+    def mark(self, _compensates: str) -> None:
+        pass
+
+
+class _Limited(First):
+    """A step and its deadlines. It has the step's name, from which timers get theirs."""
+
+    def final_name(self) -> str:
+        self.name = self._members[0].final_name()
+        return self.name
+
+    def _is_protected(self) -> bool:
+        return self._members[0].is_protected
+
+
+def _wait(step: Part) -> Generator[Any, None, Any]:
+    workflow, replay = step.workflow, step.workflow.replay
+    conditions = [each for owner, each in _conditions.get() if owner is workflow]
+    if not conditions or step.is_settled or isinstance(step, Patch):
+        return (yield from workflow.shell.wait(step))
+    deadlines = [each for each in conditions if isinstance(each, Deadline) and each.limits(step)]
+    guards = [each for each in conditions if not isinstance(each, Deadline)]
+    new = [each.name for each in step.singles() if each.name not in replay.saved]
+    with workflow.lock:
+        objections = [found for name in new for guard in guards if (found := guard(name))]
+        replay.matching.objections += objections
+    try:
+        return (yield from _race(step, deadlines) if deadlines else workflow.shell.wait(step))
+    finally:
+        with workflow.lock:
+            for each in objections:
+                replay.matching.objections.remove(each)
+
+
+def _race(step: Part, deadlines: list[Deadline]) -> Generator[Any, None, Any]:
+    workflow, replay = step.workflow, step.workflow.replay
+    by_rival = {_Lasting(workflow, [each.sleep]): each for each in deadlines}
+    race = _Limited(workflow, [step, *by_rival])
+    replay.unawaited.pop(step, None)
+    replay.unawaited[race] = None
+    try:
+        winner = yield from workflow.shell.wait(race)
+    finally:
+        # 1. A deadline ends while two branches wait for their children.
+        # 2. The first branch raises, so the library cancels the second before its race is decided.
+        # 3. Its child must stop too.
+        with workflow.lock:
+            has_passed = any(e.is_running and e.sleep.is_settled for e in deadlines)
+            if has_passed and not race.is_settled and "ended" not in replay.phases:
+                step.lose(replay)
+    if winner is not step:
+        raise by_rival[winner].error()
+    if step.error is not None:
+        raise step.error
+    return step.value

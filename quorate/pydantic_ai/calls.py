@@ -1,0 +1,128 @@
+"""One call of a tool, and its saved steps. A call that was made keeps its question and its outcome.
+
+Today's code decides only about what comes after the call's last saved step.
+"""
+
+from __future__ import annotations
+
+from contextvars import ContextVar
+from typing import Any, Literal
+
+from pydantic import ValidationError
+from pydantic_ai import ModelResponse, ModelRetry, RunContext, ToolCallPart, ToolDefinition
+from pydantic_ai.capabilities import RawToolArgs, ValidatedToolArgs, WrapToolValidateHandler
+from pydantic_ai.exceptions import ToolFailed
+
+from quorate.node.worker.steps.adapters import base_of
+from quorate.pydantic_ai.runs import Run, run_of
+from quorate.pydantic_ai.steps import legal
+
+APPROVE = "approve-"  # The start of the signal that answers a question.
+
+# `other` is a step of a hook, or of a tool with `durable=False`. Only their code can replay it.
+Kind = Literal["question", "result", "failure", "attempt", "child", "other"]
+
+executing: ContextVar[Call | None] = ContextVar("quorate.tool", default=None)
+
+
+def call_of(ctx: RunContext[Any], part: ToolCallPart) -> Call | None:
+    """None outside a workflow, or if not the model but another tool has made the call."""
+    responses = (each for each in reversed(ctx.messages) if isinstance(each, ModelResponse))
+    ids = [each.tool_call_id for each in next(responses, ModelResponse([])).tool_calls]
+    if (run := run_of(ctx)) is None or part.tool_call_id not in ids:
+        return None
+    return Call(run, ctx.run_step, ids.index(part.tool_call_id) + 1, part)
+
+
+class Call:
+    """It is named by its *place* in the model's answer, because its id may be any text."""
+
+    def __init__(self, run: Run, turn: int, place: int, part: ToolCallPart) -> None:
+        self.run, self.part = run, part
+        self.name = f"tool {turn}.{place}"
+        self.scope = f"{run.scope}/{self.name}"
+
+    @property
+    def ahead(self) -> list[str]:
+        """Its saved steps to which this run has yet to come."""
+        return self.run.steps.unmade(self.scope)
+
+    @property
+    def next_kind(self) -> Kind | None:
+        """What the first of them is."""
+        return next(map(self.kind_of, self.ahead), None)
+
+    @property
+    def has_begun(self) -> bool:
+        """Whether an earlier run has called the tool at this point, without a further question."""
+        return self.next_kind in ("result", "failure", "attempt", "child")
+
+    @property
+    def is_unfit(self) -> bool:
+        """Whether today's tool does not take its arguments, or is gone."""
+        return self.part.tool_call_id in self.run.unfit
+
+    def own_name(self, step: str) -> str:
+        """The name of *step* inside this call's scope."""
+        return base_of(step).removeprefix(self.scope + "/")
+
+    def kind_of(self, step: str) -> Kind:
+        """What one of its saved steps is."""
+        saved, name = self.run.steps.saved[step], self.own_name(step)
+        if "/" in name or saved.kind == "sleep":
+            return "other"
+        if saved.kind == "function" and saved.status == "completed":
+            match self.run.steps.read(step):
+                case {"value": str(signal)} if name == "ask" and signal.startswith(APPROVE):
+                    return "question"
+                case {"value": {"kind": str()}} if self._is_of_tool(name):
+                    return "result"
+            return "other"
+        if not self._is_of_tool(name):
+            return "other"
+        if saved.kind == "task":
+            return "child"
+        return "attempt" if saved.position is None else "failure"
+
+    async def validate(
+        self, args: RawToolArgs, handler: WrapToolValidateHandler
+    ) -> ValidatedToolArgs:
+        """Validate the arguments, unless the saved steps show how that has ended."""
+        run, key = self.run, self.part.tool_call_id
+        run.unfit.discard(key)
+        try:
+            validated = await handler(args)
+        except (ValidationError, ModelRetry, ToolFailed) as error:
+            if not self._has_passed():
+                run.refused.update([] if isinstance(error, ToolFailed) else [key])
+                raise
+            run.unfit.add(key)
+            return self.part.args_as_dict()
+        if key in run.verdicts.get("refused", ()) and not self.ahead:
+            raise ModelRetry("")  # `Run.conclude_turn` has the words.
+        return validated
+
+    def warn_unless_saved(self, tool: ToolDefinition) -> None:
+        """Say so if the call has returned without a step. Pydantic AI's own tools have a kind."""
+        if tool.durable is not False and not (tool.tool_kind or self.run.has_steps_in(self.scope)):
+            self.run.steps.warn(
+                f"a call of the tool {tool.name!r} is no step, so it runs again in each replay:"
+                " pass its toolset to Agent(toolsets=…), without a wrapper that makes the call"
+                " itself. If it has no effect, give its ToolDefinition durable=False"
+            )
+
+    def _has_passed(self) -> bool:
+        """Whether the call was valid for earlier code. Stops if only that code could go on."""
+        steps, ahead = self.run.steps, self.ahead
+        blocking = [each for each in ahead if self.kind_of(each) in ("attempt", "other")]
+        blocking += [each for each in steps.uncertain(self.scope) if each not in steps.saved]
+        for name in blocking:
+            tool = self.part.tool_name
+            self.run.stop(
+                name, f"has begun, but the tool {tool!r} is gone or rejects its arguments"
+            )
+        return bool(ahead)
+
+    def _is_of_tool(self, name: str) -> bool:
+        """A step lacks the prefix that a toolset may have given to its tool."""
+        return f"_{legal(self.part.tool_name)}".endswith("_" + name.removesuffix(" call"))

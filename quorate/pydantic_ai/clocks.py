@@ -1,0 +1,69 @@
+"""Makes the `timeout` of an agent's run a sleep, so that it lasts, and replays as it has ended.
+
+Pydantic AI sets a timer of its own in each replay. That one is put back, and so ends only code
+that hangs outside steps.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from datetime import UTC, datetime, timedelta
+
+from pydantic_ai.exceptions import RunTimedOut
+
+from quorate.pydantic_ai.runs import Run
+from quorate.pydantic_ai.steps import workflow_context
+
+SPARE_SECONDS = 30
+
+# Pydantic AI asks for a run's clock before the run exists.
+starting: ContextVar[Clock | None] = ContextVar("quorate.clock", default=None)
+_running: ContextVar[Clock | None] = ContextVar("quorate.running_clock", default=None)
+
+
+class Clock:
+    """It stands still between steps, so that each replay sees the same `remaining_time()`."""
+
+    has_timeout = False  # Otherwise the run has at most the deadline of an outer one.
+    _has_begun = False
+    _deadline: datetime | None = None
+
+    def __init__(self) -> None:
+        self._outer = _running.get()
+        self.start: datetime = self._outer.start if self._outer else datetime.now(UTC)
+        self._created = datetime.now(UTC)
+        self._end: Callable[[], float | None] = lambda: None
+
+    def __call__(self) -> datetime:
+        if not self._has_begun:
+            return self.start - timedelta(seconds=SPARE_SECONDS)
+        if workflow_context() is not None or self._deadline is None:
+            return self.start
+        return self._deadline - self._left()
+
+    @contextmanager
+    def limiting(self, run: Run, deadline: datetime | None) -> Iterator[None]:
+        """Limit the waits of the block. A retry after a timeout gives the run its time again."""
+        self._has_begun, self._deadline, run.has_timeout = True, deadline, deadline is not None
+        seconds = (deadline - self.start).total_seconds() if deadline and self.has_timeout else None
+        retries = run.steps.retries_of(run.end_name)
+        _running.set(self)
+        try:
+            with run.steps.deadline(seconds, _timed_out, retries=retries) as self._end:
+                yield
+        finally:
+            _running.set(self._outer)
+
+    def _left(self) -> timedelta:
+        if self._deadline is None:
+            return timedelta.max
+        end = self._created + (self._deadline - self.start)
+        if (saved := self._end()) is not None:
+            end = min(end, datetime.fromtimestamp(saved, UTC))
+        return min(end - datetime.now(UTC), self._outer._left() if self._outer else timedelta.max)
+
+
+def _timed_out() -> RunTimedOut:
+    return RunTimedOut("The agent run timed out.")

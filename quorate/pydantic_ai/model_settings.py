@@ -1,0 +1,49 @@
+"""Changes the settings of a request where they would not work in a workflow."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from pydantic_ai import ModelSettings
+from pydantic_ai.models import Model, ModelRequestContext
+from pydantic_ai.models.fallback import FallbackModel
+from pydantic_ai.models.wrapper import WrapperModel
+
+from quorate.node.worker.context import Context
+from quorate.node.worker.steps.adapters import has_own_loop
+from quorate.pydantic_ai.runs import Run
+
+
+def move_timeout(request: ModelRequestContext, run: Run) -> None:
+    """Let the step apply `request_timeout`. Around the step, no replay would know that it fired."""
+    if any(isinstance(each, FallbackModel) for each in _models_in(request.model)):
+        run.request_seconds = None  # It has a clock for each of its models, inside the step.
+        return
+    own: Any = {**(request.model_settings or {})}
+    seconds = own.get("request_timeout", (request.model.settings or {}).get("request_timeout"))
+    if seconds is not None:
+        request.model_settings = own | {"request_timeout": None}
+    if seconds is not None or request.attempt == 1:
+        run.request_seconds = seconds
+
+
+def for_connection(model: Model) -> ModelSettings | None:
+    """Keep a connection out of its client's pool, if its event loop ends with the run.
+
+    A later run would send its request over that connection, and never get the answer.
+    """
+    if (context := Context.current()) is None or not has_own_loop(context):
+        return None
+    # The clients of OpenAI, Anthropic and Groq have this. Others may reject the header.
+    clients = (getattr(each, "client", None) for each in _models_in(model))
+    is_known = any(hasattr(each, "max_retries") for each in clients)
+    return ModelSettings(extra_headers={"Connection": "close"}) if is_known else None
+
+
+def _models_in(model: Model) -> Iterator[Model]:
+    yield model
+    if isinstance(model, WrapperModel):
+        yield from _models_in(model.wrapped)
+    for each in model.models if isinstance(model, FallbackModel) else ():
+        yield from _models_in(each)

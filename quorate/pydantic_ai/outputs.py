@@ -1,0 +1,140 @@
+"""Makes an output function a step, and keeps the verdict that an answer has got."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any, get_type_hints
+
+from pydantic import ValidationError
+from pydantic_ai import ModelRetry, RunContext
+from pydantic_ai.capabilities import WrapOutputProcessHandler
+from pydantic_ai.durable_exec import JSON_CODEC
+from pydantic_ai.exceptions import ToolRetryError
+from pydantic_ai.output import OutputContext
+
+from quorate.pydantic_ai.backend import Backend
+from quorate.pydantic_ai.runs import TEXT, Run
+from quorate.pydantic_ai.steps import HasOwnSteps, Saved, run_step, running_context
+from quorate.pydantic_ai.text import functions_in
+
+_REJECTIONS = (ModelRetry, ToolRetryError, ValidationError)
+
+
+class Answer:
+    """An answer of the model, on its way through the output function and the validators."""
+
+    def __init__(
+        self, run: Run, backend: Backend, ctx: RunContext[Any], about: OutputContext, output: Any
+    ) -> None:
+        self._run, self._backend, self._ctx = run, backend, ctx
+        self._about, self._output = about, output
+        self._key = TEXT if about.tool_call is None else about.tool_call.tool_call_id
+
+    async def process(self, handler: WrapOutputProcessHandler) -> Any:
+        """Return the run's output, or raise what asks the model for another answer."""
+        run = self._run
+        was_rejected = self._key in run.verdicts.get("retried", ())
+        if self._about.has_function and not run.has_ended_verbatim:
+            result = await self._call_function(handler, was_rejected=was_rejected)
+        else:
+            result = await self._validate(handler)
+        if was_rejected:
+            raise ModelRetry("")  # `Run.conclude_turn` has the words.
+        text, run.held_text = run.held_text, ""
+        if text:
+            await self._emit(text)
+        return result
+
+    async def _validate(self, handler: WrapOutputProcessHandler) -> Any:
+        run, output = self._run, self._output
+        if run.has_ended_verbatim:
+            if self._about.has_function:
+                run.stop(
+                    run.last_answer, "was the agent's answer, before it had an output function"
+                )
+            with suppress(*_REJECTIONS):
+                await handler(output)  # A validator may have steps, or change `deps`.
+            return output
+        # Among several answers in one turn, a replay could not tell which one was accepted.
+        is_only = run.steps.count_use(f"answer {run.turn}") == 1
+        before, run.is_verbatim = repr(output), False
+        result = await handler(output)
+        run.is_verbatim = is_only and result is output and repr(result) == before
+        return result
+
+    async def _call_function(self, handler: WrapOutputProcessHandler, *, was_rejected: bool) -> Any:
+        run, function = self._run, self._about.function_name or "function"
+        place = run.steps.count_use(f"output {run.turn}")
+        name, results = f"output {run.turn}.{place}", []
+        if run.lacks_facts(run.turn):
+            self._warn(
+                f"Quorate 0.5.0 has not saved the result of the output function {function!r}"
+            )
+            return await handler(self._output)
+        if was_rejected and not run.steps.under(run.steps.scoped(name)):
+            return None
+
+        async def call() -> Saved:
+            try:
+                results.append(await handler(self._output))
+            except _REJECTIONS as error:
+                return {"value": {"retry": _words_of(error)}}
+            return {"value": self._saved_form(results[0])}
+
+        saved = None
+        with suppress(HasOwnSteps):
+            saved = await run_step(
+                name,
+                call,
+                encrypt=self._backend.encrypt,
+                options=self._backend.tool_options,
+                usage=self._ctx.usage,
+                may_have_steps=True,
+            )
+        match saved and saved["value"]:
+            case {"retry": words}:
+                raise ModelRetry(words)
+            case {"type": kind, "result": result}:
+                with suppress(KeyError, ValidationError):
+                    return JSON_CODEC.load(dict(self._types())[kind], result)
+                run.stop(run.steps.scoped(name), f"has a result that {function!r} cannot return")
+            case {}:
+                self._warn(
+                    f"the result of the output function {function!r} is neither JSON nor of a type"
+                    " that pydantic can read back by an annotation in the agent's own output_type"
+                )
+        return results[0] if results else await handler(self._output)
+
+    def _types(self) -> Iterator[tuple[str, Any]]:
+        """The types by which a replay may be able to read the function's result."""
+        for each in functions_in(self._ctx):
+            if each.__name__ == self._about.function_name:
+                with suppress(NameError, KeyError):
+                    yield "declared", get_type_hints(each)["return"]
+        yield "json", Any
+        yield "argument", type(self._output)
+
+    def _saved_form(self, result: Any) -> dict[str, Any]:
+        for kind, hint in self._types():
+            with suppress(Exception):  # The user's class may raise any error.
+                read = JSON_CODEC.load(hint, written := JSON_CODEC.dump(Any, result))
+                if type(read) is type(result) and read == result:
+                    return {"type": kind, "result": written}
+        return {}
+
+    def _warn(self, reason: str) -> None:
+        self._run.steps.warn(f"{reason}, so it runs again in each replay")
+
+    async def _emit(self, text: str) -> None:
+        async def emit() -> Saved:
+            running_context().emit(text)
+            return {"value": None}
+
+        await run_step(f"text {self._run.turn}", emit, encrypt=False, options={})
+
+
+def _words_of(error: ModelRetry | ToolRetryError | ValidationError) -> str:
+    if isinstance(error, ToolRetryError):
+        return str(error.tool_retry.content)
+    return error.message if isinstance(error, ModelRetry) else str(error)

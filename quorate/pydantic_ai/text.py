@@ -1,0 +1,94 @@
+"""Makes the model's text the task's output. Text that may still be rejected is held back."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import AsyncGenerator, AsyncIterable, Callable, Iterator
+from contextlib import aclosing
+from contextvars import ContextVar
+from typing import Any, TypeVar
+
+from pydantic_ai import (
+    AgentStreamEvent,
+    ModelResponse,
+    NativeOutput,
+    PartDeltaEvent,
+    PartStartEvent,
+    PromptedOutput,
+    RunContext,
+    TextOutput,
+    TextPart,
+    TextPartDelta,
+    ToolOutput,
+)
+from pydantic_ai.agent import EventStreamHandler
+from pydantic_ai.durable_exec import ModelRequestParams
+
+from quorate.node.worker.context import Context
+
+Deps = TypeVar("Deps")
+
+is_held: ContextVar[bool] = ContextVar("quorate.holds_text", default=False)  # In a model's step.
+
+
+def may_be_rejected(request: ModelRequestParams) -> bool:
+    """Whether the agent checks a text before it accepts it as the answer."""
+    wanted, ctx = request.model_request_parameters, request.run_context
+    # No public name says this. If the private one is gone, the text is emitted as it arrives.
+    has_validators = bool(getattr(ctx.agent, "_output_validators", None))
+    is_data = wanted.output_object is not None or not wanted.allow_text_output
+    return has_validators or is_data or any(isinstance(e, TextOutput) for e in _outputs(ctx))
+
+
+def text_of(response: ModelResponse) -> str:
+    """What would have been emitted for *response*."""
+    return "".join(each.content for each in response.parts if isinstance(each, TextPart))
+
+
+def functions_in(ctx: RunContext[Any]) -> Iterator[Callable[..., Any]]:
+    """The output functions of the agent. Pydantic AI does not show those of a single run."""
+    return (each for each in _outputs(ctx) if inspect.isroutine(each))
+
+
+def _outputs(ctx: RunContext[Any]) -> list[Any]:
+    found: list[Any] = [ctx.agent and ctx.agent.output_type]
+    for each in found:
+        match each:
+            case list() | tuple():
+                found += each
+            case ToolOutput(output=inner) | TextOutput(output_function=inner):
+                found.append(inner)
+            case NativeOutput(outputs=inner) | PromptedOutput(outputs=inner):
+                found.append(inner)
+    return found
+
+
+def emitting(own: EventStreamHandler[Deps] | None) -> EventStreamHandler[Deps]:
+    """A handler that emits the model's text, and passes all events on to the program's *own*."""
+
+    async def handle(ctx: RunContext[Deps], events: AsyncIterable[AgentStreamEvent]) -> None:
+        async def passing() -> AsyncGenerator[AgentStreamEvent]:
+            async for event in events:
+                if (
+                    (text := _text_in(event))
+                    and (context := Context.current())
+                    and not is_held.get()
+                ):
+                    context.emit(text)
+                yield event
+
+        async with aclosing(passing()) as passed:
+            if own is not None:
+                await own(ctx, passed)
+            async for _event in passed:
+                pass
+
+    return handle
+
+
+def _text_in(event: AgentStreamEvent) -> str:
+    if isinstance(event, PartStartEvent) and isinstance(event.part, TextPart):
+        return event.part.content
+    if isinstance(event, PartDeltaEvent) and isinstance(event.delta, TextPartDelta):
+        return event.delta.content_delta
+    return ""

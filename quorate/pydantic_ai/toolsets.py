@@ -1,0 +1,181 @@
+"""Wraps an agent's toolsets, for what Pydantic AI leaves outside its durable operations.
+
+These are the calls of a toolset of one's own, the saved calls of a tool that has changed, and the
+timeout of a tool that is no step.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Any, NoReturn
+
+from pydantic_ai import (
+    AbstractToolset,
+    ExternalToolset,
+    FunctionToolset,
+    ModelRetry,
+    RunContext,
+    ToolCallPart,
+    ToolDefinition,
+    ToolsetTool,
+    WrapperToolset,
+)
+from pydantic_core import SchemaValidator, core_schema
+
+from quorate.pydantic_ai import tools
+from quorate.pydantic_ai.backend import RELAY_ID
+from quorate.pydantic_ai.calls import Call, executing
+from quorate.pydantic_ai.clocks import SPARE_SECONDS
+from quorate.pydantic_ai.runs import Run, run_of
+from quorate.pydantic_ai.steps import HasOwnSteps
+
+Arguments = dict[str, Any]
+
+_ANYTHING = SchemaValidator(core_schema.any_schema())
+_RETRIES_MAX = 1_000_000  # The tool that is gone has allowed all that is saved.
+
+
+class Relay(FunctionToolset[Any]):
+    """Calls any function. Pydantic AI makes that a step, and saves its outcome as a tool's."""
+
+    def __init__(self) -> None:
+        super().__init__(id=RELAY_ID)
+
+    async def call_tool(self, name: str, tool_args: Arguments, *_others: Any, **_named: Any) -> Any:
+        del name
+        return await tool_args["function"]()
+
+
+def wrapped(
+    toolset: AbstractToolset[Any], relay: Callable[[], AbstractToolset[Any]]
+) -> AbstractToolset[Any]:
+    """*relay* gives a durable `Relay`. Durable toolsets do not show their leaves to a visitor."""
+
+    def visit(leaf: AbstractToolset[Any]) -> AbstractToolset[Any]:
+        return leaf if isinstance(leaf, FunctionToolset | ExternalToolset) else _Own(leaf, relay)
+
+    return _Whole(toolset.visit_and_replace(visit), relay)
+
+
+@dataclass
+class _Relaying(WrapperToolset[Any]):
+    relay: Callable[[], AbstractToolset[Any]]
+
+    async def _step(
+        self,
+        name: str,
+        function: Callable[[], Awaitable[Any]] | None,
+        ctx: RunContext[Any],
+        tool: ToolsetTool[Any],
+    ) -> Any:
+        """A step that has ended needs no *function*."""
+        durable = replace(tool, tool_def=replace(tool.tool_def, durable=True))
+        return await self.relay().call_tool(name, {"function": function}, ctx, durable)
+
+
+class _Own(_Relaying):
+    """A toolset of a class that Pydantic AI does not know."""
+
+    async def call_tool(
+        self, name: str, tool_args: Arguments, ctx: RunContext[Any], tool: ToolsetTool[Any]
+    ) -> Any:
+        direct = partial(self.wrapped.call_tool, name, tool_args, ctx, tool)
+        run, call, step = run_of(ctx), executing.get(), f"{name} call"
+        if run is None or tool.tool_def.durable is False or _was_direct(run, call, step):
+            return await direct()
+        if call is not None and call.next_kind == "result":
+            step = call.own_name(call.ahead[0])
+        with suppress(HasOwnSteps):
+            return await self._step(step, direct, ctx, tool)
+        run.steps.warn(
+            f"the tool {name!r} makes steps, so its other code runs again in each replay. If that"
+            " code has no effect, give its ToolDefinition durable=False"
+        )
+        return await direct()
+
+
+def _was_direct(run: Run, call: Call | None, step: str) -> bool:
+    """Whether Quorate 0.5.0 has made this call, which was no step then."""
+    if not run.lacks_facts(run.turn) or run.steps.under(run.steps.scoped(step)):
+        return False
+    return run.is_past(run.turn) or call is None or bool(call.ahead)
+
+
+class _TimedOut(Exception):
+    """Pydantic AI would take a `TimeoutError` for that of its own clock."""
+
+
+class _Whole(_Relaying):
+    """All tools of the agent."""
+
+    async def get_tools(self, ctx: RunContext[Any]) -> dict[str, ToolsetTool[Any]]:
+        found = await self.wrapped.get_tools(ctx)
+        if (run := run_of(ctx)) is None:
+            return found
+        run.offered = set(found)
+        # The answer to this request is saved, so the model is not offered the stand-ins.
+        return found | {name: self._stand_in(name) for name in _gone(run, ctx.run_step)}
+
+    def _stand_in(self, name: str) -> ToolsetTool[Any]:
+        def refuse(_ctx: RunContext[Any], /, **_arguments: Any) -> NoReturn:
+            raise ModelRetry(f"The tool {name!r} no longer exists, so it was not called.")
+
+        return ToolsetTool(
+            toolset=self,
+            tool_def=ToolDefinition(name=name),
+            max_retries=_RETRIES_MAX,
+            args_validator=_ANYTHING,
+            args_validator_func=refuse,
+        )
+
+    async def call_tool(
+        self, name: str, tool_args: Arguments, ctx: RunContext[Any], tool: ToolsetTool[Any]
+    ) -> Any:
+        if (run := run_of(ctx)) is None or not run.steps.is_durable:
+            return await self.wrapped.call_tool(name, tool_args, ctx, tool)
+        if (seconds := _timeout_outside_steps(tool)) is not None:
+            tool = replace(tool, tool_def=replace(tool.tool_def, timeout=seconds + SPARE_SECONDS))
+        with suppress(_TimedOut), run.steps.deadline(seconds, _TimedOut):
+            if (call := executing.get()) is not None and _needs_stand_in(call, tool):
+                return await self._saved_outcome(call, ctx, tool)
+            return await self.wrapped.call_tool(name, tool_args, ctx, tool)
+        raise ModelRetry(f"Timed out after {seconds} seconds." if seconds else "Timed out.")
+
+    async def _saved_outcome(self, call: Call, ctx: RunContext[Any], tool: ToolsetTool[Any]) -> Any:
+        step = call.ahead[0]
+        if call.kind_of(step) == "child":
+            await tools.outcome_of(call.run.steps.again(step))
+            return call.run.steps.read(step)
+        return await self._step(call.own_name(step), None, ctx, tool)
+
+
+def _gone(run: Run, turn: int) -> list[str]:
+    """The tools that the saved answer of this *turn* calls, and that the agent has had."""
+    answer = run.answer(turn)
+    if "facts" in answer or not answer:
+        return [e for e in answer.get("facts", {}).get("tools", ()) if e not in run.offered]
+    parts = answer["value"].get("response", answer["value"])["parts"]
+    names = [each["tool_name"] for each in parts if each["part_kind"] == "tool-call"]
+    calls = (Call(run, turn, at, ToolCallPart(name)) for at, name in enumerate(names, start=1))
+    made = (e.part.tool_name for e in calls if e.part.tool_name in map(e.own_name, e.ahead))
+    return [name for name in made if name not in run.offered]
+
+
+def _needs_stand_in(call: Call, tool: ToolsetTool[Any]) -> bool:
+    """Whether today's *tool* would not come to the saved step of *call*."""
+    is_step = tool.tool_def.durable is not False and not isinstance(tool.toolset, _Whole)
+    kind = call.next_kind
+    if kind == "child":
+        return call.is_unfit or (is_step and isinstance(tool.toolset, FunctionToolset))
+    if kind == "failure":
+        return not is_step and (call.is_unfit or tools.is_task(tool.tool_def))
+    return kind == "result" and not is_step
+
+
+def _timeout_outside_steps(tool: ToolsetTool[Any]) -> float | None:
+    if tool.tool_def.durable is not False or not isinstance(tool.toolset, FunctionToolset):
+        return None
+    return tool.toolset.timeout if tool.tool_def.timeout is None else tool.tool_def.timeout

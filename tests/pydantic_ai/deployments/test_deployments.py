@@ -1,0 +1,38 @@
+"""Generated deployments keep an agent's past, and the ledger notices each rule that is missing."""
+
+import pytest
+
+from quorate.node.worker.steps.conditions import Deadline
+from quorate.pydantic_ai.calls import Call
+from quorate.pydantic_ai.runs import Run
+from quorate.pydantic_ai.usage import Spending
+from tests.pydantic_ai.deployments import trial
+from tests.suites import others_in_search
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.mark.parametrize("seeds", others_in_search(range(4), range(4, 50)))
+def test_no_deployment_changes_the_past(seeds):
+    for ledger in (trial.run(each).ledger for each in seeds):
+        assert not ledger.faults, "\n".join(ledger.lines)
+
+
+@pytest.mark.search
+@pytest.mark.parametrize(
+    "rules",
+    [
+        [(Run, "_objection")],
+        [(Run, "check_error")],
+        [(Run, "conclude_turn")],
+        [(Run, "stop"), (Call, "_has_passed")],
+        [(Spending, "recall")],
+        [(Deadline, "limits")],
+    ],
+    ids=lambda rules: rules[-1][1],
+)
+def test_the_ledger_notices_a_planted_bug(monkeypatch, rules):
+    for owner, name in rules:
+        monkeypatch.setattr(owner, name, lambda *_: None)
+
+    assert any(trial.run(seed).ledger.faults for seed in range(60))
