@@ -21,6 +21,7 @@ import {
 } from "../parts.js";
 import { to } from "../route.js";
 import { hasLostWorkers } from "../verdicts.js";
+import { approvalPart, approvalsOf } from "./approvals.js";
 import { childrenPart, loadChildren } from "./children.js";
 import { graphPart } from "./graph.js";
 import { loadLogs, loadOutput, logsPart, outputPart } from "./output.js";
@@ -100,10 +101,11 @@ export const task = {
 		const undoing = step && undoingFrom(tree, step.name);
 		const hasRetry = mayRetry && !(step && isOnlyStepLeft(step, tree));
 		const failing = [...tree.steps.values()].find((each) => each.until && each.failed_attempts);
+		const approvals = approvalsOf(one, output, tree);
 		const isLive = one.status === "processing";
 		return [
 			crumbs(link(["tasks"], "Tasks"), link(["types", one.type], brief(one.type, 40))),
-			titled([one.type, status(one.status)], actions(one, { hasRetry })),
+			titled([one.type, status(one.status)], actions(one, { hasRetry, approvals })),
 			step
 				? callout(
 						"bad",
@@ -147,6 +149,7 @@ export const task = {
 					h("b", "Retry from"),
 					" a step repeats that step and all later ones, even completed ones.",
 				),
+			approvals.map((each) => approvalPart(one, each)),
 			one.warnings.map((text) => callout("warn", [h("b", "Warning: "), text])),
 			one.waiting_for === "worker" && h("div.remedy", startWorker(one.queue, one.requires)),
 			one.status !== "completed" && progressBar(one.last_progress),

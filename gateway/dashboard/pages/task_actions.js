@@ -6,13 +6,14 @@ import { h } from "../dom.js";
 import { brief, counted, number } from "../format.js";
 import { preview, withReach } from "../many.js";
 import { actionButton, DANGER, OPEN, rowButton } from "../parts.js";
-import { given, go } from "../route.js";
+import { given, go, to } from "../route.js";
+import { toolOf } from "./approvals.js";
 
 export const canRetry = (one) => ["failed", "cancelled", "expired"].includes(one.status);
 
 /** Retry is last, so that no button that cancels appears under the pointer after a click on it. */
-export const actions = (one, { hasRetry }) => [
-	changes(one),
+export const actions = (one, { hasRetry, approvals }) => [
+	changes(one, approvals.length > 0 ? undefined : awaited(one)),
 	// The data of a Celery task is only a description of its message.
 	!one.data_bytes &&
 		!one.data?.celery?.envelope &&
@@ -20,8 +21,7 @@ export const actions = (one, { hasRetry }) => [
 	hasRetry && actionButton("Retry", () => retry(one), { key: "retry", class: "main" }),
 ];
 
-function changes(one) {
-	const name = awaited(one);
+function changes(one, name) {
 	return (
 		OPEN.includes(one.status) && [
 			one.step_counts &&
@@ -222,10 +222,17 @@ const force = async (one) =>
 
 const wake = (one) => act(() => change("POST", `${path(one)}/wake`), "The task replays.");
 
-export const sendButton = (one, name) =>
-	rowButton("Send", `${brief(name, 60)} to …${one.id.slice(-6)}`, () => signal(one, name), {
+/** An agent's approval is answered on the task's page, which shows the call. */
+export function sendButton(one, name) {
+	const task = `…${one.id.slice(-6)}`;
+	if (toolOf(name)) {
+		const label = `Review ${brief(toolOf(name), 60)} of ${task}`;
+		return h("a.button", { href: to(["tasks", one.id]), "aria-label": label }, "Review");
+	}
+	return rowButton("Send", `${brief(name, 60)} to ${task}`, () => signal(one, name), {
 		role: "submit",
 	});
+}
 
 const signal = (one, usual) =>
 	ask({

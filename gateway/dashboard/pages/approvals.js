@@ -1,0 +1,62 @@
+// The calls of an agent that wait for a person: a part of the task's page.
+
+import { change, part } from "../api.js";
+import { ask } from "../ask.js";
+import { h, json } from "../dom.js";
+import { brief } from "../format.js";
+import { actionButton } from "../parts.js";
+
+/** The tool, if `signal` looks like the answer to an agent's question. */
+export const toolOf = (signal) => /^approve-(.+)-[0-9a-f]{12}$/.exec(signal ?? "")?.[1];
+
+/** What the task waits for. One lacks its `arguments` if the output does not show them. */
+export function approvalsOf(one, output, tree) {
+	const hasAsked = [...tree.steps.keys()].some((name) => name.includes("/ask#"));
+	return one.blocked_on
+		.map((name) => /^signal:([^#]+)/.exec(name)?.[1])
+		.filter(toolOf)
+		.map(
+			(signal) =>
+				output.values.find((each) => each?.signal === signal && typeof each.tool === "string") ??
+				(hasAsked && { signal, tool: toolOf(signal) }),
+		)
+		.filter(Boolean);
+}
+
+export function approvalPart(one, approval) {
+	const text = json(approval.arguments);
+	const remark = text
+		? /(: |^ +)-?(\d{16}|[\d.]+e\+)/m.test(text) && "Numbers of over 15 digits are rounded here."
+		: "Its arguments cannot be shown: they are encrypted, hidden from you, or no longer kept.";
+	return h(
+		"section.card.block",
+		{ key: approval.signal, "aria-label": `Approval ${approval.signal}` },
+		h(
+			"header",
+			h("h2", "The agent wants to call ", h("code", brief(approval.tool, 64))),
+			h(
+				"div.actions",
+				actionButton("Deny", () => answer(one, approval, false), { role: "submit" }),
+				actionButton("Approve", () => answer(one, approval, true), {
+					role: "submit",
+					class: "main",
+				}),
+			),
+		),
+		text && h("pre", { tabindex: "0" }, text),
+		remark && h("p.inside.quiet", remark),
+	);
+}
+
+/** It asks first, because the agent's next question may appear under the pointer. */
+function answer(one, { signal, tool }, isApproved) {
+	const verb = isApproved ? "Approve" : "Deny";
+	return ask({
+		question: `${verb} this call of ${brief(tool, 64)}?`,
+		detail: isApproved ? "The tool will run." : "The tool will not run, and the model is told so.",
+		verb,
+		run: () =>
+			change("POST", `tasks/${part(one.id)}/signals/${part(signal)}`, { data: isApproved }),
+		done: "The answer was sent.",
+	});
+}
