@@ -85,6 +85,13 @@ def test_every_figure_of_large_workflows_is_measured() -> None:
     assert len(json.loads(done.stdout)["results"]) == 9
 
 
+def test_the_cost_of_a_long_agent_is_measured() -> None:
+    done = run("agents.py", "--quick", "--json")
+
+    assert done.stdout, done.stderr
+    assert len(json.loads(done.stdout)["results"]) == 1
+
+
 def test_every_figure_of_a_check_is_measured() -> None:
     done = run("checking.py", "--quick", "--json")
 
