@@ -54,12 +54,12 @@ export class Client<T extends TasksOf<T> = AnyTasks> {
 
 	/** It connects at its first call, and need not be closed. */
 	constructor(settings: ClientSettings<T> = {}) {
-		const { urls, token, encryptionKeys } = withDefaults(settings, "patienceSeconds");
+		const { encryptionKeys, ...connection } = withDefaults(settings, "patienceSeconds");
 		const { patienceSeconds = PATIENCE_SECONDS } = settings;
 		if (!(patienceSeconds >= 0)) {
 			throw new RangeError(`patienceSeconds must be at least 0, not ${patienceSeconds}`);
 		}
-		this.#caller = new Caller(urls, token, patienceSeconds);
+		this.#caller = new Caller({ ...connection, patienceSeconds });
 		this.#declarations = settings.tasks;
 		this.#keys = new Keys(encryptionKeys);
 	}
@@ -119,9 +119,9 @@ export class Client<T extends TasksOf<T> = AnyTasks> {
 	}
 
 	async #send<Receipt>(body: Members, tasks: Members[], signal?: AbortSignal): Promise<Receipt> {
-		const path = body === tasks[0] ? "/tasks" : "/tasks/batch";
+		const name = body === tasks[0] ? "submit" : "submit_batch";
 		try {
-			return await this.#caller.call({ method: "POST", path, body, signal, isBrief: true });
+			return await this.#caller.call({ name, parameters: body, signal });
 		} catch (error) {
 			if (error instanceof OutcomeUnknown) error.taskIds = tasks.map((task) => String(task.id));
 			throw error;

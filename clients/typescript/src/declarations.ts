@@ -25,6 +25,9 @@ export type Sendable<T> = T extends string
 				? { [K in keyof T]: Sendable<T[K]> }
 				: T;
 
+/** A member of a union, with the field that names it, although that has a default in Python. */
+export type Tagged<T, Tag extends string> = T & Required<Pick<T, Tag & keyof T>>;
+
 /** The types of one kind of task. */
 export interface TaskTypes {
 	arguments: unknown;

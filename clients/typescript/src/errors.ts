@@ -65,6 +65,15 @@ export class TaskFailed extends NoResult {}
 export class TaskCancelled extends NoResult {}
 export class TaskExpired extends NoResult {}
 
-export function messageOf(error: unknown): string {
-	return error instanceof Error ? error.message : String(error);
+/** A handler throws it to fail its task without a further attempt. */
+export class GiveUp extends Error {
+	override name = "GiveUp";
+}
+
+// A minifier renames classes, but not the keys of an object.
+for (const [value, kind] of Object.entries({
+	...{ QuorateError, InvalidValue, EncryptionError, NoQuorum, OutcomeUnknown, RequestRefused },
+	...{ Restarted, NoResult, TaskFailed, TaskCancelled, TaskExpired, GiveUp },
+})) {
+	Object.defineProperty(kind, "name", { value });
 }

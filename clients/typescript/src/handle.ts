@@ -10,8 +10,10 @@ import {
 	TaskExpired,
 	TaskFailed,
 } from "./errors.js";
-import type { Caller, Request } from "./failover.js";
+import type { Caller } from "./failover.js";
 import { newId } from "./ids.js";
+import type { Members } from "./msgpack.js";
+import type { Operation, Request } from "./requests.js";
 import { only } from "./settings.js";
 import type { Status, Task } from "./tasks.js";
 import { plain } from "./values.js";
@@ -26,6 +28,13 @@ export interface OutputOptions extends Abortable {
 	onRestart?: () => unknown;
 	/** Called with the number of values that are skipped because they are no longer kept. */
 	onGap?: (missed: number) => unknown;
+}
+
+export interface CancelOptions extends Abortable {
+	/** End the task and its descendants at once, without compensation. */
+	force?: boolean;
+	/** Called with the names of up to five compensations that go on, if there are any. */
+	onSpared?: (compensations: string[]) => unknown;
 }
 
 export interface RetryOptions extends Abortable {
@@ -44,6 +53,8 @@ type SignalOptions = Abortable & { id?: string };
 type SignalArguments<Data> = null extends Data
 	? [data?: Sendable<Data>, options?: SignalOptions]
 	: [data: Sendable<Data>, options?: SignalOptions];
+
+type Change = { task: Task; next: string };
 
 interface OutputPage {
 	items: { value: unknown }[];
@@ -98,7 +109,9 @@ export class Handle<T extends TaskTypes = AnyTask> {
 		const task = await this.#ended(signal);
 		throwIfNoResult(task);
 		const isLeftOut = "result_bytes" in task || "content_hidden" in task;
-		const result = isLeftOut ? await this.#call("GET", "/result", { signal }) : task.result;
+		const result = isLeftOut
+			? await this.#call("task_value", { of: "result" }, { signal })
+			: task.result;
 		return this.#type.read("result", result);
 	}
 
@@ -111,7 +124,7 @@ export class Handle<T extends TaskTypes = AnyTask> {
 		const { signal, onRestart, onGap } = only(options, "signal", "onRestart", "onGap");
 		await this.#confirmType(signal);
 		let hasValues = false;
-		for (let cursor: string | undefined; ; ) {
+		for (let cursor: string | null = null; ; ) {
 			const page = await this.#outputPage(cursor, signal);
 			if (page.restarted && hasValues) {
 				if (onRestart === undefined) throw restarted(this.id);
@@ -137,9 +150,8 @@ export class Handle<T extends TaskTypes = AnyTask> {
 	/** Yield the task now, and at each change of its status, progress or steps, until it ends. */
 	async *watch(options: Abortable = {}): AsyncGenerator<Task<T["progress"]>> {
 		const { signal } = only(options, "signal");
-		for (let cursor: string | undefined; ; ) {
-			const poll = { query: { cursor }, waitSeconds: WAIT_SECONDS, signal };
-			const { task, next } = await this.#call<{ task: Task; next: string }>("GET", "/watch", poll);
+		for (let cursor: string | null = null; ; ) {
+			const { task, next }: Change = await this.#call("watch_task", { cursor }, poll(signal));
 			if (next !== cursor) yield this.#withProgress(this.#checked(task));
 			if (hasEnded(task.status)) return;
 			cursor = next;
@@ -152,37 +164,38 @@ export class Handle<T extends TaskTypes = AnyTask> {
 		...[given, options = {}]: SignalArguments<T["signals"][Name]>
 	): Promise<void> {
 		const { id = newId(), signal } = only(options, "id", "signal");
-		const body = { id, data: await this.#type.signal(name, given) };
+		const body = { task_id: this.id, name, id, data: await this.#type.signal(name, given) };
 		await this.#confirmType(signal);
-		await this.#call("POST", `/signals/${encodeURIComponent(name)}`, { body, signal });
+		await this.#call("signal", body, { signal });
 	}
 
-	/** Cancel the task, and return its status. With `force`, it ends at once, without compensation. */
-	async cancel(options: Abortable & { force?: boolean } = {}): Promise<Status> {
-		const { force, signal } = only(options, "force", "signal");
+	/** Cancel the task, and return its status. */
+	async cancel(options: CancelOptions = {}): Promise<Status> {
+		const { force, signal, onSpared } = only(options, "force", "signal", "onSpared");
 		await this.#confirmType(signal);
-		const query = { force: force ? "true" : undefined };
-		return (await this.#call<Task>("DELETE", "", { query, signal })).status;
+		const task = await this.#call<Task>("cancel", { force: force ? "true" : null }, { signal });
+		if (Array.isArray(task.spared)) await onSpared?.(task.spared);
+		return task.status;
 	}
 
 	/** Queue a failed, cancelled or expired task again, and return its status. */
 	async retry({ signal, ...options }: RetryOptions = {}): Promise<Status> {
-		const body = plain(options, "options");
+		if ("id" in options) throw new TypeError("unknown option 'id'");
+		const body = plain(options, "options") as Members;
 		await this.#confirmType(signal);
-		return (await this.#call<Task>("POST", "/retry", { body, isOnce: true, signal })).status;
+		return (await this.#call<Task>("retry", body, { signal })).status;
 	}
 
 	async #ended(signal: AbortSignal | undefined): Promise<Task> {
 		while (true) {
-			const task = await this.#task({ waitSeconds: WAIT_SECONDS, signal });
+			const task = await this.#task(poll(signal));
 			if (hasEnded(task.status)) return task;
 		}
 	}
 
-	async #outputPage(cursor: string | undefined, signal?: AbortSignal): Promise<OutputPage> {
+	async #outputPage(cursor: string | null, signal?: AbortSignal): Promise<OutputPage> {
 		try {
-			const poll = { query: { cursor }, waitSeconds: WAIT_SECONDS, signal };
-			return await this.#call("GET", "/output", poll);
+			return await this.#call("task_output", { cursor }, poll(signal));
 		} catch (error) {
 			if (!(error instanceof RequestRefused) || error.code !== "output_gone") throw error;
 			const { oldest, restarted } = error.problem;
@@ -191,7 +204,7 @@ export class Handle<T extends TaskTypes = AnyTask> {
 	}
 
 	async #task(request: Partial<Request>): Promise<Task> {
-		return this.#checked(await this.#call("GET", "", request));
+		return this.#checked(await this.#call("task", {}, request));
 	}
 
 	async #confirmType(signal: AbortSignal | undefined): Promise<void> {
@@ -214,10 +227,14 @@ export class Handle<T extends TaskTypes = AnyTask> {
 		return { ...task, last_progress: converted };
 	}
 
-	#call<Answer>(method: Request["method"], rest: string, request: Partial<Request>) {
-		const path = `/tasks/${this.id}${rest}`;
-		return this.#caller.call<Answer>({ ...request, method, path });
+	#call<Answer>(name: Operation, given: Members, request: Partial<Request>) {
+		return this.#caller.call<Answer>({ ...request, name, parameters: { id: this.id, ...given } });
 	}
+}
+
+/** The waits differ, so that polls that have begun together do not all return together. */
+function poll(signal: AbortSignal | undefined): Partial<Request> {
+	return { waitSeconds: Math.round(WAIT_SECONDS * (60 + 40 * Math.random())) / 100, signal };
 }
 
 function hasEnded(status: Status): boolean {

@@ -1,7 +1,7 @@
 // The client. It needs only `fetch` and Web Crypto; the worker is in `quorate/worker`.
 
 export { Client, type ClientSettings, type Submission } from "./client.js";
-export type { DateTime, Declarations, Sendable } from "./declarations.js";
+export type { DateTime, Declarations, Sendable, Tagged } from "./declarations.js";
 export {
 	EncryptionError,
 	InvalidValue,
@@ -15,5 +15,5 @@ export {
 	TaskExpired,
 	TaskFailed,
 } from "./errors.js";
-export type { Abortable, Handle, OutputOptions, RetryOptions } from "./handle.js";
+export type { Abortable, CancelOptions, Handle, OutputOptions, RetryOptions } from "./handle.js";
 export type { Status, SubmitOptions, Task } from "./tasks.js";

@@ -8,6 +8,10 @@ export interface Start {
 	urls: string[];
 	token: string | undefined;
 	encryptionKeys: string;
+	leftClusters: string[];
+	webSocket: boolean;
+	/** Shared memory, which the session sets to 1 at its end. An exiting process gets no messages. */
+	hasLeft: Int32Array;
 	registration: Members & { slots: number };
 }
 
@@ -20,6 +24,7 @@ export interface Lease {
 	argument: string | null;
 	attempt: number;
 	max_attempts: number;
+	timeout: number | null;
 	queue: string;
 	tenant: string | null;
 	origin_tenant?: string;
@@ -33,18 +38,32 @@ export interface Reported {
 	encrypted: Places;
 }
 
-export type Outcome = { result: Reported } | { failure: Members };
+export type Outcome = { result: Reported } | { failure: Members } | { isHandedBack: true };
+
+/**
+ * Decide who gets a lease: the program's thread, to start it, or the session, to hand it back.
+ * `claims` is shared memory, because a blocked thread answers no message. The first caller wins.
+ */
+export function claim(claims: Int32Array, at: number): boolean {
+	return Atomics.exchange(claims, at, 1) === 0;
+}
+
+/** The clusters that one thread has left, so that the other does not use them. */
+type Replaced = { kind: "replaced"; left: string[] };
 
 export type ToSession =
+	| Replaced
 	| { kind: "token"; token: string | undefined }
 	| { kind: "output"; lease: number; reported: Reported; bytes: number }
 	| { kind: "progress"; lease: number; reported: Reported }
 	| { kind: "outcome"; lease: number; outcome: Outcome }
+	| { kind: "ready" } // The thread has dealt with a message `run`.
 	| { kind: "drain" } // Lease no more tasks, and leave when the others are reported.
 	| { kind: "leave" };
 
 export type FromSession =
-	| { kind: "run"; lease: Lease }
+	| Replaced
+	| { kind: "run"; leases: Lease[]; claims: Int32Array }
 	| { kind: "abort"; lease: number; reason: string }
 	| { kind: "sent"; lease: number; bytes: number }
 	| { kind: "warning"; message: string }

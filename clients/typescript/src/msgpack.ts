@@ -8,9 +8,16 @@ export type Bytes = ReturnType<typeof Uint8Array.of>;
 
 const encoder = new TextEncoder();
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
+const SHORT_TEXT_MAX = 64; // Up to this length, a loop copies ASCII faster than the two above.
 
 export function isMembers(value: unknown): value is Members {
 	return Object.prototype.toString.call(value) === "[object Object]";
+}
+
+/** Unlike an assignment, this keeps a key named `__proto__`. */
+export function put(members: Members, key: string, value: Plain): void {
+	if (key !== "__proto__") members[key] = value;
+	else Object.defineProperties(members, Object.getOwnPropertyDescriptors({ [key]: value }));
 }
 
 /** With `sorts`, the keys of objects are written in the order of their code points. */
@@ -18,6 +25,18 @@ export function pack(value: Plain, { sorts = false } = {}): Bytes {
 	const writer = new Writer(sorts);
 	writer.value(value);
 	return writer.bytes.slice(0, writer.size);
+}
+
+/** The array of up to 65,535 items that are packed already. */
+export function packedArray(items: Uint8Array[]): Bytes {
+	const bytes = new Uint8Array(items.reduce((size, item) => size + item.length, 3));
+	bytes.set([0xdc, items.length >> 8, items.length & 0xff]);
+	let at = 3;
+	for (const item of items) {
+		bytes.set(item, at);
+		at += item.length;
+	}
+	return bytes;
 }
 
 /** An integer that a number cannot hold exactly becomes a bigint. */
@@ -40,8 +59,8 @@ class Writer {
 		else if (typeof value === "boolean") this.#head(value ? 0xc3 : 0xc2);
 		else if (typeof value === "bigint") this.#integer(value);
 		else if (typeof value === "number") this.#number(value);
-		else if (typeof value === "string") this.#text(encoder.encode(value));
-		else if (value instanceof Uint8Array) this.#content(0xc4, value);
+		else if (typeof value === "string") this.#text(value);
+		else if (value instanceof Uint8Array) this.#content(value);
 		else if (Array.isArray(value)) {
 			this.#count(0x90, 0xdc, value.length);
 			for (const item of value) this.value(item);
@@ -49,12 +68,12 @@ class Writer {
 	}
 
 	#members(members: Members): void {
-		const entries = Object.entries(members).map(([k, v]) => [encoder.encode(k), v] as const);
-		if (this.#sorts) entries.sort(([one], [other]) => compare(one, other));
-		this.#count(0x80, 0xde, entries.length);
-		for (const [key, item] of entries) {
+		const keys = Object.keys(members);
+		if (this.#sorts) keys.sort((one, other) => compare(encoder.encode(one), encoder.encode(other)));
+		this.#count(0x80, 0xde, keys.length);
+		for (const key of keys) {
 			this.#text(key);
-			this.value(item);
+			this.value(members[key] as Plain);
 		}
 	}
 
@@ -76,19 +95,26 @@ class Writer {
 		this.#head((value < 0 ? 0xd0 : 0xcc) + power, 1 << power, value);
 	}
 
-	#text(text: Uint8Array): void {
-		if (text.length >= 32) this.#content(0xd9, text);
-		else {
-			this.#head(0xa0 + text.length, text.length);
-			this.bytes.set(text, this.size - text.length);
-		}
+	#text(text: string): void {
+		const isShort = text.length <= SHORT_TEXT_MAX && /^[ -~]*$/.test(text);
+		const encoded = isShort ? undefined : encoder.encode(text);
+		const { length } = encoded ?? text;
+		if (length < 32) this.#head(0xa0 + length, length);
+		else this.#reserve(0xd9, length);
+		const start = this.size - length;
+		if (encoded !== undefined) this.bytes.set(encoded, start);
+		else for (let at = 0; at < length; at++) this.bytes[start + at] = text.charCodeAt(at);
 	}
 
-	#content(first: number, content: Uint8Array): void {
-		const power = content.length < 0x100 ? 0 : content.length < 0x10000 ? 1 : 2;
-		this.#head(first + power, 1 << power, BigInt(content.length));
-		this.#grow(content.length);
+	#content(content: Uint8Array): void {
+		this.#reserve(0xc4, content.length);
 		this.bytes.set(content, this.size - content.length);
+	}
+
+	#reserve(first: number, length: number): void {
+		const power = length < 0x100 ? 0 : length < 0x10000 ? 1 : 2;
+		this.#head(first + power, 1 << power, BigInt(length));
+		this.#grow(length);
 	}
 
 	#count(short: number, long: number, count: number): void {
@@ -136,11 +162,11 @@ class Reader {
 		if (type < 0x80) return type;
 		if (type < 0x90) return this.#members(type - 0x80);
 		if (type < 0xa0) return this.#items(type - 0x90);
-		if (type < 0xc0) return decoder.decode(this.#take(type - 0xa0));
+		if (type < 0xc0) return this.#text(type - 0xa0);
 		if (type >= 0xe0) return type - 0x100;
 		if (type >= 0xde) return this.#members(this.#length(type - 0xdd));
 		if (type >= 0xdc) return this.#items(this.#length(type - 0xdb));
-		if (type >= 0xd9) return decoder.decode(this.#take(this.#length(type - 0xd9)));
+		if (type >= 0xd9) return this.#text(this.#length(type - 0xd9));
 		if (type >= 0xcc && type <= 0xd3) return this.#integer(type);
 		if (type >= 0xc4 && type <= 0xc6) return this.#take(this.#length(type - 0xc4)).slice();
 		if (type === 0xca) return this.#view.getFloat32(this.#skip(4));
@@ -150,7 +176,20 @@ class Reader {
 		throw new RangeError(`unknown type ${type} in MessagePack`);
 	}
 
+	#text(length: number): string {
+		const start = this.#skip(length);
+		const codes: number[] = [];
+		for (let at = start; length <= SHORT_TEXT_MAX && at < this.#at; at++) {
+			const code = this.#bytes[at] as number;
+			if (code >= 0x80) break;
+			codes.push(code);
+		}
+		if (codes.length === length) return String.fromCharCode(...codes);
+		return decoder.decode(this.#bytes.subarray(start, this.#at));
+	}
+
 	#integer(type: number): number | bigint {
+		if (type < 0xcf) return this.#length(type & 3);
 		const width = 1 << (type & 3);
 		const bits = this.#take(width).reduce((sum, byte) => (sum << 8n) | BigInt(byte), 0n);
 		const value = type >= 0xd0 ? BigInt.asIntN(8 * width, bits) : bits;
@@ -158,16 +197,21 @@ class Reader {
 	}
 
 	#items(count: number): Plain[] {
-		return Array.from({ length: count }, () => this.value());
+		const items: Plain[] = [];
+		while (items.length < count) items.push(this.value());
+		return items;
 	}
 
 	#members(count: number): Members {
-		// Unlike an assignment, `fromEntries` keeps a key named `__proto__`.
-		return Object.fromEntries(Array.from({ length: count }, () => [this.value(), this.value()]));
+		const members: Members = {};
+		for (let left = count; left > 0; left--) put(members, this.value() as string, this.value());
+		return members;
 	}
 
 	#length(power: number): number {
-		return this.#take(1 << power).reduce((sum, byte) => sum * 256 + byte, 0);
+		const at = this.#skip(1 << power);
+		if (power === 0) return this.#view.getUint8(at);
+		return power === 1 ? this.#view.getUint16(at) : this.#view.getUint32(at);
 	}
 
 	#take(count: number): Uint8Array {

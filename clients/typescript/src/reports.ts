@@ -1,15 +1,18 @@
 // Sends what one run reports, in order: its output and its progress, and then its outcome.
 
 import type { Keys } from "./encryption.js";
-import { messageOf, RequestRefused } from "./errors.js";
+import { RequestRefused } from "./errors.js";
 import type { Caller } from "./failover.js";
 import type { Lease, Outcome, Reported } from "./messages.js";
 import { isMembers, type Members, type Plain, pack } from "./msgpack.js";
+import type { Operation } from "./requests.js";
+import { messageOf } from "./thrown.js";
 import { sleep } from "./waiting.js";
 
 const BATCH_VALUES_MAX = 1_000;
 const BATCH_BYTES_MAX = 512 * 1024;
-const TOKEN_SECONDS = 1; // How often a request is repeated while its token is refused.
+const PAUSE_SECONDS = 1;
+const REFUSALS_MAX = 5; // How often a report is sent if its refusal may be a passing fault.
 
 export interface Listener {
 	sent(bytes: number): void;
@@ -49,6 +52,7 @@ export class Reports {
 
 	async end(outcome: Outcome): Promise<void> {
 		await this.#sending;
+		if ("isHandedBack" in outcome && this.#failure === undefined) return this.#post("release", {});
 		if ("result" in outcome && this.#failure === undefined) {
 			await this.#report("result", async () => {
 				await this.#post("complete", { result: await this.#encrypted(outcome.result) });
@@ -78,7 +82,7 @@ export class Reports {
 			clearBytes += bytes;
 		}
 		if (values.length === 0) return;
-		await this.#post("output", { offset: this.#offset, values });
+		await this.#post("emit", { offset: this.#offset, values });
 		this.#offset += this.#output.splice(0, values.length).length;
 		this.listener.sent(clearBytes);
 	}
@@ -101,7 +105,7 @@ export class Reports {
 			await send();
 		} catch (error) {
 			const reason = `the ${what} cannot be reported: ${messageOf(error)}`;
-			this.#failure ??= { error: reason, retry: false };
+			this.#failure ??= { error: reason, retry: mayPass(error) };
 			this.listener.stop(reason);
 		}
 	}
@@ -110,19 +114,24 @@ export class Reports {
 		return this.keys.encrypt(value, encrypted);
 	}
 
-	async #post(action: string, fields: Members): Promise<void> {
-		const path = `/tasks/${this.lease.id}/${action}`;
-		const body = { ...fields, lease_token: this.lease.lease_token };
-		while (!this.isLost) {
+	async #post(name: Operation, fields: Members): Promise<void> {
+		const parameters = { id: this.lease.id, lease_token: this.lease.lease_token, ...fields };
+		for (let refusals = 0; !this.isLost; await sleep(PAUSE_SECONDS)) {
 			try {
-				await this.caller.call({ method: "POST", path, body });
+				await this.caller.call({ name, parameters });
 				return;
 			} catch (error) {
 				const code = error instanceof RequestRefused ? error.code : undefined;
-				if (code === "lease_lost" || code === "task_unknown") this.lose();
-				else if (code === "unauthorized") await sleep(TOKEN_SECONDS);
-				else throw error;
+				if (code === "lease_lost" || code === "task_unknown") return this.lose();
+				if (code === "unauthorized") continue; // The program may get a new token.
+				if (!mayPass(error) || ++refusals >= REFUSALS_MAX) throw error;
 			}
 		}
 	}
+}
+
+/** Whether a refusal says nothing about the request: it is a node's own failure, or a proxy's. */
+function mayPass(error: unknown): boolean {
+	if (!(error instanceof RequestRefused) || error.status === 413) return false;
+	return error.status >= 500 || error.problem.code === undefined;
 }

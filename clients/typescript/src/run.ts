@@ -2,25 +2,26 @@
 
 import type { Client, SubmitArguments } from "./client.js";
 import type { AnyTasks, Sendable, TasksOf, TaskType } from "./declarations.js";
-import { InvalidValue, messageOf } from "./errors.js";
+import { GiveUp, InvalidValue } from "./errors.js";
 import type { Handle } from "./handle.js";
 import type { Lease, Outcome, Reported, ToSession } from "./messages.js";
 import { pack } from "./msgpack.js";
-
-/** Throw it to fail the task without a further attempt. */
-export class GiveUp extends Error {
-	override name = "GiveUp";
-}
+import { messageOf, nameOf, stackOf } from "./thrown.js";
 
 export interface Context<T extends TasksOf<T> = AnyTasks, Own extends keyof T = keyof T> {
 	readonly taskId: string;
+	/** Higher in each later run of the task, so that a database can refuse an outdated run. */
+	readonly leaseToken: number;
 	/** It begins at 1. */
 	readonly attempt: number;
 	readonly maxAttempts: number;
 	readonly queue: string;
 	readonly tenant: string | null;
 	readonly meta: Record<string, string>;
-	/** Aborted if the task is cancelled or times out, its lease is lost, or the worker leaves. */
+	/**
+	 * Aborted if the task is cancelled or times out, its lease is lost, or the worker leaves. The
+	 * result of a handler that uses the signal is then dropped, because it may be incomplete.
+	 */
 	readonly signal: AbortSignal;
 	/** Add a value to the output. Await it to slow down while 4 MiB are unsent. */
 	emit(value: Sendable<T[Own]["output"]>): Promise<void>;
@@ -40,7 +41,9 @@ const UNSENT_BYTES_MAX = 4 * VALUE_BYTES_MAX;
 const TEXT_CHARACTERS_MAX = 7_000;
 
 export class Run {
-	#stopping = new AbortController();
+	#stopping: AbortController | undefined; // Made when the handler asks for its signal.
+	#stopReason: DOMException | undefined;
+	#isHandedBack = false;
 	#unsentBytes = 0;
 	#waiters: (() => void)[] = [];
 
@@ -53,7 +56,11 @@ export class Run {
 	}
 
 	/** Call the handler. `onError` gets what it throws, unless it was asked to stop. */
-	async outcome(handler: AnyHandler, client: Client, onError: (error: unknown) => void) {
+	async outcome(
+		handler: AnyHandler,
+		client: Client,
+		onError: (error: unknown) => void,
+	): Promise<Outcome> {
 		let data: unknown;
 		try {
 			data = await this.type.received(this.lease.data, this.lease.argument);
@@ -63,10 +70,12 @@ export class Run {
 		}
 		let result: unknown;
 		try {
-			this.#stopping.signal.throwIfAborted();
+			if (this.#stopReason) throw this.#stopReason;
 			result = await handler(data, this.#context(client));
+			this.#stopping?.signal.throwIfAborted();
 		} catch (error) {
-			if (!this.#stopping.signal.aborted) onError(error);
+			if (this.#isHandedBack) return { isHandedBack: true };
+			if (!this.#stopReason) onError(error);
 			return this.#failed(error);
 		}
 		try {
@@ -79,8 +88,15 @@ export class Run {
 	}
 
 	abort(reason: string): void {
-		this.#stopping.abort(new DOMException(reason, "AbortError"));
+		this.#stopReason ??= new DOMException(reason, "AbortError");
+		this.#stopping?.abort(this.#stopReason);
 		this.sent(0);
+	}
+
+	/** Ask the handler to stop. Once it has, the task returns to its queue. */
+	handBack(): void {
+		this.#isHandedBack ||= !this.#stopReason;
+		this.abort("the worker has left");
 	}
 
 	sent(bytes: number): void {
@@ -89,15 +105,28 @@ export class Run {
 	}
 
 	#mustWait(): boolean {
-		return this.#unsentBytes > UNSENT_BYTES_MAX && !this.#stopping.signal.aborted;
+		return this.#unsentBytes > UNSENT_BYTES_MAX && !this.#stopReason;
 	}
 
 	#context(client: Client): Context {
 		const { id, lease_token: lease, attempt, max_attempts, queue, tenant, meta } = this.lease;
 		const origin = { origin: id, origin_tenant: this.lease.origin_tenant };
+		const signal = () => {
+			this.#stopping ??= new AbortController();
+			if (this.#stopReason) this.#stopping.abort(this.#stopReason);
+			return this.#stopping.signal;
+		};
 		return {
-			...{ taskId: id, attempt, maxAttempts: max_attempts, queue, tenant, meta },
-			signal: this.#stopping.signal,
+			taskId: id,
+			leaseToken: lease,
+			attempt,
+			maxAttempts: max_attempts,
+			queue,
+			tenant,
+			meta,
+			get signal() {
+				return signal();
+			},
 			emit: (value) => {
 				const [reported, bytes] = this.#small("output", value);
 				this.#unsentBytes += bytes;
@@ -119,16 +148,15 @@ export class Run {
 		throw new InvalidValue(`the ${kind} has ${bytes} bytes, the limit is ${VALUE_BYTES_MAX}`);
 	}
 
-	#failed(thrown: unknown): Outcome {
-		const error = thrown instanceof Error ? thrown : new Error(messageOf(thrown));
-		const type = storable(String(error.name).slice(0, 255) || "Error");
+	#failed(error: unknown): Outcome {
+		const type = nameOf(error).slice(0, 255);
 		const retry = !(error instanceof GiveUp);
 		if (this.type.hasSecrets) {
 			const hidden = `${type} (the task has encrypted values, so its message is hidden)`;
 			return { failure: { error: hidden, exception: { type }, retry } };
 		}
-		const exception = { type, traceback: storable(error.stack ?? "") };
-		const text = retry ? `${type}: ${error.message}` : error.message;
+		const exception = { type, traceback: storable(stackOf(error)) };
+		const text = retry ? `${type}: ${messageOf(error)}` : messageOf(error);
 		return { failure: { error: storable(text), exception, retry } };
 	}
 }

@@ -3,11 +3,21 @@
 
 import { parentPort, workerData } from "node:worker_threads";
 import { Keys } from "./encryption.js";
-import { messageOf, RequestRefused } from "./errors.js";
-import { Caller, type Request } from "./failover.js";
+import { RequestRefused } from "./errors.js";
+import { Caller } from "./failover.js";
 import { newId } from "./ids.js";
-import type { FromSession, Lease, Start, ToSession } from "./messages.js";
+import { knownCluster } from "./known-cluster.js";
+import {
+	claim,
+	type FromSession,
+	type Lease,
+	type Outcome,
+	type Start,
+	type ToSession,
+} from "./messages.js";
 import { Reports } from "./reports.js";
+import type { Request } from "./requests.js";
+import { messageOf } from "./thrown.js";
 import { nowSeconds, sleep, unlessAborted } from "./waiting.js";
 
 interface Registered {
@@ -19,6 +29,10 @@ const POLL_SECONDS = 5;
 const PATIENCE_SECONDS = 10; // After this time without an answer, the worker warns and tries again.
 const LEAVE_SECONDS = 5;
 const PAUSE_SECONDS = 1;
+// A task may wait for the program's thread for a tenth of its timeout, within these bounds.
+const START_SECONDS_MIN = 0.05;
+const START_SECONDS_MAX = 1;
+const GATHER_SECONDS = 0.01; // How long an outcome may wait for those of the tasks that start next.
 
 class Session {
 	#registration: Start["registration"];
@@ -28,12 +42,21 @@ class Session {
 	#runs = new Map<number, Reports>();
 	#draining = new AbortController();
 	#leaving = new AbortController();
-	#slotFreed = () => {};
+	#mayLease = () => {};
+	/** For each message `run` that the program's thread has not dealt with: when to give up. */
+	#starting: ReturnType<typeof setTimeout>[] = [];
+	/** How many tasks to lease at once. It is lower than the slots after the thread was blocked. */
+	#leasesMax: number;
+	#wasBlocked = false;
+	#outcomes: [lease: number, Outcome][] = [];
+	#gathering: ReturnType<typeof setTimeout> | undefined;
 
-	constructor({ urls, token, encryptionKeys, registration }: Start) {
+	constructor({ urls, token, webSocket, encryptionKeys, registration }: Start) {
+		this.#leasesMax = registration.slots;
+		const patienceSeconds = Number.POSITIVE_INFINITY;
 		this.#registration = registration;
 		this.#token = token;
-		this.#caller = new Caller(urls, () => this.#token, Number.POSITIVE_INFINITY);
+		this.#caller = new Caller({ urls, token: () => this.#token, webSocket, patienceSeconds });
 		this.#keys = new Keys(encryptionKeys);
 	}
 
@@ -44,9 +67,9 @@ class Session {
 			const ended = new AbortController();
 			await Promise.all([this.#keepAlive(session, ended), this.#keepLeasing(session, ended)]);
 			if (this.#leaving.signal.aborted) {
-				const path = `/workers/${session.worker_id}`;
+				const parameters = { id: session.worker_id };
 				await this.#caller
-					.call({ method: "DELETE", path, patienceSeconds: LEAVE_SECONDS })
+					.call({ name: "leave", parameters, patienceSeconds: LEAVE_SECONDS })
 					.catch((error) => warn(`deregistration failed: ${messageOf(error)}`));
 			} else {
 				warn("the cluster has ended the worker's session, so its tasks are stopped");
@@ -58,16 +81,33 @@ class Session {
 	receive(message: ToSession): void {
 		const run = "lease" in message ? this.#runs.get(message.lease) : undefined;
 		if (message.kind === "token") this.#token = message.token;
+		else if (message.kind === "replaced") cluster.leave(message.left);
 		else if (message.kind === "output") run?.emit(message.reported, message.bytes);
 		else if (message.kind === "progress") run?.progress(message.reported);
-		else if (message.kind === "outcome") {
-			run
-				?.end(message.outcome)
-				.catch((error) => warn(`task ${run.lease.id} was not reported: ${messageOf(error)}`))
-				.finally(() => this.#forget(message.lease));
+		else if (message.kind === "ready") {
+			clearTimeout(this.#starting.shift());
+			this.#reportOutcomes();
+			this.#mayLease();
+		} else if (message.kind === "outcome") {
+			this.#outcomes.push([message.lease, message.outcome]);
+			if (this.#starting.length === 0) this.#reportOutcomes();
+			else this.#gathering ??= setTimeout(() => this.#reportOutcomes(), GATHER_SECONDS * 1000);
 		} else {
 			this.#drain();
 			if (message.kind === "leave") this.#leaving.abort();
+		}
+	}
+
+	/** Outcomes that are reported together share a call, and their slots share the next poll. */
+	#reportOutcomes(): void {
+		clearTimeout(this.#gathering);
+		this.#gathering = undefined;
+		for (const [lease, outcome] of this.#outcomes.splice(0)) {
+			const run = this.#runs.get(lease);
+			run
+				?.end(outcome)
+				.catch((error) => warn(`task ${run.lease.id} was not reported: ${messageOf(error)}`))
+				.finally(() => this.#forget(lease));
 		}
 	}
 
@@ -76,13 +116,13 @@ class Session {
 		let id = newId();
 		while (!signal.aborted) {
 			try {
-				const body = { ...this.#registration, id };
-				const request = { body, signal, patienceSeconds: PATIENCE_SECONDS };
-				return await this.#caller.call({ method: "POST", path: "/workers", ...request });
+				const parameters = { ...this.#registration, id };
+				return await this.#call({ name: "register", parameters, signal });
 			} catch (error) {
 				if (hasSessionEnded(error)) id = newId();
-				else if (error instanceof RequestRefused && error.status !== 429) throw error;
+				else if (isFinal(error)) throw error;
 				else if (!signal.aborted) warn(`registration failed, trying again: ${messageOf(error)}`);
+				await sleep(PAUSE_SECONDS, signal).catch(() => {});
 			}
 		}
 		return undefined;
@@ -93,14 +133,20 @@ class Session {
 		let due = nowSeconds() + session.heartbeat_seconds;
 		await this.#loop("heartbeat", signal, ended, async () => {
 			await sleep(due - nowSeconds(), signal);
-			due = nowSeconds() + session.heartbeat_seconds;
-			const blocked = [...this.#runs.values()].filter((run) => run.isLost);
-			const orders = await this.#post<{ cancel: string[]; lost: number[]; drain: boolean }>(
-				`/workers/${session.worker_id}/heartbeat`,
-				{ lease_tokens: [...this.#runs.keys()], blocked_slots: blocked.length },
-				// As a poll, it does not queue behind reports. A frozen node must leave time for another.
-				{ signal, waitSeconds: 0.25, answerSeconds: Math.max(1, session.heartbeat_seconds / 2) },
-			);
+			const next = nowSeconds() + session.heartbeat_seconds;
+			const orders = await this.#call<{ cancel: string[]; lost: number[]; drain: boolean }>({
+				name: "heartbeat",
+				// A repetition with the earlier tokens would give up the leases since then.
+				parameters: () => ({
+					id: session.worker_id,
+					lease_tokens: [...this.#runs.keys()],
+					blocked_slots: [...this.#runs.values()].filter((run) => run.isLost).length,
+				}),
+				signal,
+				// A frozen node must leave time for another. An answer may be 250 ms late.
+				answerSeconds: 0.25 + Math.max(1, session.heartbeat_seconds / 2),
+			});
+			due = next;
 			for (const [token, run] of this.#runs) {
 				if (orders.lost.includes(token)) run.lose();
 				else if (orders.cancel.includes(run.lease.id)) run.listener.stop("the task is cancelled");
@@ -112,20 +158,20 @@ class Session {
 	async #keepLeasing(session: Registered, ended: AbortController): Promise<void> {
 		const signal = AbortSignal.any([ended.signal, this.#draining.signal]);
 		await this.#loop("leasing", signal, ended, async () => {
-			const max = this.#registration.slots - this.#runs.size;
-			if (max <= 0) {
-				const freed = new Promise<void>((wake) => {
-					this.#slotFreed = wake;
+			const { slots } = this.#registration;
+			const max = Math.min(slots - this.#runs.size, this.#leasesMax);
+			if (max <= 0 || this.#starting.length > 0) {
+				const changed = new Promise<void>((wake) => {
+					this.#mayLease = wake;
 				});
-				return unlessAborted(freed, signal);
+				return unlessAborted(changed, signal);
 			}
 			// With the tokens, any node sends the leases of a lost response again.
-			const { tasks } = await this.#post<{ tasks: Lease[] }>(
-				`/workers/${session.worker_id}/lease`,
-				{ max, wait: POLL_SECONDS, lease_tokens: [...this.#runs.keys()] },
-				{ signal, waitSeconds: POLL_SECONDS },
-			);
-			for (const lease of tasks) if (!this.#runs.has(lease.lease_token)) this.#start(lease);
+			const parameters = { id: session.worker_id, max, lease_tokens: [...this.#runs.keys()] };
+			const poll = { parameters, signal, waitSeconds: POLL_SECONDS };
+			const { tasks } = await this.#call<{ tasks: Lease[] }>({ name: "lease", ...poll });
+			this.#leasesMax = Math.min(slots, 2 * this.#leasesMax);
+			this.#take(tasks.filter((lease) => !this.#runs.has(lease.lease_token)));
 		});
 	}
 
@@ -148,28 +194,59 @@ class Session {
 		}
 	}
 
-	async #start(given: Lease): Promise<void> {
-		const lease = given.lease_token;
-		const run = new Reports(given, this.#caller, this.#keys, {
-			sent: (bytes) => tell({ kind: "sent", lease, bytes }),
-			stop: (reason) => tell({ kind: "abort", lease, reason }),
-		});
-		this.#runs.set(lease, run);
+	#take(leases: Lease[]): void {
+		for (const given of leases) {
+			const lease = given.lease_token;
+			const run = new Reports(given, this.#caller, this.#keys, {
+				sent: (bytes) => tell({ kind: "sent", lease, bytes }),
+				stop: (reason) => tell({ kind: "abort", lease, reason }),
+			});
+			this.#runs.set(lease, run);
+			if (given.data_bytes !== undefined) this.#fetchAndStart(run);
+		}
+		this.#start(leases.filter((lease) => lease.data_bytes === undefined));
+	}
+
+	async #fetchAndStart(run: Reports): Promise<void> {
+		const { id, lease_token: lease } = run.lease;
 		try {
-			if (given.data_bytes !== undefined) {
-				given.data = await this.#caller.call({ method: "GET", path: `/tasks/${given.id}/data` });
-			}
+			const parameters = { id, of: "data" };
+			run.lease.data = await this.#caller.call({ name: "task_value", parameters });
 			if (run.isLost) this.#forget(lease);
-			else tell({ kind: "run", lease: given });
+			else this.#start([run.lease]);
 		} catch (error) {
 			const failure = { error: `the data cannot be read: ${messageOf(error)}`, started: false };
 			this.receive({ kind: "outcome", lease, outcome: { failure } });
 		}
 	}
 
+	#start(leases: Lease[]): void {
+		if (leases.length === 0) return;
+		const claims = new Int32Array(new SharedArrayBuffer(4 * leases.length));
+		const limits = leases.map(({ timeout }) => (timeout ? timeout / 10 : START_SECONDS_MAX));
+		const seconds = Math.max(START_SECONDS_MIN, Math.min(START_SECONDS_MAX, ...limits));
+		tell({ kind: "run", leases, claims });
+		this.#starting.push(setTimeout(() => this.#handBackUnstarted(leases, claims), seconds * 1000));
+	}
+
+	/** A timeout runs from the lease on, so a task must not wait behind a handler that blocks. */
+	#handBackUnstarted(leases: Lease[], claims: Int32Array): void {
+		const unstarted = leases.filter((_, at) => claim(claims, at));
+		this.#leasesMax = Math.max(1, leases.length - unstarted.length);
+		for (const { lease_token: lease } of unstarted) {
+			this.receive({ kind: "outcome", lease, outcome: { isHandedBack: true } });
+		}
+		if (unstarted.length === 0 || this.#wasBlocked) return;
+		this.#wasBlocked = true;
+		warn(
+			"the program's thread was blocked, so tasks returned to their queues: if handlers " +
+				"compute for long, use `slots: 1` and several processes",
+		);
+	}
+
 	#forget(lease: number): void {
 		this.#runs.delete(lease);
-		this.#slotFreed();
+		this.#mayLease();
 		if (this.#draining.signal.aborted) this.#drain();
 	}
 
@@ -178,10 +255,13 @@ class Session {
 		if (this.#runs.size === 0) this.#leaving.abort();
 	}
 
-	#post<Answer>(path: string, body: Request["body"], rest: Partial<Request>): Promise<Answer> {
-		const patienceSeconds = PATIENCE_SECONDS;
-		return this.#caller.call({ method: "POST", path, body, patienceSeconds, ...rest });
+	#call<Answer>(request: Request): Promise<Answer> {
+		return this.#caller.call({ ...request, patienceSeconds: PATIENCE_SECONDS });
 	}
+}
+
+function isFinal(error: unknown): boolean {
+	return error instanceof RequestRefused && error.status !== 429 && error.status < 500;
 }
 
 function hasSessionEnded(error: unknown): boolean {
@@ -196,10 +276,18 @@ function warn(message: string): void {
 	tell({ kind: "warning", message });
 }
 
-const session = new Session(workerData as Start);
+const start = workerData as Start;
+const cluster = knownCluster(start.urls);
+cluster.leave(start.leftClusters);
+cluster.listeners.add((left) => tell({ kind: "replaced", left }));
+const session = new Session(start);
 parentPort.on("message", (message: ToSession) => session.receive(message));
 session.run().then(
-	() => tell({ kind: "left" }),
+	() => {
+		Atomics.store(start.hasLeft, 0, 1);
+		Atomics.notify(start.hasLeft, 0);
+		tell({ kind: "left" });
+	},
 	(error) => {
 		if (!(error instanceof RequestRefused)) throw error;
 		tell({ kind: "refused", status: error.status, problem: error.problem });

@@ -14,9 +14,11 @@ export interface Settings<T> {
 	token?: Token;
 	/** Default: `QUORATE_ENCRYPTION_KEYS`. */
 	encryptionKeys?: string;
+	/** Whether concurrent requests share a WebSocket, if the runtime has one. Default: true. */
+	webSocket?: boolean;
 }
 
-const SHARED = ["tasks", "urls", "token", "encryptionKeys"] as const;
+const SHARED = ["tasks", "urls", "token", "encryptionKeys", "webSocket"] as const;
 
 /** Return `given` if it has only `known` options. In JavaScript, no compiler finds a wrong name. */
 export function only<T extends object>(given: T, ...known: (keyof T & string)[]): T {
@@ -37,6 +39,7 @@ export function withDefaults<T extends Settings<unknown>>(
 		urls: parseUrls(settings.urls ?? variable("QUORATE_URL") ?? "http://127.0.0.1:5000"),
 		token: settings.token ?? variable("QUORATE_TOKEN"),
 		encryptionKeys: settings.encryptionKeys ?? variable("QUORATE_ENCRYPTION_KEYS") ?? "",
+		webSocket: settings.webSocket ?? true,
 	};
 }
 

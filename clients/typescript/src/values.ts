@@ -1,9 +1,9 @@
 // Checks values against their JSON Schemas, and converts them to and from plain values.
 // A value arrives exactly, or an `InvalidValue` says why not. Rules beyond types, such as a minimum
-// or a pattern, are left to Python.
+// or a pattern, are left to Python. Each part meets each schema once, so the time is linear.
 
 import { InvalidValue } from "./errors.js";
-import { isMembers, type Plain } from "./msgpack.js";
+import { isMembers, type Members, type Plain, put } from "./msgpack.js";
 
 /** The part of JSON Schema that `quorate codegen` writes into a TypeScript file. */
 export interface Schema {
@@ -30,6 +30,8 @@ export interface Setting {
 	isSecret: boolean;
 }
 
+const ANYTHING: Schema = {};
+const REASONS_MAX = 5;
 const DEPTH_MAX = 63;
 const INTEGER_MIN = -(2n ** 63n);
 const INTEGER_MAX = 2n ** 64n - 1n;
@@ -59,32 +61,110 @@ const FORMATS: Record<string, [RegExp, string]> = {
 		'a duration such as "PT1H30M"',
 	],
 	integer: [/^-?\d+$/, "an integer"],
-	decimal: [/^[+-]?(\d+\.?\d*|\.\d+)(e[+-]?\d+)?$/i, 'a string such as "9.90"'],
+	decimal: [/^[+-]?(\d+(\.\d*)?|\.\d+)(e[+-]?\d+)?$/i, 'a string such as "9.90"'],
 	uuid: [/^[0-9a-f]{8}(-?[0-9a-f]{4}){4}[0-9a-f]{8}$/i, "a UUID"],
 };
 
 /** Convert a value that has no declared type. `place` names it in messages. */
 export function plain(value: unknown, place: string): Plain {
-	return converted(value, {}, place, { definitions: {}, isSent: true, isSecret: false });
+	return converted(value, ANYTHING, place, { definitions: {}, isSent: true, isSecret: false });
 }
 
 export function converted(value: unknown, schema: Schema, place: string, setting: Setting): Plain {
-	return new Part(value ?? null, place, 0, setting).as(schema);
+	try {
+		return new Part(value, place, 0, { setting, unknown: 0, defaults: 0, recast: 0 }).as(schema);
+	} catch (error) {
+		throw error instanceof Misfit ? new InvalidValue(error.reasons.join("; or ")) : error;
+	}
 }
+
+/** Why a part does not fit. It is no `Error`, whose stack would cost more than the check. */
+class Misfit {
+	constructor(
+		readonly reasons: string[],
+		readonly depth: number,
+	) {}
+}
+
+/** How far a value is from a schema that it fits, most important first. */
+interface Distance {
+	/** Fields that the schema does not declare. */
+	unknown: number;
+	/** Fields that the value lacks, and that have got their defaults. */
+	defaults: number;
+	/** Scalars that have got another type. */
+	recast: number;
+}
+
+type Fit = Distance & { value: Plain };
+/** What all parts of a value share. The distance is that of the parts so far. */
+type Walk = Distance & { setting: Setting };
 
 /** A value, or a part of one. */
 class Part {
+	readonly value: unknown;
+	readonly setting: Setting;
+	/** Only within a union, whose options would otherwise check the same parts again. */
+	#known: { parts: Map<string | number, Part>; fits: Map<Schema, Fit | Misfit> } | undefined;
+
 	constructor(
-		readonly value: unknown,
+		given: unknown,
 		readonly place: string,
 		readonly depth: number,
-		readonly setting: Setting,
-	) {}
+		readonly walk: Walk,
+	) {
+		this.value = (hasToJson(given) ? given.toJSON() : given) ?? null;
+		this.setting = walk.setting;
+	}
 
 	as(schema: Schema): Plain {
+		return this.#known === undefined ? this.#convert(schema) : this.#accept(this.#try(schema));
+	}
+
+	#try(schema: Schema): Fit | Misfit {
+		let fit = this.#known?.fits.get(schema);
+		if (fit !== undefined) return fit;
+		const { walk } = this;
+		const { unknown, defaults, recast } = walk;
+		walk.unknown = walk.defaults = walk.recast = 0;
+		try {
+			const value = this.#convert(schema);
+			fit = { value, unknown: walk.unknown, defaults: walk.defaults, recast: walk.recast };
+		} catch (error) {
+			if (!(error instanceof Misfit)) throw error;
+			fit = error;
+		}
+		Object.assign(walk, { unknown, defaults, recast });
+		this.#known?.fits.set(schema, fit);
+		return fit;
+	}
+
+	#accept(fit: Fit | Misfit): Plain {
+		if (fit instanceof Misfit) throw fit;
+		this.walk.unknown += fit.unknown;
+		this.walk.defaults += fit.defaults;
+		this.walk.recast += fit.recast;
+		return fit.value;
+	}
+
+	#remember(): void {
+		if (typeof this.value === "object") this.#known ??= { parts: new Map(), fits: new Map() };
+	}
+
+	#convert(schema: Schema): Plain {
 		const { value, setting } = this;
-		if (schema.$ref !== undefined) return this.as(setting.definitions[schema.$ref] ?? {});
+		if (schema.$ref !== undefined) {
+			// A union may require a tag that has a default in its class.
+			const tag = isMembers(value) && schema.required?.find((key) => value[key] === undefined);
+			if (tag) throw this.#missing(tag);
+			return this.as(setting.definitions[schema.$ref] ?? ANYTHING);
+		}
 		if (schema.anyOf !== undefined) return this.#asAnyOf(schema.anyOf);
+		const other = setting.isSent ? undefined : recast(value, schema);
+		if (other !== undefined) {
+			this.walk.recast++;
+			return new Part(other, this.place, this.depth, this.walk).as(schema);
+		}
 		if (schema.enum?.includes(value) === false) {
 			throw this.#misfit(schema.enum.map((each) => JSON.stringify(each)).join(" or "));
 		}
@@ -95,8 +175,6 @@ class Part {
 			throw this.#misfit("a Uint8Array");
 		}
 		if (value instanceof Date) return this.#asDate(value, schema);
-		if (hasToJson(value))
-			return new Part(value.toJSON(), this.place, this.depth, setting).as(schema);
 		return this.#asType(schema.type ?? typeOf(value), schema);
 	}
 
@@ -116,17 +194,27 @@ class Part {
 		return value as null | boolean;
 	}
 
-	#asAnyOf(options: Schema[]): Plain {
-		const reasons = new Set<string>();
+	/** The nearest option wins. The first that fits might give its defaults to another class. */
+	#asAnyOf(all: Schema[]): Plain {
+		const options = all.filter((option) => option.type !== "null");
+		if (this.value === null && options.length < all.length) return null;
+		if (options.length <= 1) return this.as(options[0] ?? { type: "null" });
+		this.#remember();
+		const [fits, misfits]: [Fit[], Misfit[]] = [[], []];
 		for (const option of options) {
-			try {
-				return this.as(option);
-			} catch (error) {
-				if (!(error instanceof InvalidValue)) throw error;
-				if (option.type !== "null") reasons.add(error.message);
-			}
+			const fit = this.#try(option);
+			if (fit instanceof Misfit) misfits.push(fit);
+			else if (fit.unknown + fit.defaults + fit.recast === 0) return fit.value;
+			else fits.push(fit);
 		}
-		throw new InvalidValue([...reasons].join("; or "));
+		const [best, next] = fits.sort(
+			(a, b) => a.unknown - b.unknown || a.defaults - b.defaults || a.recast - b.recast,
+		);
+		if (best === undefined) throw deepest(misfits);
+		if (best.defaults > 0 && next?.unknown === best.unknown) {
+			throw this.#invalid("lacks the fields that tell the types of its union apart");
+		}
+		return this.#accept(best);
 	}
 
 	#asNumber(value: number | bigint, { type, format }: Schema): number | bigint {
@@ -144,7 +232,10 @@ class Part {
 			}
 			return value;
 		}
-		if (type === "number" && BigInt(number) === value) return number;
+		if (type === "number" && BigInt(number) === value) {
+			this.walk.recast++;
+			return number;
+		}
 		if (type !== "number" && (format === "int64" || this.setting.isSent)) return value;
 		throw this.#invalid(
 			`is ${this.#shown()}, which a number cannot hold exactly: to get a bigint, annotate it ` +
@@ -176,51 +267,81 @@ class Part {
 		if (most !== undefined && (items.length < minItems || items.length > most)) {
 			throw this.#invalid(`must have ${most} items, not ${items.length}`);
 		}
-		return items.map((item, at) => this.#at(`[${at}]`, item).as(prefixItems?.[at] ?? each ?? {}));
+		return items.map((item, at) =>
+			this.#at(at, `[${at}]`, item).as(prefixItems?.[at] ?? each ?? ANYTHING),
+		);
 	}
 
 	#asObject(given: Record<string, unknown>, schema: Schema): Plain {
-		const { properties = {}, required = [], additionalProperties: other = true } = schema;
-		// `Object.entries` lacks the getters of a class.
+		const { properties = {}, required = [], additionalProperties: other } = schema;
+		const { isSent, isSecret } = this.setting;
+		// `Object.keys` lacks the getters of a class.
 		const declared = Object.keys(properties).filter((key) => !(key in Object.prototype));
-		const all = [...Object.entries(given), ...declared.map((key) => [key, given[key]] as const)];
-		const members = new Map(all.filter(([, item]) => item !== undefined));
-		// Python ignores an unknown field of a class, so a misspelt one would get its default.
-		const isLenient = this.setting.isSent && schema.additionalProperties === undefined;
-		const omitted = isLenient ? declared.find((key) => !(key in given)) : undefined;
-		for (const key of required.filter((key) => !members.has(key))) {
-			// An older result may lack a field that has a default.
-			const fallback = properties[key]?.default;
-			if (fallback === undefined) throw this.#at(`.${key}`, null).#invalid("is missing");
-			members.set(key, fallback);
-		}
-		const entries = [...members].map(([key, item]) => {
-			const part = this.#at(this.setting.isSecret && !(key in properties) ? ".*" : `.${key}`, item);
-			const own = Object.hasOwn(properties, key) ? properties[key] : other;
+		const keys = new Set([...Object.keys(given), ...declared]);
+		const lacking = required.filter((key) => !keys.has(key) || given[key] === undefined);
+		const needed = lacking.find((key) => properties[key]?.default === undefined);
+		if (needed !== undefined) throw this.#missing(needed);
+		// Beside an unknown field, a default may be wrong: the field is misspelt, or of another class.
+		const omitted = (isSent ? declared : lacking).find((key) => !(key in given));
+		const members: Members = {};
+		for (const key of keys) {
+			const item = given[key];
+			if (item === undefined) continue;
+			const isDeclared = Object.hasOwn(properties, key);
+			const part = this.#at(key, isSecret && !isDeclared ? ".*" : `.${key}`, item);
+			const own = isDeclared ? properties[key] : other;
 			if (own === false) throw part.#invalid("is unknown");
-			if (own === true && omitted !== undefined) {
-				throw part.#invalid(`is unknown, and may be a misspelling of the omitted '${omitted}'`);
+			if (own === undefined && omitted !== undefined) {
+				throw part.#invalid(
+					isSent
+						? `is unknown, and may be a misspelling of the omitted '${omitted}'`
+						: `is unknown, and '${omitted}' is missing: the generated file may be out of date`,
+				);
 			}
-			const name = new Part(key, `${this.place}: a key`, this.depth, this.setting);
-			return [name.as(schema.propertyNames ?? {}), part.as(own === true ? {} : (own ?? {}))];
-		});
-		return Object.fromEntries(entries);
+			if (!isDeclared) {
+				if (schema.properties) this.walk.unknown++;
+				new Part(key, `${this.place}: a key`, this.depth, this.walk).as(
+					schema.propertyNames ?? ANYTHING,
+				);
+			}
+			put(members, key, part.as(typeof own === "object" ? own : ANYTHING));
+		}
+		// An older result may lack a field that has a default.
+		for (const key of lacking) {
+			const own = properties[key] as Schema;
+			const part = new Part(
+				structuredClone(own.default),
+				`${this.place}.${key}`,
+				this.depth + 1,
+				this.walk,
+			);
+			put(members, key, part.as(own));
+			this.walk.defaults++;
+		}
+		return members;
 	}
 
-	#at(step: string, value: unknown): Part {
+	#at(key: string | number, step: string, value: unknown): Part {
 		if (this.depth >= DEPTH_MAX) {
 			const start = this.place.slice(0, SHOWN_CHARACTERS_MAX);
 			throw new InvalidValue(`${start}… contains itself, or has more than ${DEPTH_MAX} levels`);
 		}
-		return new Part(value ?? null, this.place + step, this.depth + 1, this.setting);
+		const parts = typeof value === "object" ? this.#known?.parts : undefined;
+		const part = parts?.get(key) ?? new Part(value, this.place + step, this.depth + 1, this.walk);
+		if (parts?.set(key, part)) part.#remember();
+		return part;
 	}
 
-	#misfit(wanted: string): InvalidValue {
+	#missing(key: string): Misfit {
+		return new Misfit([`${this.place}.${key} is missing`], this.depth + 1);
+	}
+
+	#misfit(wanted: string): Misfit {
 		return this.#invalid(`must be ${wanted}, not ${this.#shown()}`);
 	}
 
-	#invalid(reason: string): InvalidValue {
-		return new InvalidValue(`${this.place} ${reason}`);
+	#invalid(reason: string): Misfit {
+		return new Misfit([`${this.place} ${reason}`], this.depth);
 	}
 
 	#shown(): string {
@@ -232,6 +353,38 @@ class Part {
 		const text = type === "string" ? JSON.stringify(value) : String(value);
 		return text.length > SHOWN_CHARACTERS_MAX ? `${text.slice(0, SHOWN_CHARACTERS_MAX)}…` : text;
 	}
+}
+
+/** The reasons of those options of a union that have come furthest. */
+function deepest(misfits: Misfit[]): Misfit {
+	const depth = Math.max(...misfits.map((each) => each.depth));
+	const reasons = misfits.flatMap((each) => (each.depth === depth ? each.reasons : []));
+	return new Misfit([...new Set(reasons)].slice(0, REASONS_MAX), depth);
+}
+
+/**
+ * Python stores a value as it is, and converts it to its annotation when it reads it: `sum([])` is
+ * 0, also for a `Decimal`. Returns what Python would read, if the type differs and nothing is lost.
+ */
+function recast(value: unknown, { type, format }: Schema): unknown {
+	if (typeof value === "boolean") {
+		return type === "integer" || type === "number" ? Number(value) : undefined;
+	}
+	if (value instanceof Uint8Array && type === "string") {
+		const text = new TextDecoder("utf-8", { ignoreBOM: true }).decode(value);
+		return text.includes("\ufffd") ? undefined : text;
+	}
+	if (typeof value === "string") {
+		if (format === "bytes") return new TextEncoder().encode(value);
+		if (type === "integer" && /^-?\d{1,20}$/.test(value)) return BigInt(value);
+		return type === "number" && FORMATS.decimal?.[0].test(value) ? Number(value) : undefined;
+	}
+	if (typeof value !== "number" && typeof value !== "bigint") return undefined;
+	if (type === "boolean") return value === 0 || value === 1 ? value === 1 : undefined;
+	if (format === "duration") {
+		return `${value < 0 ? "-" : ""}PT${Number(Math.abs(Number(value)).toFixed(6))}S`;
+	}
+	return type === "string" && (format ?? "decimal") === "decimal" ? String(value) : undefined;
 }
 
 /** The type in JSON Schema, or else the name of a class. */
@@ -250,5 +403,7 @@ function isInCalendar(text: string): boolean {
 }
 
 function hasToJson(value: unknown): value is { toJSON(): unknown } {
+	if (typeof value !== "object" || value instanceof Date || value instanceof Uint8Array)
+		return false;
 	return typeof (value as { toJSON?: unknown } | null)?.toJSON === "function";
 }

@@ -42,7 +42,7 @@ export async function sleep(seconds: number, signal?: AbortSignal): Promise<void
 	await unlessAborted(slept, signal).finally(() => clearTimeout(timer));
 }
 
-/** Limits how many requests are in progress, because each needs a connection of its own. */
+/** Limits how many requests are in progress. */
 export class Permits {
 	#free: number;
 	#waiters = new Set<() => void>();

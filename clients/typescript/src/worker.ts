@@ -1,18 +1,24 @@
 // The worker for plain tasks. Handlers run on the program's thread, and the session on another.
 
+import process from "node:process";
+import { setTimeout as delay, setImmediate } from "node:timers/promises";
 import { Worker as Thread } from "node:worker_threads";
 import { Client } from "./client.js";
 import { type AnyTasks, type Sendable, type TasksOf, TaskType } from "./declarations.js";
 import { Keys } from "./encryption.js";
-import { messageOf, QuorateError, RequestRefused } from "./errors.js";
-import type { FromSession, Lease, Start, ToSession } from "./messages.js";
+import { QuorateError, RequestRefused } from "./errors.js";
+import { knownCluster } from "./known-cluster.js";
+import { claim, type FromSession, type Lease, type Start, type ToSession } from "./messages.js";
 import type { Members } from "./msgpack.js";
 import { type AnyHandler, type Context, Run } from "./run.js";
+import { source } from "./session-source.js";
 import { currentToken, type Settings, withDefaults } from "./settings.js";
+import { masked, messageOf } from "./thrown.js";
 import { plain } from "./values.js";
-import { sleep } from "./waiting.js";
+import { nowSeconds, sleep } from "./waiting.js";
 
-export { type Context, GiveUp } from "./run.js";
+export { GiveUp } from "./errors.js";
+export type { Context } from "./run.js";
 
 // biome-ignore lint/suspicious/noConfusingVoidType: A handler need not return null explicitly.
 type Returned<Result> = Sendable<Result> | (null extends Result ? void : never);
@@ -21,6 +27,8 @@ export type Handler<T extends TasksOf<T>, Type extends keyof T> = (
 	data: T[Type]["arguments"],
 	context: Context<T, Type>,
 ) => Returned<T[Type]["result"]> | Promise<Returned<T[Type]["result"]>>;
+
+type Log = (message: string, error?: unknown) => void;
 
 export interface WorkerSettings<T extends TasksOf<T>> extends Settings<T> {
 	/** A function for each task type that this worker runs. */
@@ -32,10 +40,10 @@ export interface WorkerSettings<T extends TasksOf<T>> extends Settings<T> {
 	name?: string;
 	tags?: readonly string[];
 	codeVersion?: string;
-	/** How long `stop` waits for running tasks before it hands them back. Default: 30. */
+	/** How long `stop` waits for running tasks before it aborts them. Default: 20. */
 	graceSeconds?: number;
 	/** Gets warnings, and the errors of handlers. Default: `console.error`. */
-	log?: (message: string, error?: unknown) => void;
+	log?: Log;
 }
 
 const OWN_SETTINGS = [
@@ -49,6 +57,11 @@ const OWN_SETTINGS = [
 	"log",
 ] as const;
 const TOKEN_SECONDS = 1; // How often the session gets the current token.
+// Together, these three stay below the 30 s after which Kubernetes kills a process.
+const GRACE_SECONDS = 20;
+const ABORT_SECONDS = 3; // How long `stop` waits for handlers that it has aborted.
+const LEAVE_SECONDS = 5; // How long a process that then exits waits for the cluster.
+const SAME_STOP_SECONDS = 0.25; // One Ctrl-C may arrive twice: from the terminal and from npm.
 const TIMER_SECONDS_MAX = 2_000_000; // A longer timer would fire at once.
 
 export class Worker<T extends TasksOf<T> = AnyTasks> {
@@ -57,21 +70,23 @@ export class Worker<T extends TasksOf<T> = AnyTasks> {
 	#handlers = new Map<string, [TaskType, AnyHandler]>();
 	#client: Client;
 	#graceSeconds: number;
-	#log: (message: string, error?: unknown) => void;
+	#log: Log;
 	#runs = new Map<number, Run>();
-	#thread: { postMessage(message: ToSession): void } | undefined;
+	#thread: Thread | undefined;
 	#running: Promise<void> | undefined;
 	#ended = new AbortController();
-	#isStopping = false;
+	#stopping: { since: number; done: Promise<void> } | undefined;
+	#grace = new AbortController();
+	#endRun = () => {};
 
 	constructor(settings: WorkerSettings<T>) {
 		this.#settings = withDefaults(settings, ...OWN_SETTINGS);
 		this.#client = new Client({ ...this.#settings, tasks: settings.tasks } as Settings<AnyTasks>);
-		const { graceSeconds = 30 } = settings;
+		const { graceSeconds = GRACE_SECONDS } = settings;
 		if (!(graceSeconds >= 0))
 			throw new TypeError(`graceSeconds must be at least 0, not ${graceSeconds}`);
 		this.#graceSeconds = Math.min(graceSeconds, TIMER_SECONDS_MAX);
-		this.#log = settings.log ?? ((...parts) => console.error("quorate:", ...parts));
+		this.#log = guarded(settings.log ?? ((...parts) => console.error("quorate:", ...parts)));
 		const keys = new Keys(this.#settings.encryptionKeys);
 		for (const [name, handler] of Object.entries(settings.handlers)) {
 			if (typeof handler !== "function")
@@ -90,63 +105,137 @@ export class Worker<T extends TasksOf<T> = AnyTasks> {
 	 * throws `RequestRefused` if the cluster refuses its registration.
 	 */
 	run(): Promise<void> {
-		this.#running ??= this.#run();
+		this.#running ??= new Promise((resolve, reject) => {
+			this.#endRun = resolve;
+			this.#run().then(resolve, reject);
+		});
 		return this.#running;
 	}
 
-	/** Take no more tasks, finish the running ones within `graceSeconds`, and leave. */
-	async stop(): Promise<void> {
-		this.#isStopping = true;
-		this.#tell({ kind: "drain" });
+	/**
+	 * Take no more tasks, and give the running ones `graceSeconds` to finish. Then abort them, and
+	 * hand each back once its handler has ended. A second call ends the grace period at once.
+	 */
+	stop(): Promise<void> {
+		this.#stopping ??= { done: this.#stop(), since: nowSeconds() };
+		if (nowSeconds() > this.#stopping.since + SAME_STOP_SECONDS) this.#grace.abort();
+		return this.#stopping.done;
+	}
+
+	async #stop(): Promise<void> {
 		if (this.#running === undefined) return;
-		await sleep(this.#graceSeconds, this.#ended.signal).catch(() => {});
-		this.#tell({ kind: "leave" });
-		await this.#running.catch(() => {}); // The caller of `run` gets the error.
+		const wait = (seconds: number, { signal }: AbortController) =>
+			sleep(seconds, signal).catch(() => {});
+		this.#tell({ kind: "drain" });
+		await wait(this.#graceSeconds, this.#grace);
+		this.#grace.abort();
+		for (const run of this.#runs.values()) run.handBack();
+		await wait(ABORT_SECONDS, this.#ended);
+		if (this.#runs.size === 0) {
+			this.#tell({ kind: "leave" });
+			return this.#running.catch(() => {}); // The caller of `run` gets the error.
+		}
+		// To leave now would let another worker run these tasks, or the next of their keys, beside them.
+		for (const { lease } of this.#runs.values()) {
+			this.#log(
+				`task ${lease.id} of type '${lease.type}' ignores \`context.signal\`, so it keeps its ` +
+					"lease until its handler ends or the process exits",
+			);
+		}
+		this.#thread?.unref();
+		this.#endRun();
 	}
 
 	async #run(): Promise<void> {
+		const hasLeft = new Int32Array(new SharedArrayBuffer(4));
+		// After a crash, leases must expire instead, so that a task that causes it is not run for ever.
+		const leaveAtExit = () => {
+			if (!this.#grace.signal.aborted) return;
+			this.#tell({ kind: this.#runs.size > 0 ? "leave" : "drain" });
+			Atomics.wait(hasLeft, 0, 0, LEAVE_SECONDS * 1000);
+		};
 		try {
 			const token = await currentToken(this.#settings.token);
-			if (this.#isStopping) return;
-			const workerData: Start = { ...this.#settings, token, registration: this.#registration };
-			const thread = new Thread(new URL("./session.js", import.meta.url), { workerData });
-			this.#thread = thread;
+			if (this.#stopping) return;
+			process.on("exit", leaveAtExit);
 			if (typeof this.#settings.token === "function") this.#keepTokenFresh();
-			await new Promise<void>((resolve, reject) => {
-				thread.on("error", reject);
-				thread.on("exit", () => reject(new QuorateError("the session's thread has ended")));
-				thread.on("message", (message: FromSession) => {
-					if (message.kind === "left") resolve();
-					else if (message.kind !== "refused") this.#receive(message);
-					else reject(new RequestRefused(message.status, message.problem));
-				});
-			}).finally(() => {
-				this.#thread = undefined;
-				thread.terminate();
+			await this.#runSession({
+				...this.#settings,
+				token,
+				hasLeft,
+				registration: this.#registration,
 			});
 		} finally {
+			process.off("exit", leaveAtExit);
 			this.#ended.abort();
-			for (const run of this.#runs.values()) run.abort("the worker has left");
+			this.#grace.abort();
+			for (const run of this.#runs.values()) run.handBack();
 		}
 	}
 
+	#runSession(start: Omit<Start, "leftClusters">): Promise<void> {
+		const cluster = knownCluster(start.urls);
+		const onReplaced = (left: string[]) => this.#tell({ kind: "replaced", left });
+		cluster.listeners.add(onReplaced);
+		const workerData: Start = { ...start, leftClusters: [...cluster.left] };
+		const thread = new Thread(source, { eval: true, workerData });
+		this.#thread = thread;
+		return new Promise<void>((resolve, reject) => {
+			thread.on("error", reject);
+			thread.on("exit", () => reject(new QuorateError("the session's thread has ended")));
+			thread.on("message", (message: FromSession) => {
+				if (message.kind === "left") resolve();
+				else if (message.kind === "replaced") cluster.leave(message.left);
+				else if (message.kind !== "refused") this.#receive(message);
+				else reject(new RequestRefused(message.status, message.problem));
+			});
+		}).finally(() => {
+			this.#thread = undefined;
+			cluster.listeners.delete(onReplaced);
+			// Some builds of Bun 1.3 crash when any thread ends, so there it stays, idle.
+			if ("Bun" in globalThis) thread.unref();
+			else thread.terminate();
+		});
+	}
+
 	#receive(message: FromSession): void {
-		if (message.kind === "run") this.#start(message.lease);
+		if (message.kind === "run") this.#startAll(message.leases, message.claims);
 		else if (message.kind === "abort") this.#runs.get(message.lease)?.abort(message.reason);
 		else if (message.kind === "sent") this.#runs.get(message.lease)?.sent(message.bytes);
 		else if (message.kind === "warning") this.#log(message.message);
 	}
 
-	async #start(lease: Lease): Promise<void> {
-		const [type, handler] = this.#handlers.get(lease.type) as [TaskType, AnyHandler];
-		const run = new Run(lease, type, (message) => this.#tell(message));
-		this.#runs.set(lease.lease_token, run);
+	async #startAll(leases: Lease[], claims: Int32Array): Promise<void> {
+		const runs = leases.map((lease) => {
+			const [type, handler] = this.#handlers.get(lease.type) as [TaskType, AnyHandler];
+			const run = new Run(lease, type, (message) => this.#tell(message));
+			this.#runs.set(lease.lease_token, run);
+			if (this.#grace.signal.aborted) run.handBack();
+			return [run, handler] as const;
+		});
+		for (const [at, [run, handler]] of runs.entries()) {
+			if (claim(claims, at)) await new Promise<void>((begun) => this.#start(run, handler, begun));
+			else this.#runs.delete(run.lease.lease_token);
+			// Let a handler that has returned report it, before the next one can block the thread.
+			await setImmediate();
+		}
+		this.#tell({ kind: "ready" });
+	}
+
+	/** `begun` is called when the data is read, which takes a while if it is encrypted. */
+	async #start(run: Run, given: AnyHandler, begun: () => void): Promise<void> {
+		const { lease, type } = run;
+		const handler: AnyHandler = (data, context) => {
+			begun();
+			return given(data, context);
+		};
 		const outcome = await run.outcome(handler, this.#client, (error) =>
 			this.#log(
 				`task ${lease.id} of type '${lease.type}' failed`,
 				type.hasSecrets ? masked(error) : error,
 			),
 		);
+		begun();
 		this.#runs.delete(lease.lease_token);
 		this.#tell({ kind: "outcome", lease: lease.lease_token, outcome });
 	}
@@ -155,7 +244,7 @@ export class Worker<T extends TasksOf<T> = AnyTasks> {
 		const { signal } = this.#ended;
 		while (!signal.aborted) {
 			try {
-				await sleep(TOKEN_SECONDS, signal);
+				await delay(TOKEN_SECONDS * 1000, null, { signal, ref: false });
 				this.#tell({ kind: "token", token: await currentToken(this.#settings.token) });
 			} catch (error) {
 				if (!signal.aborted) this.#log(`the token was not renewed: ${messageOf(error)}`);
@@ -168,11 +257,15 @@ export class Worker<T extends TasksOf<T> = AnyTasks> {
 	}
 }
 
-/** An error's name and frames. Its message, cause and properties may quote a secret. */
-function masked(error: unknown): string {
-	if (!(error instanceof Error)) return "***";
-	const lines = (error.stack ?? "").replace(error.message, "").split("\n");
-	return [`${error.name}: ***`, ...lines.filter((line) => /^\s+at /.test(line))].join("\n");
+/** A logger may fail on what a handler has thrown, which must not end the worker. */
+function guarded(log: Log): Log {
+	return (...parts) => {
+		try {
+			log(...parts);
+		} catch (error) {
+			console.error(`quorate: ${parts[0]}; logging it failed: ${messageOf(error)}`);
+		}
+	};
 }
 
 function registrationOf<T extends TasksOf<T>>(settings: WorkerSettings<T>, types: TaskType[]) {

@@ -1,0 +1,30 @@
+// The parts of Node.js that the worker uses, so that the build needs no other package.
+
+declare module "node:worker_threads" {
+	class Port {
+		postMessage(message: unknown): void;
+		on<Value>(event: "message" | "error" | "exit", listener: (value: Value) => void): void;
+	}
+
+	export class Worker extends Port {
+		constructor(source: string, options: { eval: true; workerData: unknown });
+		terminate(): Promise<number>;
+		unref(): void;
+	}
+	export const parentPort: Port;
+	export const workerData: unknown;
+}
+
+declare module "node:timers/promises" {
+	export function setImmediate(): Promise<void>;
+	export function setTimeout(
+		ms: number,
+		value: null,
+		options: { signal: AbortSignal; ref: boolean },
+	): Promise<null>;
+}
+
+declare module "node:process" {
+	const process: Record<"on" | "off", (event: "exit", listener: () => void) => void>;
+	export default process;
+}
