@@ -1,26 +1,38 @@
 """JSON Schemas of the plain values that stand for annotated types (docs/reference/types.md).
 
+Pydantic describes its JSON, but a plain value is written by its class, or by its model in the
+mode `python`. The JSON is sent only if that form is not read back (`Annotation._best_form`).
+
 Import this module only when it is needed, because it imports pydantic.
 """
 
 from __future__ import annotations
 
+import inspect
 import json
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from enum import Flag
 from math import isfinite
 from typing import Any, NoReturn
 
+import pydantic_core
 from pydantic import TypeAdapter
-from pydantic.json_schema import GenerateJsonSchema, JsonSchemaMode
+from pydantic.json_schema import GenerateJsonSchema, JsonSchemaMode, SkipJsonSchema
 from pydantic_core import PydanticOmit
 
 from quorate.gateway.conversion.annotations import Annotation
 from quorate.gateway.conversion.pydantic_types import adapter_of
 from quorate.gateway.conversion.shapes.making import classes_in, shape_of
+from quorate.gateway.conversion.shapes.members import has_pydantic_fields, members_of
 
 Schema = dict[str, Any]
 
+UNDESCRIBED = "x-undescribed"  # Its value says why a schema allows any value.
+
+_NO_FORM = "pydantic knows no JSON Schema for it: annotate it with `WithJsonSchema`"
+_MISSING = getattr(pydantic_core, "MISSING", ...)  # Older versions lack it.
+_CLASSES = ("model", "dataclass", "typed-dict")
+_NOTES = "pydantic_js_annotation_functions"
 _EXACT_MAX = 2**53  # Above this, a double no longer has every integer.
 
 
@@ -29,13 +41,29 @@ def json_schemas(
 ) -> tuple[list[Schema], dict[str, Schema]]:
     """Return a schema for each annotation, and the `$defs` to which they refer.
 
-    The mode is "serialization" for a result, which has all its fields. A type that Quorate does not
-    convert gets the empty schema, which allows any value.
+    The mode is "serialization" for a result, which has all its fields. A type whose plain form is
+    unknown gets the keyword `UNDESCRIBED`. If a schema has a format and several types, the first is
+    the usual one.
     """
     inputs = [(at, mode, _adapter(each)) for at, (each, mode) in enumerate(annotations)]
     found, shared = TypeAdapter.json_schemas(inputs, schema_generator=_PlainForms)
     schemas = [found[at, mode]["prefixItems"][0] for at, mode, _ in inputs]
+    for schema, (each, _) in zip(schemas, annotations, strict=True):
+        if not each.is_known and each.hint is not inspect.Parameter.empty:
+            schema[UNDESCRIBED] = f"Quorate does not convert {each!r}"
     return schemas, shared.get("$defs", {})
+
+
+def or_null(schema: Schema) -> Schema:
+    """A parameter or a field whose default is None takes None, whatever its annotation says."""
+    if allows_anything(schema) or {"type": "null"} in schema.get("anyOf", [schema]):
+        return schema
+    return {"anyOf": [schema, {"type": "null"}]}
+
+
+def allows_anything(schema: Schema) -> bool:
+    """Whether *schema* says nothing about the type of its values."""
+    return not schema.keys() & {"type", "$ref", "anyOf", "oneOf", "enum", "const"}
 
 
 def _adapter(annotation: Annotation) -> TypeAdapter[Any]:
@@ -48,12 +76,113 @@ class _PlainForms(GenerateJsonSchema):
 
     ignored_warning_kinds = {"skipped-choice", "non-serializable-default"}  # noqa: RUF012
 
+    _owner: Any = None  # The class whose fields are being described, if pydantic has made it.
+
+    def generate_inner(self, schema: Any) -> Schema:
+        outer = self._owner
+        if schema["type"] in _CLASSES:
+            self._owner = schema["cls"] if has_pydantic_fields(schema.get("cls", dict)) else None
+        try:
+            described = super().generate_inner(self._with_written_form(_unskipped(schema)))
+        finally:
+            self._owner = outer
+        if described.get("type") == "string" and "$bytes" in described.get("properties", ()):
+            described["type"] = ["string", "object"]  # A model writes encoded text as bytes.
+        return described
+
+    def _with_written_form(self, schema: Any) -> Any:
+        """If the user's serializer may or may not write the value, a union of both forms."""
+        serializer = schema.get("serialization", {})
+        if "function" not in serializer or _is_pydantics(serializer["function"]):
+            return schema
+        written, notes = serializer.get("return_schema"), schema.get("metadata", {})
+        is_for_json = serializer.get("when_used", "").startswith("json")
+        if written is None:
+            has_hook = notes.get("pydantic_js_functions") and schema["type"] not in _CLASSES
+            if has_hook or notes.get(_NOTES):
+                return schema
+            written = _undescribed("its serializer has no return annotation")
+        elif self.mode == "serialization" and self._owner and not is_for_json:
+            return schema
+        own = {key: each for key, each in schema.items() if key not in ("serialization", "ref")}
+        reference = {"ref": schema["ref"]} if "ref" in schema else {}
+        return {"type": "union", "choices": [own, written], **reference}
+
+    def model_fields_schema(self, schema: Any) -> Schema:
+        fields = {name: self._as_sent(name, each) for name, each in schema["fields"].items()}
+        return super().model_fields_schema(schema | {"fields": fields})
+
+    def dataclass_args_schema(self, schema: Any) -> Schema:
+        is_result = self.mode == "serialization"
+        kept = [each for each in schema["fields"] if not (is_result and each.get("init_only"))]
+        fields = [self._as_sent(each["name"], each) for each in kept]
+        return super().dataclass_args_schema(schema | {"fields": fields})
+
+    def _as_sent(self, name: str, field: Any) -> Any:
+        """Of the names under which a field is read, choose the one that `Record.trimmed` writes."""
+        if self.mode == "serialization" or not (self._owner and field.get("validation_alias")):
+            return field
+        member = next((each for each in members_of(self._owner) if each.name == name), None)
+        if member is None:
+            return field
+        key, *rest = (member.written_as,) if member.written_as in member.keys else member.path
+        if rest:
+            inner, own = _undescribed("it is read by an `AliasPath`"), field["schema"]
+            optional = {"type": "default", "schema": inner}
+            field = field | {"schema": optional if own["type"] == "default" else inner}
+        return field | {"validation_alias": key}
+
+    def tagged_union_schema(self, schema: Any) -> Schema:
+        """The union needs its tag, also if the classes have defaults for it."""
+        described = super().tagged_union_schema(schema)
+        keyword = "oneOf" if "discriminator" in described else "anyOf"
+        options = [self._tagged(each, schema["discriminator"]) for each in described.pop("oneOf")]
+        return {keyword: options, **described}
+
+    def _tagged(self, option: Schema, discriminator: Any) -> Schema:
+        for keyword in option.keys() & {"oneOf", "anyOf"}:
+            return option | {keyword: [self._tagged(o, discriminator) for o in option[keyword]]}
+        if "$ref" not in option:
+            return option
+        fields = (self.get_schema_from_definitions(option["$ref"]) or {}).get("properties", {})
+        if callable(discriminator):
+            tags = [name for name, each in fields.items() if "const" in each]
+        elif isinstance(discriminator, str):
+            tags = [discriminator]
+        else:  # The field's name, and its alias.
+            tags = discriminator[-1]
+        tags = [each for each in tags if each in fields or not fields]
+        return option | {"required": [*option.get("required", ()), *tags]} if tags else option
+
+    def function_plain_schema(self, schema: Any) -> Schema:
+        reason = "its `PlainValidator` has no `json_schema_input_type`"
+        return super().function_plain_schema(schema) or {UNDESCRIBED: reason}
+
+    def json_schema(self, schema: Any) -> Schema:  # noqa: ARG002
+        return {"type": "string", "contentMediaType": "application/json"}
+
+    # These do not depend on a model's settings for JSON.
+
+    def datetime_schema(self, schema: Any) -> Schema:  # noqa: ARG002
+        return {"type": "string", "format": "date-time"}
+
+    def date_schema(self, schema: Any) -> Schema:  # noqa: ARG002
+        return {"type": "string", "format": "date"}
+
+    def time_schema(self, schema: Any) -> Schema:  # noqa: ARG002
+        return {"type": "string", "format": "time"}
+
+    def timedelta_schema(self, schema: Any) -> Schema:  # noqa: ARG002
+        return {"type": ["string", "number"], "format": "duration"}
+
     def bytes_schema(self, schema: Any) -> Schema:  # noqa: ARG002
         content = {"$bytes": {"type": "string", "contentEncoding": "base64"}}
         return {"type": "object", "format": "bytes", "properties": content, "required": ["$bytes"]}
 
-    def decimal_schema(self, schema: Any) -> Schema:  # noqa: ARG002
-        return {"type": "string", "format": "decimal"}
+    def decimal_schema(self, schema: Any) -> Schema:
+        """A number is sent as it is, such as the 0 of an empty `sum`."""
+        form = "decimal-or-special" if schema.get("allow_inf_nan") else "decimal"
+        return {"type": ["string", "number"], "format": form}
 
     def int_schema(self, schema: Any) -> Schema:
         bounds = (schema.get(name) or 0 for name in ("lt", "le", "gt", "ge"))
@@ -79,6 +208,8 @@ class _PlainForms(GenerateJsonSchema):
             described["propertyNames"] = {"enum": texts}
         elif key.get("type") == "integer":
             described["propertyNames"] = {"format": "integer", "pattern": "^-?[0-9]+$"}
+        elif key.get("type") != "string":
+            described.pop("propertyNames", None)
         return described
 
     def default_schema(self, schema: Any) -> Schema:
@@ -87,11 +218,23 @@ class _PlainForms(GenerateJsonSchema):
         # A set's order would differ from run to run, and JSON has no infinity.
         if isinstance(default, list | dict) or (type(default) is float and not isfinite(default)):
             del described["default"]
+        if (factory := schema.get("default_factory")) in (list, set, frozenset, tuple, dict):
+            default = {} if factory is dict else []
+        if default in ([], {}):
+            described["default"] = default
+        if schema.get("default", ...) is None:
+            described.pop("default", None)
+            return or_null(described) | {"default": None}
         return described
 
     def field_is_required(self, field: Any, total: bool) -> bool:
-        is_complete = self.mode == "serialization" and field["type"] != "typed-dict-field"
-        return is_complete or super().field_is_required(field, total)
+        if self.mode != "serialization" or field["type"] == "typed-dict-field":
+            return super().field_is_required(field, total)
+        if field.get("serialization_exclude_if") or field["schema"].get("default") is _MISSING:
+            return False
+        # An ordinary dataclass is written without its aliases, if those fields have their defaults.
+        may_lack_alias = not self._owner and field.get("serialization_alias")
+        return not may_lack_alias or field["schema"]["type"] != "default"
 
     def field_title_should_be_set(self, schema: Any) -> bool:  # noqa: ARG002
         return False
@@ -100,4 +243,22 @@ class _PlainForms(GenerateJsonSchema):
         raise PydanticOmit
 
     def handle_invalid_for_json_schema(self, schema: Any, error_info: str) -> Schema:  # noqa: ARG002
-        return {}
+        return {UNDESCRIBED: _NO_FORM}
+
+
+def _undescribed(reason: str) -> Any:
+    return {"type": "any", "metadata": {"pydantic_js_updates": {UNDESCRIBED: reason}}}
+
+
+def _unskipped(schema: Any) -> Any:
+    """`SkipJsonSchema` hides a field or an option from a manual, but its value is still sent."""
+    notes = schema.get("metadata", {}).get(_NOTES)
+    if not notes:
+        return schema
+    kept = [each for each in notes if type(getattr(each, "__self__", None)) is not SkipJsonSchema]
+    return schema | {"metadata": schema["metadata"] | {_NOTES: kept}}
+
+
+def _is_pydantics(function: Callable[..., Any]) -> bool:
+    module = getattr(getattr(function, "func", function), "__module__", None) or ""
+    return module.partition(".")[0] in ("pydantic", "pydantic_core", "pydantic_extra_types")

@@ -14,7 +14,13 @@ from typing import Any
 from quorate.gateway.client.signals import Signal, hint_of
 from quorate.gateway.conversion.annotations import Annotation
 from quorate.gateway.conversion.encryption.places import Places
-from quorate.gateway.conversion.json_schemas import Schema, json_schemas
+from quorate.gateway.conversion.json_schemas import (
+    UNDESCRIBED,
+    Schema,
+    allows_anything,
+    json_schemas,
+    or_null,
+)
 from quorate.gateway.conversion.values import plain
 from quorate.node.worker.handler import Handler
 from quorate.node.worker.loading.imports import referred_to_by, values_in, with_imported
@@ -46,14 +52,33 @@ def catalogue_of(handlers: Mapping[str, Handler[..., Any]]) -> Schema:
     )
     parts: dict[str, dict[str, dict[str, Schema]]] = {name: {} for name in handlers}
     for ((name, kind, part), each), schema in zip(annotations.items(), schemas, strict=True):
+        _warn_of_undescribed(schema, f"{name}: {kind}.{part}".removesuffix("."))
         places = Places(each.declared).described()
         parts[name].setdefault(kind, {})[part] = schema | ({ENCRYPTED: places} if places else {})
+    for name, schema in definitions.items():
+        _warn_of_undescribed(schema, name)
     return {
         "$schema": "https://json-schema.org/draft/2020-12/schema",
         "type": "object",
         "properties": {name: _task(each, parts[name]) for name, each in handlers.items()},
         "$defs": definitions,
     }
+
+
+def _warn_of_undescribed(schema: Any, place: str) -> None:
+    """Turn the keyword `UNDESCRIBED` into warnings."""
+    if isinstance(schema, list):
+        for each in schema:
+            _warn_of_undescribed(each, place)
+    elif isinstance(schema, dict):
+        if (reason := schema.pop(UNDESCRIBED, None)) and allows_anything(schema):
+            log.warning("%s cannot be described, so any value is allowed: %s", place, reason)
+        for keyword, part in schema.items():
+            if keyword == "properties" and isinstance(part, dict):
+                for name, each in part.items():
+                    _warn_of_undescribed(each, f"{place}.{name}")
+            else:
+                _warn_of_undescribed(part, place)
 
 
 def _annotations_of(handler: Handler[..., Any]) -> Iterator[tuple[str, str, Annotation]]:
@@ -104,9 +129,5 @@ def _closed(properties: dict[str, Schema], required: list[str]) -> Schema:
 
 
 def _or_null(schema: Schema) -> Schema:
-    """A parameter whose default is None takes None, whatever its annotation says."""
     own = {key: value for key, value in schema.items() if key != ENCRYPTED}
-    if not own or {"type": "null"} in own.get("anyOf", [own]):
-        return schema
-    marks = {key: value for key, value in schema.items() if key == ENCRYPTED}
-    return {"anyOf": [own, {"type": "null"}], **marks}
+    return or_null(own) | {key: value for key, value in schema.items() if key == ENCRYPTED}

@@ -50,10 +50,11 @@ def typescript_of(catalogue: Schema) -> str:
 
 
 class _Writer:
-    def __init__(self, keys: Iterable[str]) -> None:
+    def __init__(self, definitions: Mapping[str, Schema]) -> None:
+        self._definitions = definitions
         self.names: dict[str, str] = {}
         taken = {"Tasks", "Uint8Array"}
-        for key in keys:
+        for key in definitions:
             # TypeScript's own types and keywords begin with a small letter.
             name = re.sub(r"[^A-Za-z0-9_]", "", key[0].upper() + key[1:]) or "Type"
             name = name if _IDENTIFIER.fullmatch(name) else f"_{name}"
@@ -90,6 +91,8 @@ class _Writer:
         """*schema* with only the keywords that the client knows."""
         own = _outline(schema)
         if "$ref" in own:
+            if tags := self._tags_of(schema):
+                own["required"] = tags
             own["$ref"] = self.names[own["$ref"]]
         for keyword in own.keys() & {"anyOf", "prefixItems"}:
             own[keyword] = list(map(self.reduced, own[keyword]))
@@ -105,7 +108,8 @@ class _Writer:
         """The type of the values that the client gives for *schema*."""
         own = _outline(schema)
         if "$ref" in own:
-            return self.names[own["$ref"]]
+            name, tags = self.names[own["$ref"]], " | ".join(map(json.dumps, self._tags_of(schema)))
+            return f"quorate.Tagged<{name}, {tags}>" if tags else name
         if "anyOf" in own:
             return " | ".join(dict.fromkeys(self.type_of(each, indent) for each in own["anyOf"]))
         if "enum" in own:
@@ -116,6 +120,11 @@ class _Writer:
         if kind == "array":
             return self._array(own, indent)
         return self._object(own, indent) if kind == "object" else _SCALARS.get(kind, str(kind))
+
+    def _tags_of(self, reference: Schema) -> list[str]:
+        """The fields that a union requires of its option, although their class does not."""
+        required = self._definitions[_choice(reference)["$ref"]].get("required", ())
+        return [each for each in reference.get("required", ()) if each not in required]
 
     def _declared(self, schema: Schema) -> dict[str, Any]:
         marks = {"encrypted": schema[ENCRYPTED]} if ENCRYPTED in schema else {}
@@ -148,8 +157,10 @@ class _Writer:
 
 def _outline(schema: Schema) -> Schema:
     """The keywords that the client knows, with one spelling for each. Parts stay as they are."""
+    if "format" in schema and isinstance(kinds := schema.get("type"), list) and "null" not in kinds:
+        schema = schema | {"type": kinds[0]}  # The client converts the others to it.
     own = _choice(schema) or _structure(schema)
-    if "default" in schema and _is_exact(schema["default"]):
+    if "default" in schema and (_is_exact(schema["default"]) or schema["default"] in ([], {})):
         own["default"] = schema["default"]
     return own
 
@@ -166,9 +177,11 @@ def _choice(schema: Schema) -> Schema:
 
 
 def _structure(schema: Schema) -> Schema:
-    own = {"format": schema["format"]} if schema.get("format") in _CHECKED else {}
-    if own:
-        return {"type": schema["type"], **own}
+    kind, form = schema.get("type"), schema.get("format")
+    if form in _CHECKED and kind == {"bytes": "object", "int64": "integer"}.get(form, "string"):
+        return {"type": kind, "format": form}
+    if kind in _SCALARS:
+        return {"type": kind}
     keywords = ["type", "items", "prefixItems", "properties", "required", "additionalProperties"]
     keywords += ["minItems"] if "prefixItems" in schema else []
     own = {key: schema[key] for key in keywords if schema.get(key, True) is not True}

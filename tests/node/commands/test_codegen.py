@@ -1,10 +1,14 @@
 """`quorate codegen`. tests/typescript compiles and uses the TypeScript that it writes."""
 
 import json
+from datetime import date
+from typing import Any
 
+import pydantic
 import pytest
 from jsonschema_rs import Draft202012Validator
 
+from quorate import task
 from quorate.gateway.conversion.values import to_text
 from quorate.node.codegen.catalogue import catalogue_of
 from tests.typescript import handlers
@@ -106,3 +110,25 @@ def test_the_schema_accepts_what_python_sends_and_returns():
         sent = {"arguments": {"value": handlers.same.encode(value)}, "result": value}
         validator.validate(json.loads(to_text({"same": sent})))
     assert not validator.is_valid({"same": {"arguments": {"value": {}}}})
+
+
+def test_an_unsupported_type_is_named(shop):
+    done = shop.run("codegen", "shop", "--output", "tasks.ts")
+
+    assert "odd: arguments.a cannot be described" in done.stderr
+    assert done.stderr.count("cannot be described") == 6  # Three for each name of the task.
+
+
+def test_a_field_that_cannot_be_described_is_named_with_its_reason(caplog):
+    class Invoice(pydantic.BaseModel):
+        notes: dict[str, Any]
+        due: date
+        _german = pydantic.field_serializer("due")(lambda _, day: f"{day:%d.%m.%Y}")
+
+    def bill() -> Invoice: ...
+
+    catalogue_of({"bill": task("bill")(bill)})
+
+    (message,) = caplog.messages
+    assert message.startswith("Invoice.due cannot be described")
+    assert message.endswith("its serializer has no return annotation")
