@@ -1,5 +1,5 @@
 import { Client, NoResult, RequestRefused } from "quorate";
-import { tasks } from "./tasks.js";
+import { tasks } from "./tasks.ts";
 
 const client = new Client({ tasks });
 
@@ -13,12 +13,16 @@ export async function start(request: Request): Promise<Response> {
 /** GET /stories/:id/words */
 export function words(request: Request, id: string): Response {
 	const handle = client.handle("story.write", id);
+	let keepAlive: ReturnType<typeof setInterval>;
 	const body = new ReadableStream({
+		cancel: () => clearInterval(keepAlive),
 		async start(stream) {
 			const send = (event: string, data: unknown) =>
 				stream.enqueue(`event: ${event}\ndata: ${JSON.stringify(data)}\n\n`);
 			const restart = () => send("restart", null);
 			restart(); // A browser that reconnects gets all words again.
+			// Bun and many proxies close a connection that is quiet.
+			keepAlive = setInterval(() => stream.enqueue(":\n\n"), 5_000);
 			try {
 				for await (const word of handle.output({ signal: request.signal, onRestart: restart })) {
 					send("word", word);
@@ -28,6 +32,8 @@ export function words(request: Request, id: string): Response {
 				// After other errors, such as an outage, the browser should reconnect.
 				if (!(error instanceof NoResult || error instanceof RequestRefused)) throw error;
 				send("failed", error.name);
+			} finally {
+				clearInterval(keepAlive);
 			}
 			stream.close();
 		},

@@ -1,5 +1,5 @@
 import { Worker } from "quorate/worker";
-import { tasks } from "./tasks.js";
+import { tasks } from "./tasks.ts";
 
 const worker = new Worker({
 	tasks,
@@ -8,5 +8,5 @@ const worker = new Worker({
 		"story.render": ({ text }) => `<p>${text.replaceAll("&", "&amp;").replaceAll("<", "&lt;")}</p>`,
 	},
 });
-process.on("SIGTERM", () => worker.stop());
+process.once("SIGTERM", () => worker.stop());
 await worker.run();

@@ -1,10 +1,16 @@
-"""The project that the TypeScript tests share, and their encryption key."""
+"""The project and the node that the TypeScript tests share, and their encryption key."""
 
+import json
 import os
 
 import pytest
 
-from tests.typescript.project import KEY, Project
+from quorate import BlockingClient
+from quorate.node.local.child_process import PARENT_VARIABLE
+from tests.conftest import CommandLine
+from tests.ports import next_base
+from tests.typescript.faulty_proxy import faulty_proxy
+from tests.typescript.project import KEY, ROOT, Project
 
 
 @pytest.fixture(scope="session")
@@ -17,3 +23,39 @@ def project(tmp_path_factory):
 @pytest.fixture(autouse=True)
 def _key(monkeypatch):
     monkeypatch.setenv("QUORATE_ENCRYPTION_KEYS", KEY)
+
+
+@pytest.fixture(scope="module")
+def urls(project, tmp_path_factory, command_server):  # noqa: ARG001 - Without it, nothing starts.
+    command_line = CommandLine(tmp_path_factory.mktemp("cluster"), command_server)
+    options = ["--nodes=1", "--workers=1", f"--port={next_base()}", "--json", "--data=data"]
+    options += ["--lease-seconds=3", "--app=tests.typescript.handlers"]
+    options += ["--app=examples.typescript.stories", "--app=examples.typescript.rendering"]
+    variables = {
+        PARENT_VARIABLE: str(os.getpid()),
+        "PYTHONPATH": str(ROOT),
+        "QUORATE_ENCRYPTION_KEYS": KEY,
+    }
+    with command_line.running("up", *options, **variables) as process:
+        events = (json.loads(line) for line in process.stdout if line.startswith("{"))
+        yield next(event["urls"] for event in events if event["event"] == "ready")
+
+
+@pytest.fixture(scope="module")
+def client(urls):
+    with BlockingClient(urls) as client:
+        yield client
+
+
+@pytest.fixture
+def proxy(urls):
+    with faulty_proxy(urls[0]) as proxy:
+        yield proxy
+
+
+@pytest.fixture
+def python_differs(request, language):
+    """Call it where Python is known to break a rule. The test fails once that is corrected."""
+    return lambda reason: request.applymarker(
+        pytest.mark.xfail(language == "python", reason=reason, raises=AssertionError, strict=True)
+    )

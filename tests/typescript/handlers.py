@@ -7,7 +7,17 @@ from typing import Any
 
 from quorate import Context, Encrypted, GiveUp, Signal, task
 from tests.typescript import node_handlers
-from tests.typescript.models import Customer, Everything, Labels, Line, Plan
+from tests.typescript.models import (
+    Customer,
+    Declined,
+    Everything,
+    Labels,
+    Line,
+    Paid,
+    Pet,
+    Plan,
+    Receipt,
+)
 
 answer = Signal[int]("answer")
 code = Signal[Encrypted[str]]("code")
@@ -97,3 +107,19 @@ async def ask(context: Context) -> Encrypted[str]:
 @task("parent")
 async def parent(context: Context, word: Encrypted[str]) -> Encrypted[str]:
     return await context.step("shout", node_handlers.shout, word)
+
+
+@task("pay")
+def pay(cents: int) -> Paid | Declined:
+    return Paid() if cents < 100 else Declined("card expired")
+
+
+@task("feed")
+def feed(pet: Pet) -> Receipt:  # noqa: ARG001
+    return {"total": sum([])}
+
+
+@task("undo")
+async def undo(context: Context) -> None:
+    with context.compensating():
+        await context.step("refund", parked)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum, Flag
@@ -53,6 +53,9 @@ class Dog(BaseModel):
     tag: Wide
 
 
+Pet = Annotated[Cat | Dog, Field(discriminator="kind")]
+
+
 @dataclass
 class Tree:
     label: bytes
@@ -83,7 +86,7 @@ class Everything:
     by_colour: dict[Colour, bool]
     rights: Rights
     options: Options
-    pets: list[Annotated[Cat | Dog, Field(discriminator="kind")]]
+    pets: list[Pet]
     tree: Tree
 
 
@@ -112,3 +115,19 @@ class Labels(BaseModel, extra="allow"):
 class Customer:
     country: str
     iban: Encrypted[str]
+
+
+@dataclass
+class Paid:
+    paid: bool = True
+
+
+@dataclass
+class Declined:
+    reason: str
+
+
+@dataclass
+class Receipt:
+    total: Decimal
+    notes: list[str] = field(default_factory=list)

@@ -12,17 +12,25 @@ import pytest
 
 ROOT = Path(__file__).parents[2]
 EXAMPLE = ROOT / "examples/typescript"
-MODULES = ("tests.typescript.handlers", "tests.typescript.node_handlers")
 KEY = f"one:{bytes(range(32)).hex()}"
 PATH = os.pathsep.join([str(Path(sys.prefix, "programs")), os.environ["PATH"]])
 COMMANDS = {
     "node": ["node"],
+    "node-websocket": ["node", "--experimental-websocket", "--no-warnings"],
+    "node24": ["node24"],  # Unlike Node.js 20, it has a WebSocket without a flag.
     "bun": ["bun", "--no-install"],
-    "deno": ["deno", "run", "--allow-net=127.0.0.1", "--allow-env", "--allow-read"],
+    "deno": [
+        "deno",
+        "run",
+        "--allow-net=127.0.0.1",
+        "--allow-env",
+        "--allow-read",
+        "--allow-write",
+    ],
 }
 RUNTIMES = [
     "node",
-    *(pytest.param(name, marks=pytest.mark.integration) for name in ("bun", "deno")),
+    *(pytest.param(name, marks=pytest.mark.integration) for name in ("node24", "bun", "deno")),
 ]
 # None of the programs may ask for updates or send reports.
 OFFLINE = {"DENO_NO_UPDATE_CHECK": "1", "DO_NOT_TRACK": "1", "npm_config_update_notifier": "false"}
@@ -45,15 +53,19 @@ class Project:
         """Use the programs and the generator of the sources at *root*, and their package."""
         require("node", "npm", "tsc")
         archive = archive or self.call(root / "scripts/pack-typescript", self.directory).strip()
+        self.root, self.archive = root, archive
         (self.directory / "package.json").write_text('{"type": "module"}')
         self.call("npm", "install", "--offline", "--no-audit", "--no-fund", "--cache=npm", archive)
         for each in root.glob("tests/typescript/*.ts"):
             shutil.copy(each, self.directory)
         shutil.copytree(root / EXAMPLE.relative_to(ROOT), self.directory / "example")
-        codegen = (sys.executable, "-m", "quorate", "codegen", *MODULES, "--output=tasks.ts")
+        files = sorted(root.glob("tests/typescript/*handlers.py"))
+        modules = [f"tests.typescript.{each.stem}" for each in files]
+        codegen = (sys.executable, "-m", "quorate", "codegen", *modules, "--output=tasks.ts")
         self.call(*codegen, PYTHONPATH=str(root))
         options = {"strict": True, "target": "es2022", "module": "nodenext", "types": []}
         options |= {"outDir": "out", "skipDefaultLibCheck": True}
+        options |= {"rewriteRelativeImportExtensions": True}
         (self.directory / "tsconfig.json").write_text(json.dumps({"compilerOptions": options}))
         self.call("tsc")
 
@@ -75,7 +87,7 @@ class Runtime:
     """Runs the compiled programs against a cluster. Each gets one argument, as JSON."""
 
     def __init__(self, project, name, urls):
-        require(name)
+        require(COMMANDS[name][0])
         self.project = project
         self.name = name
         self.variables = {"QUORATE_URL": ",".join(urls)}
@@ -92,11 +104,12 @@ class Runtime:
         return self.run("evaluate", expressions)
 
     @contextmanager
-    def running(self, program, **given):
+    def running(self, program, given=None, **settings):
         with subprocess.Popen(
-            self.command(program, given),
+            self.command(program, given or settings),
             cwd=self.project.directory,
             env=self.project.environment | self.variables,
+            stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,
         ) as process:

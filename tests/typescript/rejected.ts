@@ -57,6 +57,10 @@ await client.submit("same", { value: { ...value, price: 9.9 } });
 // @ts-expect-error: A key that the enumeration lacks.
 await client.submit("plan", { plan: { by_colour: { blue: 1 } } });
 
+await client.submit("feed", { pet: { kind: "cat" } });
+// @ts-expect-error: The union needs its tag, although the class has a default for it.
+await client.submit("feed", { pet: { livesLeft: 1 } });
+
 // @ts-expect-error: A handler with a wrong result.
 new Worker({ tasks, handlers: { add: ({ a }) => String(a) } });
 // @ts-expect-error: A handler for a misspelt task.

@@ -8,7 +8,7 @@ import pytest
 
 from quorate import Client
 from tests.typescript import node_handlers
-from tests.typescript.project import ROOT, Runtime
+from tests.typescript.project import ROOT, RUNTIMES, Runtime
 
 pytestmark = pytest.mark.faults
 
@@ -30,9 +30,7 @@ async def read_until(process, text):
         assert line, "the program has ended"
 
 
-@pytest.mark.parametrize(
-    "name", ["node", *(pytest.param(n, marks=pytest.mark.integration) for n in ("bun", "deno"))]
-)
+@pytest.mark.parametrize("name", RUNTIMES)
 @pytest.mark.parametrize("faults", [("kill", "freeze"), ("freeze", "kill")], ids="-".join)
 async def test_each_task_is_stored_once_and_a_stream_stays_whole(
     project, start_cluster, tmp_path, monkeypatch, name, faults
@@ -53,6 +51,7 @@ async def test_each_task_is_stored_once_and_a_stream_stays_whole(
             await cluster.start_node(leader) if fault == "kill" else cluster.thaw(leader)
         await read_until(program, TASKS)
         seen = json.loads(await asyncio.to_thread(program.stdout.readline))
+        assert await asyncio.to_thread(program.wait, 30) == 0
 
     async with Client(cluster.urls) as client:
         stored = [task async for task in client.tasks(type="parked")]
@@ -62,15 +61,16 @@ async def test_each_task_is_stored_once_and_a_stream_stays_whole(
     assert seen["values"] == list(range(TASKS))
 
 
+@pytest.mark.parametrize("name", RUNTIMES[:2])
 @pytest.mark.parametrize("fault", ["kill", "freeze"])
 async def test_a_worker_keeps_its_leases_and_its_output_when_its_node_fails(
-    project, start_cluster, fault
+    project, start_cluster, fault, name
 ):
     cluster = await start_cluster(nodes=3, workers=0)
     leader = await leader_of(cluster.urls)
     urls, values = leader_first(cluster, leader), []
 
-    with Runtime(project, "node", urls).running("node_worker"):
+    with Runtime(project, name, urls).running("node_worker"):
         async with Client(urls[1:]) as client, asyncio.timeout(120):
             waiting = await client.submit(node_handlers.wait, 25)
             counting = await client.submit(node_handlers.count, 100_000)
@@ -84,3 +84,25 @@ async def test_a_worker_keeps_its_leases_and_its_output_when_its_node_fails(
 
     assert values == list(range(100_000))
     assert [(task["status"], task["deliveries"]) for task in ended] == [("completed", 1)] * 2
+
+
+@pytest.mark.parametrize("name", RUNTIMES[1:])
+async def test_a_program_ends_although_the_node_of_its_websocket_is_frozen(
+    project, start_cluster, name
+):
+    cluster = await start_cluster(nodes=1, workers=0)
+    leader = await leader_of(cluster.urls)
+    program = """{
+        const handles = await Promise.all([1, 2, 3].map(() => client.submit('parked')));
+        console.log('connected');
+        const signal = AbortSignal.timeout(2000);
+        await Promise.allSettled(handles.map((each) => each.result({ signal })));
+    }"""
+
+    with Runtime(project, name, cluster.urls).running("evaluate", [program]) as process:
+        await read_until(process, "connected")
+        cluster.freeze(leader)
+        try:
+            assert await asyncio.to_thread(process.wait, 45) == 0
+        finally:
+            cluster.thaw(leader)

@@ -1,6 +1,6 @@
 """The packed package against a real node, with a worker in Python and one in TypeScript.
 
-These tests are in one file because they share the build, in which `tsc` also checks rejected.ts.
+When the project is built, `tsc` also checks rejected.ts.
 """
 
 import base64
@@ -17,14 +17,11 @@ import httpx
 import pytest
 
 from examples.typescript import rendering
-from quorate import BlockingClient, TaskCancelled, TaskFailed, decrypt
-from quorate.node.local.child_process import PARENT_VARIABLE
+from quorate import TaskCancelled, TaskFailed, decrypt
 from quorate.node.testing import MemoryCluster
-from tests.conftest import CommandLine
-from tests.ports import next_base
 from tests.tokens import write_tokens
 from tests.typescript import handlers, node_handlers
-from tests.typescript.project import KEY, ROOT, RUNTIMES, Project, Runtime
+from tests.typescript.project import RUNTIMES, Project, Runtime
 from tests.typescript.scenarios import InPython, scenarios
 from tests.typescript.silent_node import silent_node
 from tests.typescript.values import EVERYTHING, drawn
@@ -32,28 +29,6 @@ from tests.upgrade.conftest import releases
 from tests.upgrade.released import NotInHistory, since, unpack
 
 pytestmark = pytest.mark.slow
-
-
-@pytest.fixture(scope="module")
-def urls(project, tmp_path_factory, command_server):  # noqa: ARG001 - Without it, nothing starts.
-    command_line = CommandLine(tmp_path_factory.mktemp("cluster"), command_server)
-    options = ["--nodes=1", "--workers=1", f"--port={next_base()}", "--json", "--data=data"]
-    options += ["--lease-seconds=3", "--app=tests.typescript.handlers"]
-    options += ["--app=examples.typescript.stories", "--app=examples.typescript.rendering"]
-    variables = {
-        PARENT_VARIABLE: str(os.getpid()),
-        "PYTHONPATH": str(ROOT),
-        "QUORATE_ENCRYPTION_KEYS": KEY,
-    }
-    with command_line.running("up", *options, **variables) as process:
-        events = (json.loads(line) for line in process.stdout if line.startswith("{"))
-        yield next(event["urls"] for event in events if event["event"] == "ready")
-
-
-@pytest.fixture(scope="module")
-def client(urls):
-    with BlockingClient(urls) as client:
-        yield client
 
 
 @pytest.fixture(scope="module", params=RUNTIMES)
@@ -156,6 +131,18 @@ def test_a_released_worker_passes_generated_values_on(released, client, values):
         handles = client.submit_many(map(node_handlers.relay.using(queue=queue).submission, values))
 
         assert [each.result(timeout=60) for each in handles] == values
+
+
+@pytest.mark.integration
+def test_released_programs_and_generated_files_work_with_this_package(
+    released, project, urls, client, values, tmp_path
+):
+    upgraded = Project(tmp_path)
+    upgraded.build(released.project.root, archive=project.archive)
+    runtime = Runtime(upgraded, "node24", urls)
+
+    test_both_clients_give_what_the_scenarios_expect(runtime, client, tmp_path)
+    test_a_released_worker_passes_generated_values_on(runtime, client, values)
 
 
 def test_a_released_package_and_this_one_run_the_tasks_of_each_other(released, project, urls):
@@ -606,6 +593,7 @@ def test_the_example_of_the_guide_streams_a_story(runtime):
         worker.terminate()
         assert worker.wait(30) == 0
 
+    text = text.replace(":\n\n", "")  # They keep a quiet connection open.
     events = [[part.partition(": ")[2] for part in e.split("\n")] for e in text.split("\n\n")[:-1]]
     words = [json.loads(data) for event, data in events if event == "word"]
     assert "".join(words) == "Once upon a time there was <a queue>. "
