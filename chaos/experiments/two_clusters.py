@@ -33,7 +33,7 @@ async def method(lab: Lab) -> None:
         sights = await lab.observer.look()
         return next((n for n in lost if (sight := sights[n]) and sight.role == "leader"), None)
 
-    async with lab.old_disks_mounted(*lost):
+    async with lab.old_disks_mounted(*lost), lab.traffic(clients=3):
         found = await wait_until(outcome, what="the old nodes", timeout_seconds=START_SECONDS)
         seen = f"both log '{RETIRED}'" if found == RETIRED else f"{found} leads the old cluster"
         lab.expect("the old nodes stop", seen, is_met=found == RETIRED)
