@@ -139,7 +139,7 @@ class _Site:
         return new_id
 
     def _boot(self, mix: list[str]) -> None:
-        """Mount these volumes. At first, the old nodes may be cut off from the others."""
+        """Mount these volumes. At first, the new nodes may be cut off from the others."""
         world, written_to = self.world, self._writer.written_to
         nodes = [self._nodes[volume][number] for number, volume in enumerate(mix)]
         for node in self._booted:
@@ -148,8 +148,9 @@ class _Site:
                 node.host.disk.cut_power()
         self._booted[:] = nodes
         old = {node.name: node for node in nodes if node in self._nodes[OLD]}
-        cuts = [(a, b) for a, b in permutations(self._names, 2) if (a in old) != (b in old)]
-        self._network.cut(cuts if self._dice.random() < 0.5 else ())
+        new = {node.name for node in nodes if node in self._nodes[NEW]}
+        cuts = [(a, b) for a, b in permutations(self._names, 2) if (a in new) != (b in new)]
+        self._network.cut(cuts if EMPTY in mix or self._dice.random() < 0.5 else ())
         for node in nodes:
             world.after(self._dice.random(), node.start)
         world.run(world.now + self._dice.uniform(1, 8))
