@@ -6,6 +6,7 @@ import shutil
 from contextlib import AsyncExitStack
 
 import pytest
+from click.testing import CliRunner
 
 from quorate import Client, NoQuorum, Worker, WorkerSettings, task
 from quorate.cluster.errors import ClusterReplaced, StorageError
@@ -14,8 +15,10 @@ from quorate.cluster.raft.retirement import reinstate
 from quorate.cluster.snapshots.offline import read_directory
 from quorate.cluster.snapshots.restore import restore
 from quorate.gateway.wire.ids import wall_ms
+from quorate.node.commands.backup import restore as restore_command
 from quorate.node.doctor.checks import examine
 from quorate.node.doctor.survey import survey
+from tests.manual.pages import ROOT
 from tests.served_nodes import ServedNodes, until
 
 NEW = "9" * 16
@@ -184,3 +187,20 @@ def test_a_cluster_replaces_its_four_latest_ancestors():
     assert [replaces(ids[-1], each) for each in ids] == [False, True, True, True, True, False]
     assert not replaces(f"../x_{ids[0]}", ids[0])
     assert not replaces(ids[1], "")
+
+
+@pytest.mark.parametrize(
+    ("options", "status", "said"),
+    [
+        (["--replace", "--replace-id", NEW], 0, f"_{NEW}_"),
+        (["--replace-id", "production"], 2, "not 'production'"),
+        (["--replace-id", NEW] * 4, 2, "given 4 times, the limit is 3"),
+    ],
+)
+def test_a_restore_of_a_released_backup_names_what_it_replaces(tmp_path, options, status, said):
+    backup, data = ROOT / "tests/fixtures/released-0.5.0/saved.backup", tmp_path / "data"
+
+    done = CliRunner().invoke(restore_command, [str(backup), "--data", str(data), *options])
+
+    assert (done.exit_code, data.exists()) == (status, not status)
+    assert said in done.output

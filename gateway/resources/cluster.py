@@ -12,7 +12,7 @@ from typing import cast
 
 from quorate.cluster.replication.log_reader import EntryView
 from quorate.cluster.replication.newcomer import Joining
-from quorate.cluster.replication.status import MemberStatus
+from quorate.cluster.replication.status import MemberStatus, Usage
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Committed
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.model import TaskStatus
@@ -145,16 +145,7 @@ def _own_view(service: Service) -> types.Cluster:
         "maintenance": held.mode is not None,
         "refused_types": len(held.refused_types),
         "clock_error": number(round(status.clock_error_seconds * 1000)),
-        "state_bytes": usage.state_bytes,
-        "state_bytes_max": usage.state_bytes_max,
-        "unfinished_bytes": usage.unfinished_bytes,
-        "unfinished_bytes_max": usage.unfinished_bytes_max,
-        "stored_bytes": usage.stored_bytes,
-        "stored_bytes_max": usage.stored_bytes_max,
-        "unfinished_stored_bytes": usage.unfinished_stored_bytes,
-        "unfinished_stored_bytes_max": usage.unfinished_stored_bytes_max,
-        "disk_bytes": usage.disk_bytes,
-        "disk_bytes_max": min(usage.disk_quotas.values(), default=None),
+        **_space(usage),
         "disk_free_bytes": installation.free_bytes(),
         "backup_age_seconds": None if backups is None else backups.age_seconds,
         "backup_interval_seconds": None if backups is None else backups.interval_seconds,
@@ -169,6 +160,21 @@ def _own_view(service: Service) -> types.Cluster:
         "erased_before": replica.erased_before,
         "sync_seconds": service.recorder.recent_syncs().percentile(0.99),
         "uptime_seconds": round(status.uptime_seconds, 3),
+    }
+
+
+def _space(usage: Usage) -> types.UsedSpace:
+    return {
+        "state_bytes": usage.state_bytes,
+        "state_bytes_max": usage.state_bytes_max,
+        "unfinished_bytes": usage.unfinished_bytes,
+        "unfinished_bytes_max": usage.unfinished_bytes_max,
+        "stored_bytes": usage.stored_bytes,
+        "stored_bytes_max": usage.stored_bytes_max,
+        "unfinished_stored_bytes": usage.unfinished_stored_bytes,
+        "unfinished_stored_bytes_max": usage.unfinished_stored_bytes_max,
+        "disk_bytes": usage.disk_bytes,
+        "disk_bytes_max": min(usage.disk_quotas.values(), default=None),
     }
 
 

@@ -41,6 +41,7 @@ from quorate.gateway.types.cluster import (
     TokenRole,
     Trouble,
     TroubleKind,
+    UsedSpace,
 )
 from quorate.gateway.types.events import Event, EventKind, TaskEvent, TaskPath, Timeline
 from quorate.gateway.types.output import Appended, LogLine, Logs, Output, OutputItem, TaskChange
@@ -207,7 +208,7 @@ __all__ = [
     "SubmittedTask", "Success", "Task", "TaskActionStarted", "TaskChange", "TaskEvent", "TaskIds",
     "TaskPage", "TaskPath", "TaskStatus", "TaskWithReceipt", "TenantFigures", "TenantStatistics",
     "ThroughputSeries", "Time", "Timeline", "TokenRole", "Totals", "Trouble", "TroubleKind",
-    "TypeChanges", "TypeFigures", "TypeStatistics", "UnknownLimit", "Upload", "Verdict", "Version",
-    "VersionChange", "VersionFigures", "WaitGroup", "WaitingFor", "Waits", "Window", "Worker",
-    "WorkerPage", "WorkerStatus",
+    "TypeChanges", "TypeFigures", "TypeStatistics", "UnknownLimit", "Upload", "UsedSpace",
+    "Verdict", "Version", "VersionChange", "VersionFigures", "WaitGroup", "WaitingFor", "Waits",
+    "Window", "Worker", "WorkerPage", "WorkerStatus",
 ]  # fmt: skip

@@ -69,7 +69,20 @@ class SharedOptions(TypedDict):
     audit_reads_by: Annotated[list[str], "This node's `--audit-reads-by`."]
 
 
-class Cluster(SharedOptions):
+class UsedSpace(TypedDict):
+    state_bytes: Count
+    state_bytes_max: Count | None
+    unfinished_bytes: Count
+    unfinished_bytes_max: Count | None
+    stored_bytes: Count
+    stored_bytes_max: Count | None
+    unfinished_stored_bytes: Count
+    unfinished_stored_bytes_max: Count | None
+    disk_bytes: Count
+    disk_bytes_max: Count | None
+
+
+class Cluster(SharedOptions, UsedSpace):
     cluster_id: Annotated[str | None, "Null until this node has joined a cluster."]
     node_id: str
     role: NodeRole
@@ -91,16 +104,6 @@ class Cluster(SharedOptions):
     maintenance: Annotated[bool, "Whether the cluster is in maintenance mode."]
     refused_types: Count
     clock_error: float
-    state_bytes: Count
-    state_bytes_max: Count | None
-    unfinished_bytes: Count
-    unfinished_bytes_max: Count | None
-    stored_bytes: Count
-    stored_bytes_max: Count | None
-    unfinished_stored_bytes: Count
-    unfinished_stored_bytes_max: Count | None
-    disk_bytes: Count
-    disk_bytes_max: Count | None
     disk_free_bytes: Annotated[Count | None, "What the file system of the data can still take."]
     backup_age_seconds: Seconds | None
     backup_interval_seconds: Seconds | None

@@ -62,6 +62,8 @@ def test_an_empty_node_of_a_restored_cluster_is_neither_old_nor_far_behind():
     shared = {"version": "0.4.0", "members": members, "quorum": True}
     full = {"rules": 5, "upgrade_pending": False, "applied_index": 10**13, "commit_index": 10**13}
     empty = {"rules": 1, "upgrade_pending": True, "applied_index": 1, "commit_index": 1}
+    full |= {"node_id": "node1", "leader": "node1"}
+    empty |= {"node_id": "node2", "leader": "node1"}
     survey = Survey([Node("node1", view=shared | full), Node("node2", view=shared | empty)])
 
     found = [*cluster_checks.nodes(survey), *cluster_checks.versions(survey)]
