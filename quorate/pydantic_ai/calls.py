@@ -104,7 +104,9 @@ class Call:
 
     def warn_unless_saved(self, tool: ToolDefinition) -> None:
         """Say so if the call has returned without a step. Pydantic AI's own tools have a kind."""
-        if tool.durable is not False and not (tool.tool_kind or self.run.has_steps_in(self.scope)):
+        if tool.durable is not False and not (
+            tool.tool_kind or self.run.count_steps_in(self.scope)
+        ):
             self.run.steps.warn(
                 f"a call of the tool {tool.name!r} is no step, so it runs again in each replay:"
                 " pass its toolset to Agent(toolsets=…), without a wrapper that makes the call"

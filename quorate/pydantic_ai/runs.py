@@ -120,11 +120,10 @@ class Run:
         """Whether an earlier run has returned this turn's answer as the model gave it."""
         return bool(self._success.get("verbatim") and self._success["turns"] == self.turn)
 
-    def has_steps_in(self, scope: str) -> bool:
-        """Whether the call of this *scope* has made any step."""
-        return bool(self.steps.under(scope)) or any(
-            e.startswith(f"{scope}/") for e in self._awaited
-        )
+    def count_steps_in(self, scope: str) -> int:
+        """How many steps the call of this *scope* has made so far."""
+        new = {each for each in self._awaited if each.startswith(f"{scope}/")}
+        return len(new.union(filter(self.steps.is_made, self.steps.under(scope))))
 
     # The way from one turn to the next.
 

@@ -125,6 +125,7 @@ class _Call:
 
     async def clear(self, _inputs: object) -> Saved:
         self.has_run = True
+        outer = on_nested_step.get()  # With a test's own `Context`, the caller shares it.
         if self._is_trial:
             on_nested_step.set(self._on_nested_step)
         try:
@@ -137,6 +138,8 @@ class _Call:
         except BaseException:  # The function may have wrapped or swallowed `HasOwnSteps`.
             if not self._has_steps:
                 raise
+        finally:
+            on_nested_step.set(outer)
         return {"value": None, "has_steps": True} if self._has_steps else saved
 
     async def encrypted(self, inputs: object) -> _SavedEncrypted:

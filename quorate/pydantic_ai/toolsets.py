@@ -138,8 +138,10 @@ class _Whole(_Relaying):
             return await self.wrapped.call_tool(name, tool_args, ctx, tool)
         if (seconds := _timeout_outside_steps(tool)) is not None:
             tool = replace(tool, tool_def=replace(tool.tool_def, timeout=seconds + SPARE_SECONDS))
-        with suppress(_TimedOut), run.steps.deadline(seconds, _TimedOut):
-            if (call := executing.get()) is not None and _needs_stand_in(call, tool):
+        # A call that runs again, as after its approval, has its whole time again.
+        made = run.count_steps_in(call.scope) if (call := executing.get()) else 0
+        with suppress(_TimedOut), run.steps.deadline(seconds, _TimedOut, retries=made):
+            if call is not None and _needs_stand_in(call, tool):
                 return await self._saved_outcome(call, ctx, tool)
             return await self.wrapped.call_tool(name, tool_args, ctx, tool)
         raise ModelRetry(f"Timed out after {seconds} seconds." if seconds else "Timed out.")

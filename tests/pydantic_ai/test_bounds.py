@@ -3,7 +3,15 @@
 import asyncio
 
 import pytest
-from pydantic_ai import Agent, ModelResponse, RunContext, TextPart, Tool, UsageLimits
+from pydantic_ai import (
+    Agent,
+    ApprovalRequired,
+    ModelResponse,
+    RunContext,
+    TextPart,
+    Tool,
+    UsageLimits,
+)
 from pydantic_ai.models.function import FunctionModel
 
 from quorate import Context, task
@@ -125,6 +133,24 @@ def test_a_timeout_cancels_all_children_and_a_retry_gives_new_time(quorate_clust
     handle.retry()
     quorate_cluster.advance(6_000)
     assert handle.result(timeout=30) == "done, done"
+
+
+def test_a_tool_with_steps_has_its_time_again_after_its_approval(quorate_cluster):
+    async def work(ctx: RunContext) -> str:
+        await Context.current().sleep(f"approved {ctx.tool_call_approved}", 2_000)
+        if not ctx.tool_call_approved:
+            raise ApprovalRequired
+        return "done"
+
+    asked, tool = [], Tool(work, durable=False, timeout=3_600)
+    chat = Chat(quorate_cluster, Script(WORK, results).agent(tool, on_approval=asked.append))
+    quorate_cluster.advance(2_100)
+    chat.handle.signal(asked[0].signal, True)
+    quorate_cluster.run_until_idle()
+    chat.handle.wake()
+    quorate_cluster.advance(2_100)
+
+    assert chat.end() == ["done"]
 
 
 def test_a_tool_learns_how_much_time_is_left(quorate_cluster):

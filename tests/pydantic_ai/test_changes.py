@@ -286,3 +286,40 @@ def test_a_mended_validator_accepts_the_saved_answer_of_a_dead_letter(quorate_cl
     assert problems_of(picky, handle) == []
     handle.retry()
     assert (handle.result(timeout=30), len(script.requests)) == ("never", 2)
+
+
+def pay_for(text: str) -> str:
+    return refund(int(text))
+
+
+async def test_a_test_with_its_own_context_streams_twice_through_an_output_function():
+    agent = agent_with(Script(echo), output_type=TextOutput(pay_for))
+
+    @task("tested")
+    async def tested(_context: Context) -> None:
+        for order in "78":
+            async with agent.run_stream(order) as run:
+                await run.get_output()
+
+    await tested(Context())
+
+    assert paid == [7, 8]
+
+
+def test_run_stream_and_iter_call_an_output_function_once(quorate_cluster):
+    agent = agent_with(Script(echo), output_type=TextOutput(pay_for))
+
+    @task("ways")
+    async def ways(context: Context) -> list[str]:
+        async with agent.run_stream("7", timeout=600) as streamed:
+            first = await streamed.get_output()
+        async with agent.iter("8", timeout=600) as run:
+            async for _node in run:
+                await context.step("own", int)
+        return [first, run.result.output]
+
+    quorate_cluster.serve(ways, replay=True)
+    handle = ways.submit()
+
+    assert (handle.result(timeout=30), paid) == (["paid"] * 2, [7, 8])
+    assert list(handle.output()) == ["7", "8"]
