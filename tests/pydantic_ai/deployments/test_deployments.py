@@ -1,12 +1,14 @@
 """Generated deployments keep an agent's past, and the ledger notices each rule that is missing."""
 
+import random
+
 import pytest
 
 from quorate.node.worker.steps.conditions import Deadline
 from quorate.pydantic_ai.calls import Call
 from quorate.pydantic_ai.runs import Run
 from quorate.pydantic_ai.usage import Spending
-from tests.pydantic_ai.deployments import trial
+from tests.pydantic_ai.deployments import programs, trial
 from tests.suites import others_in_search
 
 pytestmark = pytest.mark.slow
@@ -27,7 +29,6 @@ def test_no_deployment_changes_the_past(seeds):
         [(Run, "conclude_turn")],
         [(Run, "stop"), (Call, "_has_passed")],
         [(Spending, "recall")],
-        [(Deadline, "limits")],
     ],
     ids=lambda rules: rules[-1][1],
 )
@@ -36,3 +37,16 @@ def test_the_ledger_notices_a_planted_bug(monkeypatch, rules):
         monkeypatch.setattr(owner, name, lambda *_: None)
 
     assert any(trial.run(seed).ledger.faults for seed in range(60))
+
+
+@pytest.mark.search
+def test_the_ledger_notices_a_timeout_that_does_not_fire(monkeypatch):
+    def may_time_out(seed):
+        code, _plans = programs.generate(random.Random(seed))
+        is_slow = any(each["kind"] == "slow task" for each in code.tools.values())
+        return is_slow and code.agent["timeout"] == 70
+
+    monkeypatch.setattr(Deadline, "limits", lambda *_: False)
+    faults = (trial.run(seed).ledger.faults for seed in filter(may_time_out, range(300)))
+
+    assert any("a timeout has not fired" in each for each in faults)
