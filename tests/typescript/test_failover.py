@@ -86,7 +86,7 @@ async def test_a_worker_keeps_its_leases_and_its_output_when_its_node_fails(
     assert [(task["status"], task["deliveries"]) for task in ended] == [("completed", 1)] * 2
 
 
-@pytest.mark.parametrize("name", RUNTIMES[1:])
+@pytest.mark.parametrize("name", RUNTIMES[1:3])  # Deno has no way to drop a WebSocket.
 async def test_a_program_ends_although_the_node_of_its_websocket_is_frozen(
     project, start_cluster, name
 ):

@@ -278,7 +278,7 @@ def test_a_failure_has_its_exception_and_is_retried_unless_the_handler_gives_up(
 
     assert (thrown["attempts"], thrown["error"]) == (2, "TypeError: attempt 2")
     reports = [each.parameters for each in proxy.requests("fail")]
-    exception = next(each["exception"] for each in reports if each["id"] == thrown["id"])
+    exception = next(each["exception"] for each in reports if each["error"] == thrown["error"])
     assert exception["type"].endswith("TypeError")
     assert "rule_" in exception["traceback"]
     assert (given_up["attempts"], given_up["error"]) == (1, "no use")
