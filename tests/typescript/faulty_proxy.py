@@ -103,7 +103,8 @@ class FaultyProxy:
     def _fault_for(self, name, parameters, *, is_http):
         name = NAMES.get(name, name.rpartition("/")[2])
         self.seen.append(Seen(name, parameters, is_http, time.monotonic()))
-        return self.faults.pop(name, self.outage)
+        # A node without a quorum is still alive.
+        return self.faults.pop(name, None if name == "livez" else self.outage)
 
     async def _handle(self, request):
         body = await request.content.read() if request.body_exists else b""
