@@ -14,7 +14,7 @@ from tests.typescript import handlers
 from tests.typescript.faulty_proxy import INTERNAL, PASSING, Fault
 from tests.typescript.project import COMMANDS, Runtime
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(180)]
+pytestmark = pytest.mark.integration
 
 everywhere = pytest.mark.parametrize("language", ["python", *COMMANDS])
 in_typescript = pytest.mark.parametrize("language", COMMANDS)

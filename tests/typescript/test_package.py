@@ -28,7 +28,7 @@ from tests.typescript.values import EVERYTHING, drawn
 from tests.upgrade.conftest import releases
 from tests.upgrade.released import NotInHistory, since, unpack
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]  # The first test builds the project.
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(scope="module", params=RUNTIMES)

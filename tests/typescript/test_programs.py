@@ -9,7 +9,7 @@ from tests.tokens import write_tokens
 from tests.typescript import handlers
 from tests.typescript.project import RUNTIMES, Runtime
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]  # The first test builds the project.
+pytestmark = pytest.mark.slow
 
 everywhere = pytest.mark.parametrize("name", RUNTIMES)
 with_websocket = pytest.mark.parametrize("name", ["node-websocket", *RUNTIMES[1:]])

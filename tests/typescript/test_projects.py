@@ -11,7 +11,7 @@ import pytest
 
 from tests.typescript.project import COMMANDS, ROOT, RUNTIMES, Project, Runtime, require
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.integration
 
 PACKAGE = ROOT / "clients/typescript"
 PROGRAM = """

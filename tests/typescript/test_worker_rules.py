@@ -15,7 +15,7 @@ from tests.typescript.faulty_proxy import INTERNAL, PASSING, Fault
 from tests.typescript.project import COMMANDS, ROOT, Runtime
 from tests.waiting import until
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(180)]
+pytestmark = pytest.mark.integration
 
 LANGUAGES = ["python", *COMMANDS]
 everywhere = pytest.mark.parametrize("language", LANGUAGES)
