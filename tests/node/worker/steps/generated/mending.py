@@ -72,8 +72,7 @@ class Operator(User):
             self.has_new_field = True
             self._note("deploys a field")
         elif action == "restore":
-            async with asyncio.timeout(patience_seconds):
-                await self._delete_and_restore()
+            await self._delete_and_restore(patience_seconds)
         elif action == "erase":
             tenants = [e["tenant"] for e in await self._tree() if e["tenant"] in self._pieces]
             if tenants:
@@ -137,7 +136,7 @@ class Operator(User):
             await asyncio.sleep(0.005)
         self.ledger.erased[self._pieces[tenant]] = retries
 
-    async def _delete_and_restore(self):
+    async def _delete_and_restore(self, patience_seconds):
         """A backup of all workflows for each one would be slow, so this reads the node's state."""
         from quorate.node.commands import whole_workflows  # noqa: PLC0415 - Transcripts run 0.5.0.
 
@@ -154,12 +153,20 @@ class Operator(User):
                 if ending is not None:  # Nothing leads to it any more, and its tenant is another.
                     self._note("leaves a descendant of an erased child", each)
                 continue
-            with suppress(TaskUnknown):
-                while await self._client.task(each):  # noqa: ASYNC110 - It has no wait.
-                    await asyncio.sleep(0.005)
+            await self._await_deletion(each, patience_seconds)
         for part in parts:
             await self._client.call("resubmit", {"id": self.task_id, "part": part})
         self._note("deletes and resubmits")
+
+    async def _await_deletion(self, task_id, patience_seconds):
+        try:
+            async with asyncio.timeout(patience_seconds):
+                while task := await self._client.task(task_id):  # noqa: ASYNC110 - It has no wait.
+                    await asyncio.sleep(0.005)
+        except TaskUnknown:
+            pass
+        except TimeoutError:
+            self.ledger.bad_advice.append(f"the deletion has left {task}")
 
     async def _interrupt(self, context, *, cuts, cancels):
         if not (cancels and context.tenant in self._pieces):
