@@ -501,6 +501,15 @@ class Replay:
                     may_be_fallback = step.compensates == AFTER_FAILURE and not step.is_protected
                     self.backlog.warn(text + _IF_FALLBACK * may_be_fallback)
 
+    def warn_of_forgotten_compensations(self) -> None:
+        """Say so if the handler, which has just ended, has not waited for one."""
+        for step in list(self.unawaited):
+            if isinstance(step, Part) and step.is_protected:
+                self.backlog.warn(
+                    f"the compensation {step.name!r} never started, because the handler did not"
+                    " wait for it: await it, or call its result() in a plain handler"
+                )
+
     def _withdraw(self, step: Single) -> bool:
         """Take back a started step, if it has had no effect yet."""
         if step.kind == "function":

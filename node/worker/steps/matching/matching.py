@@ -165,6 +165,23 @@ class Matching:
         names = (name for name in self._saved if name not in self.asked and is_asked_for(name))
         return next(names, None)
 
+    def missed_step(self) -> GiveUp | None:
+        """The error for a run that had to come to each saved step, and has not."""
+        if (name := self.first_unasked()) is None:
+            return None
+        return GiveUp(
+            f"a replay did not reach the saved step {name!r}: the code between steps must"
+            " depend only on the task's data and on the results of steps"
+        )
+
+    def warn_of_changed_inputs(self) -> None:
+        """Say so if the handler has returned, and a step may have run under two names."""
+        if self.mode == "inputs" and (name := self.first_unasked()):
+            self._warn(
+                f"the step {base_of(name)!r} was saved with inputs that the last run did not give"
+                ' it. With match_steps="inputs", a step runs again whenever its inputs change'
+            )
+
     def name_for_key(self, name: str) -> str:
         """The name from which a step's key is made. Earlier code must get the same key."""
         return next(iter(self._former_names(name)), name)

@@ -331,31 +331,15 @@ class Engine:
             if not has_branches:
                 self.phases.take("leave")
             if error is None and "ended" not in self.phases:
-                self._warn_of_changed_inputs()
+                self.replay.matching.warn_of_changed_inputs()
             elif "ended" not in self.phases and not has_branches:
-                self._warn_of_forgotten_compensations()
+                self.replay.warn_of_forgotten_compensations()
             is_busy = "ended" not in self.phases and (self.saver.is_busy or has_branches)
             if is_busy or self.replay.running:
                 self._finishing = Future()
                 self._finishing.set_running_or_notify_cancel()
                 self.schedule()
             return self._finishing
-
-    def _warn_of_forgotten_compensations(self) -> None:
-        for step in self._forgotten:
-            if isinstance(step, Part) and step.is_protected:
-                self.replay.backlog.warn(
-                    f"the compensation {step.name!r} never started, because the handler did not"
-                    " wait for it: await it, or call its result() in a plain handler"
-                )
-
-    def _warn_of_changed_inputs(self) -> None:
-        matching = self.replay.matching
-        if matching.mode == "inputs" and (name := matching.first_unasked()):
-            self.replay.backlog.warn(
-                f"the step {base_of(name)!r} was saved with inputs that the last run did not give"
-                ' it. With match_steps="inputs", a step runs again whenever its inputs change'
-            )
 
     def outcome(self, result: Any, error: BaseException | None) -> Any:
         """Return or raise how the run has ended, given what the handler has returned or raised."""
@@ -416,14 +400,8 @@ class Engine:
     def _conflict(self) -> GiveUp | None:
         """Why the run must not end well. In a test of replays, it must come to each saved step."""
         matching, is_running = self.replay.matching, "running" in self.phases
-        conflict = matching.conflict()
         is_strict = self.shared.replays and not (matching.mode == "inputs" and is_running)
-        if conflict is None and is_strict and (name := matching.first_unasked()):
-            return GiveUp(
-                f"a replay did not reach the saved step {name!r}: the code between steps must"
-                " depend only on the task's data and on the results of steps"
-            )
-        return conflict
+        return matching.conflict() or (matching.missed_step() if is_strict else None)
 
     # The event loop.
 
