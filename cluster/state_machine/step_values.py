@@ -42,6 +42,7 @@ DEPENDENCY_PREFIX: Final = "dependency:"
 TIMER_PREFIX: Final = "timer:"  # Of a sleep that stands for a timeout in the handler's own code.
 BEGUN_PREFIX: Final = "begun:"  # Of what a retry leaves of a step that no run may pass by.
 PATCH_PREFIX: Final = "patch:"  # Of the saved answer of `context.patched`.
+NOTE_PREFIX: Final = "note:"  # Of a step in which an adapter keeps a fact for later runs.
 REJECTION_PREFIX: Final = "invalid:"  # Of the step which saves that a signal's data do not fit.
 STOPPED: Final = "retry_stopped"  # The start of the error if a retry cannot resume a child.
 # The error of a child that waits for its workflow to be retried: see `tasks/dormancy.py`.

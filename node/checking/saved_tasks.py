@@ -10,13 +10,14 @@ from quorate.cluster.state_machine.step_values import (
     DEPENDENCY_PREFIX,
     FIRST_REPLAY,
     NEWEST_REPLAY,
+    NOTE_PREFIX,
     SIGNAL_PREFIX,
     StepKind,
 )
 from quorate.gateway import types
 from quorate.gateway.client.client import Client
 from quorate.node.worker.session.actions import Object
-from quorate.node.worker.steps.core.journal import NOTE_PREFIX, is_asked_for
+from quorate.node.worker.steps.core.journal import is_asked_for
 
 
 class SavedTask(NamedTuple):

@@ -31,6 +31,7 @@ from quorate.cluster.state_machine.step_values import (
     CLEANUP,
     DEPENDENCY_PREFIX,
     FIRST_REPLAY,
+    NOTE_PREFIX,
     OPEN,
     PATCH_PREFIX,
     REJECTION_PREFIX,
@@ -47,7 +48,7 @@ from quorate.cluster.state_machine.workflows.records import KeptChildren, Releas
 
 _DISCARDED_NAMES_MAX: Final = 2 * STEPS_MAX
 _TRACES_MAX: Final = 100  # Without a patch. One for each child could fill the steps.
-_NOTES: Final = (BEGUN_PREFIX, DEPENDENCY_PREFIX, PATCH_PREFIX, "skipped:")
+_NOTES: Final = (BEGUN_PREFIX, DEPENDENCY_PREFIX, NOTE_PREFIX, PATCH_PREFIX, "skipped:")
 _WORK: Final = (StepKind.FUNCTION, StepKind.TASK)
 
 

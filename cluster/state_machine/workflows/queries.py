@@ -19,6 +19,7 @@ from quorate.cluster.state_machine.scope import Hides, no_queue
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
     BATCH_STEPS_MAX,
+    NOTE_PREFIX,
     REJECTION_PREFIX,
     STEPS_MAX,
     StepCursor,
@@ -115,7 +116,8 @@ def get_new_keys(state: State, query: GetNewKeys) -> StepNames | None:
             if step.stake:
                 children.append((step.name, step.task_id or ""))
             elif step_retries.needs_new_key(task, step, keeps_keys=False):
-                names += [] if step.name.startswith(REJECTION_PREFIX) else [path + step.name]
+                is_note = step.name.startswith((REJECTION_PREFIX, NOTE_PREFIX))
+                names += [] if is_note else [path + step.name]
         found += [(f"{path}{name}/", each) for name, each in children[: NEW_KEYS_MAX - len(found)]]
         examined += len(own.by_name)
         if examined >= STEPS_MAX:

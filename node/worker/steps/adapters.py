@@ -13,14 +13,19 @@ from functools import cached_property
 from typing import Any, NoReturn
 
 from quorate.cluster.errors import EncryptionError
-from quorate.cluster.state_machine.step_values import BEGUN_PREFIX, SIGNAL_PREFIX, signal_of
+from quorate.cluster.state_machine.step_values import (
+    BEGUN_PREFIX,
+    NOTE_PREFIX,
+    SIGNAL_PREFIX,
+    signal_of,
+)
 from quorate.gateway.conversion.annotations import Annotation
 from quorate.gateway.conversion.encryption.annotation import Encrypted
 from quorate.gateway.conversion.encryption.envelopes import decrypt
 from quorate.gateway.conversion.reports import ReportTypes
 from quorate.node.worker.context import Context, NotStarted
 from quorate.node.worker.steps import conditions, workflow
-from quorate.node.worker.steps.core.journal import NOTE_PREFIX, Saved, is_of_code
+from quorate.node.worker.steps.core.journal import Saved, is_of_code
 from quorate.node.worker.steps.errors import SavedError
 from quorate.node.worker.steps.kinds import Loading, Note, Single, StepsChanged
 from quorate.node.worker.steps.matching import matching

@@ -25,7 +25,6 @@ from quorate.node.worker.steps.errors import INVALID_PREFIX, StepFailed
 CACHE_BYTES_MAX = 64 << 20
 _STEP_BYTES = 400  # A step without its outcome.
 KEY_SEPARATOR = "~"  # Follows the id of the key in a keyed digest.
-NOTE_PREFIX = "note:"  # Of a step in which an adapter keeps a fact for later runs.
 SKIPPED_PREFIX = "skipped:"  # Of the step which says that no run must wait for the earlier ones.
 
 
