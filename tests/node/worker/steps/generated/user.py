@@ -92,7 +92,9 @@ class User:
                     ending.descendants[task_id] = None
                     ending.descendants[task_id] = await self._ending(handle, patience_seconds)
                 steps = await handle.steps()
-                unseen += [each["task_id"] for each in steps if each.get("task_id")]
+                children = [each["task_id"] for each in steps if each.get("task_id")]
+                self.ledger.parents |= dict.fromkeys(children, task_id)  # Some have never run.
+                unseen += children
                 shown = (f"{e['added']}-{e['position']} {e['name']} {e['status']}" for e in steps)
                 self.ledger.lines += [f"user: reads {', '.join(shown)}"] * bool(steps)
             # A restart discards the steps of children that may still be compensating.
