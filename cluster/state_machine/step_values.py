@@ -153,9 +153,10 @@ def signal_of(step: str) -> tuple[str, int]:
 
 def advice_for_failed(parent: str | None) -> str:
     """What to tell somebody who wants to cancel a failed task, which has this *parent*."""
-    advice = "A retry would still run it. To prevent that, delete it"
     if parent is None:
-        return advice
+        return "A retry would still run it. To prevent that, delete it"
     return (
-        f"{advice}, and retry its siblings instead of its parent: quorate retry --parent {parent}"
+        "A retry would still run it. To cancel it, pause its queue, retry it by its id, cancel it, "
+        "and resume the queue. A retry of its parent would resume it even then, so mend its "
+        f"siblings with: quorate retry --parent {parent}"
     )

@@ -85,7 +85,7 @@ class Queues(Calls):
         async for task in self._all("dead_letters", "tasks", filters):
             yield task
 
-    async def retry_dead_letter(self, task_id: str) -> types.MovedTask:
+    async def retry_dead_letter(self, task_id: str) -> types.RetriedTask:
         """Queue one dead letter again. Returns the task.
 
         Args:

@@ -12,7 +12,9 @@ const ACTIONS = {
 		verb: "Retry",
 		request: (id) => ["POST", `tasks/${id}/retry`],
 		past: "put back into the queue",
-		detail: "Each runs again, and its attempts count from 0. Completed steps are kept.",
+		detail:
+			"Each runs again, and its attempts count from 0. Completed steps are kept. A step that has failed for certain gets a new step key.",
+		more: " Cancelled and deleted children run again too.",
 	},
 	cancel: {
 		verb: "Cancel",

@@ -13,7 +13,7 @@ from quorate.gateway.access.roles import MONITOR, OPERATE
 from quorate.gateway.resources import retries, searches
 from quorate.gateway.resources.operations import started
 from quorate.gateway.resources.previews import deleted
-from quorate.gateway.resources.tasks import TASK_ID, moved
+from quorate.gateway.resources.tasks import TASK_ID
 from quorate.gateway.responses.tasks import shown_task
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import EMPTY_BODY, LOCATION, OWN_QUEUES, Resource, members_of
@@ -73,7 +73,7 @@ async def list_dead_letters(
     statuses=[202],
     problems=["task_unknown", "not_retryable"],
 )
-async def retry_dead_letter(call: Call, task_id: str) -> Reply[types.MovedTask]:
+async def retry_dead_letter(call: Call, task_id: str) -> Reply[types.RetriedTask]:
     """Retry a dead letter."""
     task = (await call.service.read(GetStatus(task_id), FRESH)).value
     if task is not None and task.status is not TaskStatus.FAILED:
@@ -81,7 +81,7 @@ async def retry_dead_letter(call: Call, task_id: str) -> Reply[types.MovedTask]:
     if task is not None and task.is_child:
         detail = f"task {task_id} is a child, not a dead letter: quorate retry {task_id}"
         raise Problem("not_retryable", detail)
-    return await moved(call, await retries.checked(call, Retry(task_id)))
+    return await retries.plain_retry(call, await retries.checked(call, Retry(task_id)))
 
 
 @resource.route(

@@ -70,6 +70,7 @@ def shown(found: RetryPreview, new_keys: list[str]) -> types.RetryPreview:
         "others": len(children[LISTED_MAX:]),
         "discarded_steps": found.discarded,
         "new_keys": new_keys,
+        "undone": found.undone,
         "ancestors": list(found.ancestors),
         "needs_alone": found.alone,
         "complete": found.next is None,
@@ -96,6 +97,11 @@ def _summary(found: RetryPreview, children: list[Child]) -> str:
         parts.append(counted(count, f"{word} child {one}", f"{word} children {many}"))
     if count := len(found.ancestors):
         parts.append(counted(count, "failed ancestor goes on too", "failed ancestors go on too"))
+    if found.undone is not None:
+        parts.append(
+            f"it has compensated with {found.undone!r}, and does not go back: to start over, retry"
+            " from the first step that was undone"
+        )
     if found.alone is not None:
         parts.append("its parent does not learn the outcome")
     if found.discarded:

@@ -238,6 +238,7 @@ class RetryPreview(TypedDict):
     others: Annotated[Count, "How many more there are."]
     discarded_steps: Annotated[Count, "The completed steps that run again, also of descendants."]
     new_keys: Annotated[list[str], "Without `from`: the functions that would get a new key."]
+    undone: Annotated[str | None, "Without `from`: the task's last step, if it compensates."]
     ancestors: Annotated[list[Id], "For a child: the failed ancestors that go on with it."]
     needs_alone: Annotated[str | None, "For a child: why the retry is refused without `alone`."]
     complete: Annotated[bool, "False if there was no time to examine all descendants."]

@@ -7,6 +7,7 @@ from typing import Any
 
 import click
 
+from quorate.gateway import types
 from quorate.gateway.client.client import Client
 from quorate.node.commands.calls import (
     ListGroup,
@@ -19,6 +20,7 @@ from quorate.node.commands.calls import (
 from quorate.node.commands.listings import limit_options, print_pages
 from quorate.node.commands.options import client_options
 from quorate.node.commands.repeats import Filter
+from quorate.node.commands.retry_notices import Previewer, tell_of_retry, warn_of_workflows
 from quorate.node.commands.task_actions import confirm_children, each, removed
 
 COLUMNS = ("id", "type", "queue", "attempts", "finished_at", "error")
@@ -103,7 +105,8 @@ def retry(
 
     async def work(client: Client) -> int:
         if task_ids:
-            return await each(task_ids, client.retry_dead_letter, wants_json=wants_json)
+            return await each(task_ids, partial(_retry_one, client), wants_json=wants_json)
+        await warn_of_workflows(client, filters)
         operation_id = await client.retry_dead_letters(**filters)
         return await operated(client, operation_id, "retried", waits=waits, wants_json=wants_json)
 
@@ -129,3 +132,10 @@ def delete(
         return await each(task_ids, one, wants_json=wants_json)
 
     return with_client(url, patience, work)
+
+
+async def _retry_one(client: Client, task_id: str) -> types.RetriedTask:
+    await Previewer().announce(client, task_id, asks=False)
+    task = await client.retry_dead_letter(task_id)
+    tell_of_retry(task, has_chosen=True)
+    return task

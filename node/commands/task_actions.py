@@ -28,14 +28,13 @@ from quorate.node.commands.calls import (
 )
 from quorate.node.commands.filters import filter_options
 from quorate.node.commands.options import client_options
-from quorate.node.commands.output import Row, as_json, table_lines
+from quorate.node.commands.output import Row, as_json
+from quorate.node.commands.retry_notices import Previewer, tell_of_retry, warn_of_workflows
 from quorate.node.terminal import echo
 
 ActionName = Literal["cancel", "retry", "wake", "delete"]
 
 _PREVIEWED_MAX = 100  # The ids in one request.
-_ASKED_MAX = 20  # The children that a question lists.
-_CHILD_COLUMNS = ("id", "type", "tenant", "status", "action", "completed_steps", "step")
 
 _ids = click.argument("task_ids", metavar="[ID]...", nargs=-1)
 _all = click.option("--all", is_flag=True, help="Select all tasks that this command can change.")
@@ -156,7 +155,7 @@ def retry(
         raise click.UsageError("--alone requires IDs, --parent or --children")
     if not given["task_ids"] and (given["filters"] or given["all"]):
         given["filters"] |= dict.fromkeys(["children"] * children + ["alone"] * alone, True)
-    preview = _RetryPreview(from_step, anew, alone, keep_keys, given["wants_json"])
+    preview = Previewer(from_step, anew, alone, keep_keys, given["wants_json"])
     asks = not given["yes"] and _is_terminal()
 
     async def one(client: Client, task_id: str) -> types.RetriedTask:
@@ -164,76 +163,11 @@ def retry(
         await preview.announce(client, task_id, asks=asks)
         options: Any = {"anew": anew, "keep_keys": keep_keys, "alone": alone}
         task = await client.retry(task_id, from_step=from_step, signals=choice or "keep", **options)
-        _tell_of_retry(task, has_chosen=choice is not None)
+        tell_of_retry(task, has_chosen=choice is not None)
         return task
 
     given["yes"] = bool(given["task_ids"]) or not asks
     return _run(_RETRY._replace(one=one, dry=preview.show), **given)
-
-
-def _tell_of_retry(task: types.RetriedTask, *, has_chosen: bool) -> None:
-    task_id = task["id"]
-    if renewed := ", ".join(task.get("new_keys", ())):
-        echo(f"quorate: {task_id} runs these with a new step key: {renewed}", err=True)
-    if reused := ", ".join(task.get("reused_signals", ())):
-        advice = "" if has_chosen else "; choose with --signals keep or --signals discard"
-        echo(f"quorate: {task_id} reuses {reused}{advice}", err=True)
-    if discarded := ", ".join(task.get("discarded_signals", ())):
-        echo(f"quorate: {task_id} has discarded {discarded}", err=True)
-
-
-class _RetryPreview(NamedTuple):
-    """Says what a retry by id with these options would do."""
-
-    from_step: str | None
-    anew: tuple[str, ...]
-    is_alone: bool
-    keeps_keys: bool
-    wants_json: bool
-
-    async def announce(self, client: Client, task_id: str, *, asks: bool) -> None:
-        """Speak up if the retry concerns other tasks, or repeats steps."""
-        try:
-            found = await client.retry_preview(task_id, from_step=self.from_step, anew=self.anew)
-        except RequestRefused:  # The retry reports the reason, unless the node is only too old.
-            return
-        is_refused = found["needs_alone"] and not self.is_alone
-        if is_refused or not (found["children"] or found["discarded_steps"]):
-            return
-        if not asks:
-            echo(f"quorate: {task_id}: {found['summary']}", err=True)
-            return
-        for line in _child_lines(found, _ASKED_MAX):
-            echo(line, err=True)
-        confirm(f"Retry {task_id} ({found['summary']})?", cluster=await cluster_name(client))
-
-    async def show(self, client: Client, task_ids: tuple[str, ...]) -> int:
-        """Print the answer of a dry run."""
-        previews = {}
-        for each in task_ids:
-            try:
-                found = await client.retry_preview(each, from_step=self.from_step, anew=self.anew)
-            except RequestRefused as error:
-                echo(f"quorate: {error}", err=True)
-                continue
-            if found["needs_alone"] and not self.is_alone:
-                echo(f"quorate: {found['needs_alone']}", err=True)
-            else:
-                previews[each] = found
-        if self.wants_json:
-            echo(as_json({**await client.preview("retry", *task_ids), "retries": previews}))
-        for each, found in () if self.wants_json else previews.items():
-            echo(f"{each} would be retried: {found['summary']}", *_child_lines(found, None))
-            if found["new_keys"] and not self.keeps_keys:
-                echo(f"these would run with a new step key: {', '.join(found['new_keys'])}")
-        return 0
-
-
-def _child_lines(found: types.RetryPreview, most: int | None) -> list[str]:
-    rows = found["children"][:most]
-    lines = table_lines(rows, _CHILD_COLUMNS, least_first=(), width=None) if rows else []
-    more = len(found["children"]) - len(rows) + found["others"]
-    return [*lines, f"and {more:,} more"] if more else lines
 
 
 async def _ask_about_signals(client: Client, task_id: str, step: str | None) -> SignalChoice | None:
@@ -318,6 +252,8 @@ def _run(
             return await each(task_ids, partial(action.one, client), wants_json=wants_json)
         if action.name == "cancel" and filters:
             await _warn_of_ended(client, filters)
+        if action.name == "retry" and filters:
+            await warn_of_workflows(client, filters)
         if dry_run:
             return await _dry(client, action, task_ids, filters, wants_json=wants_json)
         if not yes and (skips := await _ask(client, action, filters)) is not None:
@@ -413,7 +349,8 @@ async def _warn_of_ended(client: Client, filters: Any) -> None:
         if task := await _first_match(client, filters, status="cancelled", error=DORMANT):
             echo(
                 f"quorate: children from a backup match, such as {task['id']}. They go on when"
-                " their workflow is retried: pause their queue, and cancel them after that retry",
+                " their workflow is retried: pause their queue, and cancel them after that retry."
+                " One that starts anew is another task, which exists only once its parent has run",
                 err=True,
             )
 

@@ -29,7 +29,7 @@ from quorate.cluster.state_machine.records.tasks import Task, steps_of, tenant_o
 from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.scope import Hides, no_queue
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import OPEN, THIRD_REPLAY, StepStatus
+from quorate.cluster.state_machine.step_values import CLEANUP, OPEN, THIRD_REPLAY, StepStatus
 from quorate.cluster.state_machine.tasks import dormancy, retries, step_retries
 from quorate.cluster.state_machine.tasks.child_retries import Relatives
 from quorate.cluster.state_machine.tasks.commands import Retry
@@ -76,6 +76,7 @@ class RetryPreview(NamedTuple):
     alone: str | None = None  # The refusal that only `may_be_alone` overcomes.
     ancestors: tuple[str, ...] = ()  # Those that have failed, and would go on too.
     is_from_backup: bool = False
+    undone: str | None = None  # The task's last step, if it compensates and the retry keeps it.
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,7 +131,14 @@ def _begin(state: State, task: Task, retry: Retry) -> RetryPreview:
         alone=plain.detail if isinstance(plain, Refused) else None,
         ancestors=tuple([each.id for each in path.ancestors if each.status.is_final]),
         is_from_backup=own.dormant_at is not None,
+        undone=None if start else _last_compensation(own),
     )
+
+
+def _last_compensation(own: Steps) -> str | None:
+    made = (step for step in reversed(own.by_name.values()) if step.inputs or step.compensates)
+    last = next(made, None)
+    return None if last is None or last.compensates in (None, CLEANUP) else last.name
 
 
 def _below(task: Task, own: Steps, above: Child, anew: dict[str, None]) -> Iterator[Child]:

@@ -244,7 +244,9 @@ def _explained(state: State, child: Task | None, stake: int, reason: str) -> str
         return f"{reason}{_REPEATS}all that it has done"
     own, told = steps_of(child) or Steps(0), f"({child.spec.type}, {child.status}) {reason}"
     if own.is_withdrawn:
-        return f"{told}; it was not its parent that cancelled it, so it may not be meant to run"
+        told += "; it was not its parent that cancelled it, so it may not be meant to run"
+        is_kept = CANCEL in own.by_name and own.by_name[CANCEL].position <= own.horizon
+        return told + is_kept * ". To go on without it, retry it by its id: it stays cancelled"
     count = step_retries.completed_work(own.by_name.values())
     below = ", and those of its children" if own.children else ""
     return f"{told}{_REPEATS}{count:,} completed {'step' if count == 1 else 'steps'}{below}"

@@ -573,3 +573,10 @@ def test_a_bulk_retry_passes_by_a_child_that_was_deleted_after_the_search(driver
     driver.do(found)
 
     assert driver.machine.answer(GetOperation("o")).done == 0
+
+
+@pytest.mark.parametrize(("start", "undone"), [(None, "refund"), ("charge", None)])
+def test_the_preview_says_that_a_child_has_compensated(driver, start, undone):
+    driver.fail_both(saved("charge"), RAISED, saved("refund")._replace(compensates="failure"))
+
+    assert driver.machine.answer(PreviewRetry(Retry("b", from_step=start))).undone == undone

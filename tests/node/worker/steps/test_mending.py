@@ -157,12 +157,15 @@ def test_a_cancel_says_how_to_keep_a_failed_child_from_running(billing, run):
     billing.begin("ann", "bob", "slow")
 
     by_id, by_filter = run("cancel", billing.ids["ann"]), run("cancel", "--tenant", "ann", "--yes")
-    run("delete", billing.ids["ann"], "--yes")
+    billing.client.pause_queue("default")
+    billing.client.retry(billing.ids["ann"])
+    billing.client.cancel(billing.ids["ann"])
+    billing.client.resume_queue("default")
     run(*advice_in(by_id.stderr))
 
-    assert "delete it" in by_id.stderr
+    assert "pause its queue, retry it by its id, cancel it" in by_id.stderr
     assert advice_in(by_id.stderr) == advice_in(by_filter.stderr)
-    assert billing.statuses() == "bob:completed run:blocked slow:blocked"
+    assert billing.statuses() == "ann:cancelled bob:completed run:blocked slow:blocked"
 
 
 def test_a_script_learns_that_its_retry_resumes_a_cancelled_child(billing, run):
@@ -181,3 +184,12 @@ def test_the_preview_names_the_steps_that_get_a_new_key(billing, run):
 
     assert "new step key: mail#1" in run("retry", billing.ids["ann"], "--dry-run").stdout
     assert "step key" not in run("retry", billing.ids["ann"], "--dry-run", "--keep-keys").stdout
+
+
+@pytest.mark.parametrize(
+    "command", ["retry --parent {}", "retry --type month", "dlq retry {}", "dlq retry --all"]
+)
+def test_each_form_of_retry_tells_of_new_keys(billing, run, command):
+    billing.begin("ann")
+
+    assert "new step key" in run(*command.format(billing.id).split()).stderr
