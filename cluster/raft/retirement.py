@@ -62,6 +62,17 @@ def reinstate(data: Path) -> list[str]:
     return successors
 
 
+def marked(cluster_id: str, files: Files) -> str:
+    """The cluster's id for a backup of *files*. That of a retired node also names the successor."""
+    return f" {_RETIRED}".join([cluster_id, *_named(files, _RETIRED)[:1]])
+
+
+def unmarked(marked_id: str) -> tuple[str, str]:
+    """The id of a backup's cluster, and that of its successor or ""."""
+    cluster_id, _, successor = marked_id.partition(f" {_RETIRED}")
+    return cluster_id, successor
+
+
 def _named(files: Files, prefix: str) -> list[str]:
     return [name.removeprefix(prefix) for name in files.names() if name.startswith(prefix)]
 

@@ -18,7 +18,7 @@ from quorate.cluster.agreement import trouble
 from quorate.cluster.bodies.offline import DirectoryBodies
 from quorate.cluster.entries import apply_entry
 from quorate.cluster.errors import EntryRaised, StorageDamaged, StorageError, UnsupportedVersion
-from quorate.cluster.raft import segments
+from quorate.cluster.raft import retirement, segments
 from quorate.cluster.raft.log import REGULAR
 from quorate.cluster.raft.membership import CONFIGURATION, unformed, unpack
 from quorate.cluster.raft.segments import Entry, Replay
@@ -53,7 +53,10 @@ def read_directory(data: Path, until: Until = THE_END) -> Backup:
         with ReadOnlyDirectory(data) as files:
             if not segments.names(files):
                 raise StorageError(f"{data} is not a node's data directory: it contains no log")
-            return read_files(files, until)
+            machine, place = read_files(files, until)
+            cluster_id = retirement.marked(place.configuration.cluster_id, files)
+            configuration = place.configuration._replace(cluster_id=cluster_id)
+            return Backup(machine, place._replace(configuration=configuration))
     except StorageDamaged as error:
         # The rest of the message says how to repair a node.
         what = str(error).partition(". ")[0]

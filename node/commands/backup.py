@@ -15,7 +15,9 @@ from typing import IO, BinaryIO
 import click
 
 from quorate.cluster import codec, lineage
+from quorate.cluster.errors import StorageError
 from quorate.cluster.host import RealHost
+from quorate.cluster.raft import retirement
 from quorate.cluster.snapshots import copies, targets
 from quorate.cluster.snapshots.file import contents, frames
 from quorate.cluster.snapshots.offline import THE_END, Until, read_directory
@@ -77,7 +79,7 @@ def backup(
         )
     target = _target(file)
     is_piped = isinstance(target, io.IOBase)
-    stored = None if data is None else read_directory(data, until or THE_END)
+    stored = None if data is None else _read(data, until)
 
     async def work(client: Client) -> int:
         async with targets.opened(target) as opened:
@@ -149,6 +151,7 @@ def restore(
     content = places.read_backup(
         source, identities or (), spool=partial(_spool, data), is_strict=is_check
     )
+    _check_retired(content, replaced, is_replacing=is_replacing)
     verdict = "can be restored" if content.missing_bodies else "is complete"
     echo(f"{places.name_of(source)} {verdict}: {_summary(content)}")
     if data is not None:
@@ -167,6 +170,40 @@ def restore(
     return 0
 
 
+def _read(data: Path, until: Until | None) -> Backup:
+    stored = read_directory(data, until or THE_END)
+    if until is None and not stored.machine.wall_time_ms:
+        raise StorageError(
+            f"{data} is empty: its node has never received a cluster's data. Check that the right"
+            " volume is mounted, or use the data directory of another node"
+        )
+    cluster_id, successor = retirement.unmarked(stored.place.configuration.cluster_id)
+    if successor:
+        echo(f"warning: {data} {_retired(successor)}", err=True)
+    elif lineage.replaced_by(cluster_id):
+        echo(f"{data} is of the restored cluster {cluster_id}: prefer it to older disks", err=True)
+    return stored
+
+
+def _retired(successor: str) -> str:
+    return (
+        f"is from a RETIRED node, and lacks all that the cluster {successor} has done. Restore a"
+        " disk or a backup of that cluster, and use this one only for `quorate resubmit`"
+    )
+
+
+def _check_retired(content: Backup, replaced: tuple[str, ...], *, is_replacing: bool) -> None:
+    _, successor = retirement.unmarked(content.place.configuration.cluster_id)
+    if not successor or lineage.own_part(successor) in map(lineage.own_part, replaced):
+        return
+    if is_replacing or replaced:
+        raise StorageError(
+            f"the backup {_retired(successor)}. If nothing is left of that cluster, add"
+            f" --replace-id {successor}: the tasks that it has finished then run again"
+        )
+    echo(f"warning: the backup {_retired(successor)}", err=True)
+
+
 def _check_ids(ids: tuple[str, ...]) -> None:
     if len(ids) >= lineage.REPLACED_MAX:
         most = lineage.REPLACED_MAX - 1
@@ -179,7 +216,7 @@ def _check_ids(ids: tuple[str, ...]) -> None:
 
 
 def _source_id(content: Backup) -> str:
-    cluster_id = content.place.configuration.cluster_id
+    cluster_id, _ = retirement.unmarked(content.place.configuration.cluster_id)
     if not lineage.VALID_ID.fullmatch(cluster_id):
         raise click.UsageError(
             "--replace needs the id of the backup's cluster, which this backup lacks. Make it"
