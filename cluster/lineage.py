@@ -40,3 +40,8 @@ def describe_other(other: str, *, own: str) -> str:
     """What to say of a member that has the data of another cluster."""
     which = "the replaced cluster" if replaces(own, other) else "another cluster,"
     return f"has come back with the data of {which} {other}"
+
+
+def describe_old(names: Iterable[str]) -> str:
+    """What to say of returned nodes, whether or not other hosts have taken their places."""
+    return f"nodes of a replaced cluster have come back: {', '.join(sorted(names))}"

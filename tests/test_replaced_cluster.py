@@ -6,18 +6,21 @@ import shutil
 from contextlib import AsyncExitStack
 
 import pytest
+import sqlalchemy as sa
 from click.testing import CliRunner
 
-from quorate import Client, NoQuorum, Worker, WorkerSettings, task
+from quorate import BlockingClient, Client, NoQuorum, Submission, Worker, WorkerSettings, task
 from quorate.cluster.errors import ClusterReplaced, StorageError
 from quorate.cluster.lineage import replaces, successor_id
 from quorate.cluster.raft.retirement import reinstate
 from quorate.cluster.snapshots.offline import read_directory
 from quorate.cluster.snapshots.restore import restore
+from quorate.gateway.client.outbox.relays import stop_relays
 from quorate.gateway.wire.ids import wall_ms
 from quorate.node.commands.backup import restore as restore_command
 from quorate.node.doctor.checks import examine
 from quorate.node.doctor.survey import survey
+from quorate.sqlalchemy import Outbox
 from tests.manual.pages import ROOT
 from tests.served_nodes import ServedNodes, until
 
@@ -166,7 +169,7 @@ async def test_reinstated_nodes_serve_their_tasks_even_beside_the_mistaken_clust
 
 
 @pytest.mark.slow
-async def test_a_successor_with_other_members_retires_whoever_dials_its_address(site):
+async def test_a_successor_with_other_members_retires_whoever_dials_its_address(site, command_line):
     await site.rescue()
     shutil.move(site.disk("node1", "new"), site.disk("rescue", "new"))
     async with ServedNodes(site.data.parent / "new", 0, **site.options) as new:
@@ -177,6 +180,59 @@ async def test_a_successor_with_other_members_retires_whoever_dials_its_address(
 
         await site.retired("node2")
         assert (await new.call("POST", "/tasks", type="pay", data=1))[0] == 201
+        await until(lambda: new.replicas["rescue"].status().old_nodes)
+        for command in ("doctor", "cluster"):
+            done = await asyncio.to_thread(command_line.run, command, "--url", new.urls["rescue"])
+            assert "have come back: node2 at" in done.stdout
+
+
+@pytest.mark.slow
+async def test_a_second_rescue_does_not_take_a_retired_disk_by_mistake(site, command_line):
+    await site.rescue()
+    await site.boot("new", "old", None)
+    await site.retired("node2")
+    await site.stop_all()
+    restoring = ("restore", "b", "--data", "again", "--replace")
+
+    saved = command_line.run("backup", "b", "--data", str(site.disk("node2", "old")))
+    refused = command_line.run(*restoring)
+    meant = command_line.run(*restoring, "--replace-id", site.new_id)
+
+    assert [each.returncode for each in (saved, refused, meant)] == [0, 1, 0]
+    assert all("RETIRED" in each.stderr for each in (saved, refused))
+    assert f"_{site.new_id}. Start" in meant.stdout
+
+
+@pytest.mark.slow
+async def test_an_outbox_keeps_its_row_while_only_the_old_cluster_serves(site, tmp_path, caplog):
+    engine, tables = sa.create_engine(f"sqlite:///{tmp_path}/shop.db"), sa.MetaData()
+
+    def add():
+        with engine.begin() as connection:
+            return outbox.add(connection, Submission("pay", 1))
+
+    async with AsyncExitStack() as stack:
+        stack.callback(engine.dispose)
+        client = BlockingClient(list(site.urls.values()))
+        stack.push_async_callback(asyncio.to_thread, client.close)
+        stack.push_async_callback(asyncio.to_thread, stop_relays)
+        outbox = Outbox(engine, tables, client=client)
+        tables.create_all(engine)
+        await site.rescue()
+        await site.boot("new", "new", "new")
+        first = add()
+        assert await asyncio.to_thread(outbox.flush, 60)
+        await site.boot("old", "old", "old")
+        await site.settled()
+
+        second = add()
+
+        await until(lambda: "not using" in caplog.text)
+        assert not await asyncio.to_thread(outbox.flush, 0.5)
+        assert (await site.call("GET", "/tasks"))[1]["tasks"] == []
+        await site.boot("new", "new", "new")
+        assert await asyncio.to_thread(outbox.flush, 60)
+        assert [e["id"] for e in (await site.call("GET", "/tasks"))[1]["tasks"]] == [second, first]
 
 
 def test_a_cluster_replaces_its_four_latest_ancestors():

@@ -90,6 +90,7 @@ class ClusterStatus:
     heals: int = 0  # How often this node's state was replaced by the majority's since it started.
     # The members with new disks, if the others are too few to ever elect a leader.
     lost_majority: tuple[str, ...] = ()
+    old_nodes: tuple[str, ...] = ()  # See `Mesh.old_nodes`.
     is_forming: bool = False  # Whether it takes the cluster for a new one, which needs all members.
     is_empty: bool = False  # Whether another member has data, and this node has none yet.
 
@@ -170,6 +171,7 @@ class View:
             trouble=self._watchdog.trouble,
             heals=self._watchdog.heals,
             lost_majority=self._lost_majority(),
+            old_nodes=self._driver.mesh.old_nodes(),
             is_forming=engine.configuration.stage is not Stage.FORMED,
             is_empty=self._is_empty(),
         )

@@ -28,6 +28,7 @@ from quorate.cluster.transport.wire import Channel, Greeting, pack_frame
 
 logger = logging.getLogger(__name__)
 
+_OLD_NODE_SHOWN_MS = 86_400_000
 PING_SECONDS = 0.5
 DIAL_TIMEOUT_SECONDS = 1.0
 REDIAL_SECONDS = 0.1
@@ -75,6 +76,7 @@ class Mesh:
         self.connections: dict[str, PeerConnection] = {}
         # What absent members last claimed as their cluster. It is only shown, and needs no proof.
         self.other_clusters: dict[str, str] = {}
+        self._old_nodes: dict[str, float] = {}  # By `_name_of`: when each was last met.
         self._peers: dict[str, str] = {}
         self._remains: dict[str, bytes] = {}  # Of each absent peer: see `remains.py`.
         self._bind = bind
@@ -188,6 +190,13 @@ class Mesh:
             self.receiver.successor_met(theirs)
             return
         self.warn(f"{peer} at {greeting.http} has the data of the replaced cluster {theirs}")
+        self._old_nodes = dict(list(self._old_nodes.items())[-STRANGERS_MAX:])
+        self._old_nodes[_name_of(greeting)] = self._wall_ms()
+
+    def old_nodes(self) -> tuple[str, ...]:
+        """The nodes of replaced clusters that were met lately, and have not joined since."""
+        met = sorted(self._old_nodes.items())
+        return tuple([name for name, at in met if self._wall_ms() - at < _OLD_NODE_SHOWN_MS])
 
     def _note_other_cluster(self, peer: str, cluster_id: str) -> None:
         if peer in self._peers and peer not in self.connections and VALID_ID.fullmatch(cluster_id):
@@ -249,6 +258,8 @@ class Mesh:
         """Use *connection* for its peer, and close an older connection to this peer."""
         self._unauthenticated.pop(connection, None)
         self.other_clusters.pop(connection.peer, None)
+        if connection.greeting is not None:
+            self._old_nodes.pop(_name_of(connection.greeting), None)
         self._warned.clear()  # After a success, the same failure is news.
         older = self.connections.get(connection.peer)
         if older is not None:
@@ -362,3 +373,7 @@ class Mesh:
                 elif connection.peer:
                     reach("transport.before_ping")
                     connection.ping(wall_ms=self._wall_ms())
+
+
+def _name_of(greeting: Greeting) -> str:
+    return f"{greeting.node_id} at {greeting.http}"

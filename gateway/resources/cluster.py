@@ -136,6 +136,7 @@ def _own_view(service: Service) -> types.Cluster:
         "received_bytes": replica.received_bytes,
         "quorum": status.has_quorum,
         "forming": status.is_forming,
+        "old_nodes": list(status.old_nodes),
         "majority_lost": bool(status.lost_majority),
         "state_hash": status.state_hash,
         "cluster_time": status.cluster_time_ms,

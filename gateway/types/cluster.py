@@ -95,6 +95,7 @@ class Cluster(SharedOptions, UsedSpace):
     received_bytes: Annotated[Count | None, "While this node gets a snapshot: what has arrived."]
     quorum: bool
     forming: Annotated[bool, "Whether the cluster is new or restored, and still needs all members."]
+    old_nodes: Annotated[list[str], "The nodes of replaced clusters met in the last 24 hours."]
     majority_lost: Annotated[bool, "Whether too many members have a `new_disk` to elect a leader."]
     state_hash: str
     cluster_time: ClusterTime

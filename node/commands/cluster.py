@@ -11,7 +11,7 @@ import click
 
 from quorate.cluster.agreement.trouble import MANUAL
 from quorate.cluster.errors import NoQuorum, QuorateError
-from quorate.cluster.lineage import describe_other
+from quorate.cluster.lineage import describe_old, describe_other
 from quorate.cluster.raft import retirement
 from quorate.cluster.raft.membership import LOST_MAJORITY, majority_is_lost
 from quorate.gateway import types
@@ -279,7 +279,7 @@ def _show(view: Row, *, wants_json: bool) -> None:
     if wants_json:
         echo(as_json(view))
         return
-    apart = ("members", "trouble", "joining", "received_bytes")
+    apart = ("members", "trouble", "joining", "received_bytes", "old_nodes")
     print_object({name: value for name, value in view.items() if name not in apart})
     quota = ("disk_bytes_max",) if view.get("disk_bytes_max") else ()
     priority = ("priority",) if any(each.get("priority") for each in view["members"]) else ()
@@ -293,6 +293,8 @@ def _show(view: Row, *, wants_json: bool) -> None:
         echo("The cluster is in maintenance mode. To end it, run: quorate maintenance off")
     if view.get("joining"):
         echo(_progress(view))
+    if old := view.get("old_nodes"):
+        echo(f"Warning: {describe_old(old)}. See {retirement.OLD_NODES}")
     for member in view["members"]:
         if theirs := member.get("other_cluster"):
             said = describe_other(theirs, own=view["cluster_id"] or "")

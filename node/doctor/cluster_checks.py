@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from quorate.cluster.lineage import describe_other, replaces
+from quorate.cluster.lineage import describe_old, describe_other, replaces
 from quorate.cluster.raft.membership import LOST_MAJORITY, majority_is_lost
 from quorate.cluster.raft.retirement import OLD_NODES
 from quorate.cluster.state_machine.rule_versions import FIRST_VERSION
@@ -42,6 +42,9 @@ def nodes(survey: Survey) -> Iterator[Finding]:
             yield from _links(node, survey)
         else:
             yield _silence(node, survey)
+    if old := {name for node in survey.answering for name in node.view.get("old_nodes", ())}:
+        advice = f"Their disks may have tasks that this cluster lacks: follow {OLD_NODES}."
+        yield Finding(Level.WARNING, describe_old(old), advice)
 
 
 def _clusters(survey: Survey) -> Iterator[Finding]:
