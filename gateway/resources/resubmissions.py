@@ -1,10 +1,11 @@
-"""The call by which `quorate resubmit` sends a workflow, over `/connect`.
+"""The calls by which `quorate resubmit` sends workflows and keys, over `/connect`.
 
 A part is a packed command. One that no backup can have given never gets into the log.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from dataclasses import replace
 from typing import Any
@@ -21,6 +22,7 @@ from quorate.cluster.state_machine.new_task import (
     Extras,
     NewTask,
     TaskSpec,
+    UniqueAmong,
     spec_as_submitted,
 )
 from quorate.cluster.state_machine.resubmitting.commands import (
@@ -30,6 +32,7 @@ from quorate.cluster.state_machine.resubmitting.commands import (
     SavedStep,
 )
 from quorate.cluster.state_machine.resubmitting.exporting import RECORDS_MAX
+from quorate.cluster.state_machine.resubmitting.keys import CopyKeys, SavedKey
 from quorate.cluster.state_machine.rule_versions import RESUBMIT_FROM
 from quorate.cluster.state_machine.step_values import (
     CANCEL,
@@ -43,17 +46,17 @@ from quorate.cluster.state_machine.step_values import (
     signal_of,
 )
 from quorate.gateway import types
-from quorate.gateway.access.roles import ADMIN
+from quorate.gateway.access.roles import ADMIN, SUBMIT
 from quorate.gateway.responses.tasks import described_exception
 from quorate.gateway.routing.calls import Body, BodyParser, Call
-from quorate.gateway.routing.resource import ALL_QUEUES, CALL, Feature, Resource
+from quorate.gateway.routing.resource import ALL_QUEUES, CALL, OWN_QUEUES, Feature, Resource
 from quorate.gateway.schema import problems
-from quorate.gateway.schema.outcomes import succeeded
+from quorate.gateway.schema.outcomes import succeeded, write_headers
 from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server.uploads import owner
 from quorate.gateway.validation import field_types
 from quorate.gateway.validation.fields import Field, Shape
-from quorate.gateway.validation.task_options import STORED, check_type
+from quorate.gateway.validation.task_options import OPTIONS, STORED, check_type
 from quorate.gateway.wire.encoding import decode_stored
 from quorate.gateway.wire.retry_safety import RetrySafety
 
@@ -196,3 +199,52 @@ def _command_of(body: Body) -> Resubmit:
 async def resubmit(call: Call, command: Resubmit) -> Reply[types.Success]:
     """Store a part of a workflow from a backup."""
     return succeeded(await call.service.propose(replace(command, uploaded_by=owner())))
+
+
+def _keys(value: Any) -> tuple[SavedKey, ...]:
+    try:
+        keys = msgspec.msgpack.decode(value, type=tuple[SavedKey, ...])
+        _require(len(keys) <= RECORDS_MAX, "number of keys")
+        for key in keys:
+            _check_key(key)
+    except _MALFORMED as error:
+        raise field_types.refused(f"are no keys of a backup: {error}") from None
+    return keys
+
+
+def _check_key(key: SavedKey) -> None:
+    _require(field_types.uuid(key.task_id) == key.task_id, "id")
+    OPTIONS["queue"].check(key.queue)
+    if key.tenant is not None:
+        OPTIONS["tenant"].check(key.tenant)
+    _require(re.fullmatch("([0-9a-f]{32})?", key.slot) and len(key.digest) in (0, 16), "digest")
+    _require(0 <= key.left_ms <= key.period_ms, "period")
+    _require((UniqueAmong(key.among) is UniqueAmong.RECENT) == (key.period_ms > 0), "period")
+    if key.period_ms:
+        OPTIONS["unique"].check(key.period_ms / 1000)
+
+
+KEYS = Field("keys", field_types.Check(_keys, {}), "Their packed digests.", is_required=True)
+DRY_RUN = Field("dry_run", field_types.boolean, "Whether to store nothing.", is_required=True)
+_KEYS_BODY = Shape("SavedKeys", KEYS, DRY_RUN)
+
+
+def _copy_of(body: Body) -> CopyKeys:
+    members = problems.parse(_KEYS_BODY, body.value)
+    return CopyKeys(members[KEYS], members[DRY_RUN])
+
+
+@resource.route(
+    CALL,
+    "",
+    roles=SUBMIT,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    is_audited=False,
+    body=BodyParser(_KEYS_BODY, _copy_of, is_slow=True),
+)
+async def copy_keys(call: Call, command: CopyKeys) -> Reply[types.TaskIds]:
+    """Store keys from a backup, and name the tasks that have them already."""
+    committed = await call.service.propose(command)
+    ids = list(committed.reply)
+    return Reply({"task_ids": ids, "count": len(ids)}, 200, write_headers(committed))

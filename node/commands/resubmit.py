@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import suppress
-from itertools import groupby, islice
+from functools import partial
+from itertools import filterfalse, groupby, islice
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -14,10 +15,11 @@ import click
 
 from quorate.cluster.errors import StorageDamaged
 from quorate.cluster.snapshots.offline import read_directory
+from quorate.cluster.snapshots.restore import Backup
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.archive.search import Search
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.model import COMPLETED
+from quorate.cluster.state_machine.model import COMPLETED, FAILED
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.queries import EXAMINED_MAX
 from quorate.cluster.state_machine.queue_patterns import matches
@@ -26,6 +28,7 @@ from quorate.cluster.state_machine.records.task_filter import ANY_TASK
 from quorate.cluster.state_machine.records.task_index import Look
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.resubmitting.commands import INCOMPLETE, RESUBMITTED
+from quorate.cluster.state_machine.rule_versions import RESUBMIT_FROM
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import (
@@ -37,7 +40,7 @@ from quorate.cluster.state_machine.step_values import (
 from quorate.cluster.state_machine.uploads.queries import whole
 from quorate.cluster.state_machine.workflows import endings
 from quorate.gateway.client.client import Client
-from quorate.gateway.client.errors import TaskEnded
+from quorate.gateway.client.errors import Forbidden, TaskEnded
 from quorate.gateway.client.failover import Object
 from quorate.gateway.responses.tasks import shown_task
 from quorate.gateway.validation.task_options import STORED
@@ -47,10 +50,12 @@ from quorate.node.commands import whole_workflows
 from quorate.node.commands.backup_options import BACKUP_FILE, identity_option
 from quorate.node.commands.batches import batches
 from quorate.node.commands.calls import LOOKUPS_MAX, number_of_tasks, task_if_known, with_client
+from quorate.node.commands.ended_elsewhere import compare, describe
 from quorate.node.commands.events import INDEX_MAX
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import as_json
 from quorate.node.commands.repeats import Filter
+from quorate.node.commands.twins import Twins
 from quorate.node.terminal import echo
 
 _SCHEDULED = "of schedules; `quorate schedules run` submits a schedule's task"
@@ -65,12 +70,18 @@ _EARLY = "with a dependency that waits for its retry; repeat the command after t
 _DEPENDANT = "with a dependency that the cluster lacks; --finished also submits those that ended"
 _DEBOUNCED = "with debounce; --debounced submits them, even if newer data has run since"
 _REPLACED = "with debounce that the cluster has, perhaps with older data; submit the current data"
+_TWIN = "that the cluster has under other ids, with the same key or occurrence:"
+_KEYS_IGNORED = (
+    "warning: until the cluster is upgraded, idempotency keys and `unique` are neither compared nor"
+    " copied. A task that your application submits again runs twice"
+)
+_UNFINISHED = "quorate: repeat this command: the cluster may have keys whose tasks it still lacks"
 _ERRORS = (_DAMAGED, _INCOMPLETE, _SURVIVED)
 _REASONS = (
     *(_SCHEDULED, _HIDDEN, _CHILD, _BEGUN, _COMPLETED, _DEBOUNCED, _REPLACED),
-    *(*_ERRORS, _DEPENDANT, _EARLY),
+    *(*_ERRORS, _DEPENDANT, _EARLY, _TWIN),
 )
-# These are not copied, because only a digest of their key is stored.
+# A submission cannot carry these, because only a digest of their key is stored.
 _NOT_COPIED = ("unique", "debounce")
 _COPIED = ("id", "type", "run_at", *(each.name for each in STORED if each.name not in _NOT_COPIED))
 
@@ -88,6 +99,7 @@ _COPIED = ("id", "type", "run_at", *(each.name for each in STORED if each.name n
 @click.option(
     "--finished", "has_finished", is_flag=True, help="Also tasks that had ended; they run again."
 )
+@click.option("--failed", "has_failed", is_flag=True, help="Also dead letters; they run again.")
 @click.option(
     "--workflows",
     "has_workflows",
@@ -116,6 +128,7 @@ def resubmit(
     from_index: int,
     queues: tuple[str, ...],
     has_finished: bool,
+    has_failed: bool,
     has_workflows: bool,
     repeats_steps: bool,
     has_debounced: bool,
@@ -129,40 +142,77 @@ def resubmit(
 
     SOURCE is a backup (a file or an s3:// URL), or the data directory of a stopped node.
 
-    The tasks keep their ids, their order and their options, so the command can safely be repeated.
+    The tasks keep their ids, keys, order and options, so the command can safely be repeated.
     Tasks that a schedule submitted are left out, because only the schedule can give a task its
     occurrence. So are children, and tasks with a dependency that is neither in the cluster nor
     submitted with them. With --workflows, a workflow comes back whole, even that of a schedule.
     """
     if has_workflows and repeats_steps:
         raise click.UsageError("--workflows cannot be combined with --repeat-steps")
-    machine = _read(source, identities or [])
-    while has_workflows and endings.follow_up(machine.state):
+    content = _read(source, identities or [])
+    while has_workflows and endings.follow_up(content.machine.state):
         pass  # A request to cancel may not have reached all children yet.
     flags = _Flags(has_workflows, repeats_steps, has_debounced)
-    tasks = (
-        task
-        for task in _tasks_of(machine, has_archived=has_finished)
-        if task.created.index >= from_index
-        and (has_finished or not task.status.is_final)
-        and (not queues or task.spec.queue in queues)
-    )
+    choice = _Choice(queues, from_index, has_finished, has_failed)
+    work = partial(_resubmit, source=str(source), content=content, choice=choice, flags=flags)
+    return with_client(url, patience, partial(work, is_dry_run=is_dry_run, wants_json=wants_json))
 
-    async def work(client: Client) -> int:
-        selection = _Selection(client, machine, flags)
-        async for lacked in selection.among(tasks):
-            if not is_dry_run:
-                await _send(client, machine, lacked, flags)
-            for task in lacked:
-                echo(as_json({"task_id": task.id}) if wants_json else task.id)
-        counts = selection.counts
-        _report(counts, whole_workflows.time_of(machine.state), is_dry_run=is_dry_run)
-        if not any(counts.values()):
-            wanted = _in_words(queues, from_index, has_finished=has_finished)
-            echo(f"{source} has no {wanted}", err=True)
-        return 1 if any(map(counts.get, _ERRORS)) else 0
 
-    return with_client(url, patience, work)
+async def _resubmit(
+    client: Client,
+    *,
+    source: str,
+    content: Backup,
+    choice: _Choice,
+    flags: _Flags,
+    is_dry_run: bool,
+    wants_json: bool,
+) -> int:
+    machine, place = content
+    queues, from_index, has_finished, has_failed = choice
+    allowed = (await client.call("access"))["queues"]
+    is_visible = partial(matches, None if allowed is None else tuple(allowed))
+    view = await _view(client)
+    twins = Twins(client, machine.state, takes_keys=view.get("rules", 0) >= RESUBMIT_FROM)
+    selection, listed = _Selection(client, machine, flags, twins), []
+    tasks = filter(choice.is_wanted, choice.among(machine, has_archived=has_finished or has_failed))
+    async for lacked in selection.among(tasks, is_visible):
+        if is_dry_run:
+            listed += [describe(machine.state, task) for task in lacked]
+        for task in lacked if is_dry_run else await selection.send(lacked):
+            echo(as_json({"task_id": task.id}) if wants_json else task.id)
+    counts, time = selection.counts, whole_workflows.time_of(machine.state)
+    _report(counts, time, {"new": listed, _TWIN: selection.twin_lines}, is_dry_run=is_dry_run)
+    # A cluster knows of all ends in its own backups, unless it has lost the last entries.
+    if from_index or view.get("cluster_id") != place.configuration.cluster_id:
+        others = filterfalse(choice.is_wanted, choice.among(machine, has_archived=True))
+        ended = (task for task in others if is_visible(task.spec.queue))
+        await compare(client, machine.state, twins, ended, is_dry_run=is_dry_run)
+        if not is_dry_run:
+            await twins.copy_keys_of_removed(filter(is_visible, queues or twins.queues()))
+    if twins.has_ignored_keys:
+        echo(_KEYS_IGNORED, err=True)
+    if not any(counts.values()):
+        wanted = _in_words(queues, from_index, has_finished=has_finished)
+        echo(f"{source} has no {wanted}", err=True)
+    return 1 if any(map(counts.get, _ERRORS)) else 0
+
+
+class _Choice(NamedTuple):
+    queues: tuple[str, ...]
+    from_index: int
+    has_finished: bool
+    has_failed: bool
+
+    def among(self, machine: StateMachine, *, has_archived: bool) -> Iterator[Task]:
+        for task in _tasks_of(machine, has_archived=has_archived):
+            is_in_queue = not self.queues or task.spec.queue in self.queues
+            if is_in_queue and task.created.index >= self.from_index:
+                yield task
+
+    def is_wanted(self, task: Task) -> bool:
+        status = task.status
+        return self.has_finished or not status.is_final or (self.has_failed and status is FAILED)
 
 
 class _Flags(NamedTuple):
@@ -174,9 +224,20 @@ class _Flags(NamedTuple):
         return self.has_workflows and task.spec.has_steps
 
 
-def _report(counts: Counter[str], time: str, *, is_dry_run: bool) -> None:
+async def _view(client: Client) -> Object:
+    try:
+        view: Object = await client.call("cluster")
+    except Forbidden:
+        return {"rules": RESUBMIT_FROM}
+    return view
+
+
+def _report(
+    counts: Counter[str], time: str, listed: dict[str, list[str]], *, is_dry_run: bool
+) -> None:
     done = "would be submitted" if is_dry_run else "submitted"
     lines = [f"{number_of_tasks(counts['new'])} {done}; the cluster already has {counts['had']:,}"]
+    lines += listed["new"]
     if counts["workflows"]:
         lines.append(
             f"workflows among them: {counts['workflows']:,}, with {counts['children']:,} "
@@ -189,7 +250,7 @@ def _report(counts: Counter[str], time: str, *, is_dry_run: bool) -> None:
             f"and step keys: {counts['replaced']:,}. With --workflows instead, none does"
         )
     lines += [f"left out: {number_of_tasks(counts[why])} {why}" for why in _REASONS if counts[why]]
-    for line in lines:
+    for line in lines + listed[_TWIN]:
         echo(line, err=True)
 
 
@@ -199,12 +260,12 @@ def _in_words(queues: tuple[str, ...], from_index: int, *, has_finished: bool) -
     return kind + where + (f" from entry {from_index} on" if from_index else "")
 
 
-def _read(source: places.Place | None, identities: list[age.Identity]) -> StateMachine:
+def _read(source: places.Place | None, identities: list[age.Identity]) -> Backup:
     if source is None or (isinstance(source, Path) and not source.exists()):
         raise click.BadParameter(f"{str(source or '-')!r} does not exist.", param_hint="'SOURCE'")
     if isinstance(source, Path) and source.is_dir():
-        return read_directory(source).machine
-    return places.read_backup(source, identities).machine
+        return read_directory(source)
+    return places.read_backup(source, identities)
 
 
 def _tasks_of(machine: StateMachine, *, has_archived: bool) -> Iterator[Task]:
@@ -223,32 +284,55 @@ def _tasks_of(machine: StateMachine, *, has_archived: bool) -> Iterator[Task]:
 class _Selection:
     """Finds the tasks that must be submitted, and counts the others by their reason."""
 
-    def __init__(self, client: Client, machine: StateMachine, flags: _Flags) -> None:
+    def __init__(self, client: Client, machine: StateMachine, flags: _Flags, twins: Twins) -> None:
+        self.twin_lines: list[str] = []
         self.counts: Counter[str] = Counter()
         self._client = client
         self._machine = machine
         self._flags = flags
+        self._twins = twins
         self._exists: dict[str, bool] = {}  # By id. The selected tasks count as existing.
         self._incomplete: set[str] = set()
         self._unretried: set[str] = set()  # Workflows from a backup. They would cancel dependants.
         self._descendants: set[str] = set()  # Those of the selected workflows.
 
-    async def among(self, tasks: Iterator[Task]) -> AsyncIterator[list[Task]]:
+    async def among(
+        self, tasks: Iterator[Task], is_visible: Callable[[str], bool]
+    ) -> AsyncIterator[list[Task]]:
         """Yield the selected tasks in their order, some at a time."""
-        queues = (await self._client.call("access"))["queues"]
-        patterns = None if queues is None else tuple(queues)
         while some := list(islice(tasks, LOOKUPS_MAX)):
-            await self._look_up({id_ for task in some for id_ in (task.id, *_dependencies(task))})
+            await self._look_up({task.id for task in some})
+            absent = (task for task in some if not self._exists[task.id])
+            await self._twins.find([task for task in absent if is_visible(task.spec.queue)])
+            await self._look_up({id_ for task in some for id_ in _dependencies(task, self._twins)})
             lacked = []
             for task in some:
                 if task.id in self._descendants:
                     continue
-                fate = await self._fate(task) if matches(patterns, task.spec.queue) else _HIDDEN
+                fate = await self._fate(task) if is_visible(task.spec.queue) else _HIDDEN
                 self.counts[fate] += 1
                 if fate == "new":
                     self._exists[task.id] = True
                     lacked.append(task)
             yield lacked
+
+    async def send(self, tasks: list[Task]) -> list[Task]:
+        """Submit *tasks*, and return those that have not got a twin meanwhile."""
+        try:
+            await self._twins.copy_keys(tasks)  # From now on, no application can add a twin.
+            sent = [task for task in tasks if not self._list_twin(task)]
+            await _send(self._client, self._machine, sent, self._flags, self._twins)
+            await self._twins.copy_unique(sent)
+        except BaseException:
+            echo(_UNFINISHED, err=True)
+            raise
+        self.counts.update({"new": len(sent) - len(tasks), _TWIN: len(tasks) - len(sent)})
+        return sent
+
+    def _list_twin(self, task: Task) -> bool:
+        if twin := self._twins.ids.get(task.id):
+            self.twin_lines.append(describe(self._machine.state, task, twin))
+        return twin is not None
 
     async def _look_up(self, task_ids: set[str]) -> None:
         unknown = (each for each in task_ids if each not in self._exists)
@@ -274,9 +358,9 @@ class _Selection:
             self._machine.state.answer(whole, task.payload, {})
         except StorageDamaged:
             return _DAMAGED
-        if not all(self._exists[each] for each in _dependencies(task)):
+        if not all(self._exists[each] for each in _dependencies(task, self._twins)):
             return _DEPENDANT
-        if not self._unretried.isdisjoint(_dependencies(task)):
+        if not self._unretried.isdisjoint(_dependencies(task, self._twins)):
             return _EARLY
         self._count_repeated(task)
         return "new"
@@ -286,7 +370,7 @@ class _Selection:
             return None if self._flags.keeps_steps(task) else _INCOMPLETE
         if self._exists[task.id]:
             return _REPLACED if _is_debounced(task) else "had"
-        return None
+        return _TWIN if self._list_twin(task) else None
 
     def _exclusion(self, task: Task) -> str | None:
         if _is_debounced(task) and not self._flags.has_debounced:
@@ -333,26 +417,28 @@ def _is_debounced(task: Task) -> bool:
     return (task.extras or NO_EXTRAS).debounce is not None
 
 
-def _dependencies(task: Task) -> list[str]:
+def _dependencies(task: Task, twins: Twins) -> list[str]:
     """The ids of the tasks that it waits for. They differ from `depends_on` for duplicates."""
     own = steps_of(task)
     if own is None:
         return []
     given = (task.extras or NO_EXTRAS).depends_on
-    return [own.by_name[DEPENDENCY_PREFIX + each].task_id or each for each in given]
+    return [twins.id_here(own.by_name[DEPENDENCY_PREFIX + each].task_id or each) for each in given]
 
 
-async def _send(client: Client, machine: StateMachine, tasks: list[Task], flags: _Flags) -> None:
+async def _send(
+    client: Client, machine: StateMachine, tasks: list[Task], flags: _Flags, twins: Twins
+) -> None:
     for keeps_steps, some in groupby(tasks, flags.keeps_steps):
         if keeps_steps:
             for root in some:
                 await whole_workflows.send(client, machine.state, root)
         else:
-            await _submit(client, machine, list(some))
+            await _submit(client, machine, list(some), twins)
 
 
-async def _submit(client: Client, machine: StateMachine, tasks: list[Task]) -> None:
-    for batch in batches((task.id, _submission(machine, task)) for task in tasks):
+async def _submit(client: Client, machine: StateMachine, tasks: list[Task], twins: Twins) -> None:
+    for batch in batches((task.id, _submission(machine, task, twins)) for task in tasks):
         await client.call("submit_batch", {"tasks": batch.tasks})
     for task in tasks:
         with suppress(TaskEnded):  # A handler need not read all its signals.
@@ -374,10 +460,10 @@ async def _send_signals(client: Client, machine: StateMachine, task: Task) -> No
             await client.signal(task.id, name, value, id=ids.get(step.name))
 
 
-def _submission(machine: StateMachine, task: Task) -> Object:
+def _submission(machine: StateMachine, task: Task, twins: Twins) -> Object:
     view = machine.answer(GetTask(task.id))
     assert view is not None
-    exact = {"argument": task.spec.argument, "depends_on": _dependencies(task) or None}
+    exact = {"argument": task.spec.argument, "depends_on": _dependencies(task, twins) or None}
     exact["origin_tenant"] = (task.extras or NO_EXTRAS).origin_tenant  # Its origin may be gone.
     shown = dict(shown_task(view)) | exact
     if _is_debounced(task):

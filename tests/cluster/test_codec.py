@@ -76,6 +76,7 @@ from quorate.cluster.state_machine.resubmitting.commands import (
     SavedRun,
     SavedStep,
 )
+from quorate.cluster.state_machine.resubmitting.keys import CopyKeys, SavedKey
 from quorate.cluster.state_machine.schedules.commands import (
     DeleteSchedule,
     PauseSchedule,
@@ -292,6 +293,9 @@ WRITTEN = {
         "ce05265c0090a764656661756c7400c0c0c091dc001aa66661696c6564c0c0c0c2c0c00000c2c290000000c0"
         "c000c2c2c29090c0c2c291dc0018a169a173a5736c656570a963616e63656c6c65640203c0c0c2c0c0c0c000"
         "00c0c2c0c0c000c2c2009194a169a16404c091a169a0a0"
+    ),
+    CopyKeys((SavedKey("i", "q", b"d", "s"),)): (
+        "93519199a169a171c40164a173c0aa756e66696e697368656400c300c2"
     ),
     DropUpload("o", "u"): "9336a16fa175",
     SetDiskQuota("n", 1_000): "9331a16ecd03e8",

@@ -10,6 +10,7 @@ from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.resubmitting import exporting
 from quorate.cluster.state_machine.resubmitting.commands import Resubmit
+from quorate.cluster.state_machine.resubmitting.keys import CopyKeys, SavedKey
 from quorate.cluster.state_machine.tasks.commands import (
     Cancel,
     Complete,
@@ -104,13 +105,15 @@ def limited(rng, machine):
 def resubmitting(rng, machine):
     """Deletes a workflow, and brings all or some of it back."""
     roots = [task for task in _tasks(machine) if task.spec.has_steps and not task.spec.is_child]
+    some = [SavedKey(task.id, task.spec.queue, b"d") for task in _tasks(machine)][-2:]
+    keys = CopyKeys((*some, SavedKey("gone", "default", b"d", f"{machine.applied_index:032x}")))
     if not roots:
-        return [Resubmit("unknown", 1)]
+        return [keys, Resubmit("unknown", 1)]
     root = rng.choice(roots)
     parts = list(exporting.commands(machine.state, root, "now", rng.choice((3, 500))))
     ids = [new.id for part in parts for new in part.tasks]
     losses = [each for id_ in ids for each in (Cancel(id_, force=True), DeleteTask(id_))]
-    return [*losses, *parts, Retry(root.id)][: rng.choice((None, None, -1, -2))]
+    return [keys, *losses, *parts, Retry(root.id)][: rng.choice((None, None, -1, -2))]
 
 
 def uploading(rng, machine):

@@ -24,6 +24,7 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 PRIVATE = "mrs-private"
 ORDINARY_TRAFFIC = {
     "submit", "submit_batch", "add_chunk", "drop_upload", "put_key", "delete_key", "publish",
+    "copy_keys",
     "complete", "complete_batch", "fail", "release", "progress", "add_steps", "suspend", "restart",
     "emit", "keep_logs", "leave", "lease", "offer", "heartbeat",
     "task_chunk", "read_keys",  # These only read.

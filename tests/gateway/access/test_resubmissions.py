@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 
+import msgspec
 import pytest
 
 from quorate import Client
@@ -9,6 +10,7 @@ from quorate.cluster import codec
 from quorate.cluster.state_machine.commands import Tick
 from quorate.cluster.state_machine.new_task import Extras, NewTask, TaskSpec
 from quorate.cluster.state_machine.resubmitting.commands import Resubmit, SavedRun, SavedStep
+from quorate.cluster.state_machine.resubmitting.keys import SavedKey
 from quorate.gateway.client.errors import Forbidden, RequestRefused
 from quorate.gateway.wire.ids import new_id
 
@@ -55,3 +57,25 @@ async def test_an_invalid_part_is_refused(guarded, part):
         await send(guarded.url, guarded.issue(new_id(), ["admin"]), part)
 
     assert refused.value.status == 422
+
+
+@pytest.mark.parametrize(
+    ("fields", "status"),
+    [
+        ({"queue": "hidden"}, 403), ({"queue": ""}, 422), ({"slot": "x"}, 422),
+        ({"among": "all"}, 422), ({"left_ms": 1}, 422), ({"task_id": "x"}, 422),
+        ({"digest": 1}, 422), ({"among": "recent", "period_ms": 1 << 62}, 422),
+    ],
+)  # fmt: skip
+async def test_only_valid_keys_of_own_queues_are_copied(guarded, fields, status):
+    key, token = SavedKey(new_id(), "own", bytes(16)), guarded.issue(new_id(), ["submit"], ["own"])
+
+    async def copy(key):
+        async with Client(guarded.url, token=token) as client:
+            body = {"keys": msgspec.msgpack.encode([key]), "dry_run": False}
+            return (await client.call("copy_keys", body))["task_ids"]
+
+    with pytest.raises(RequestRefused) as refused:
+        await copy(key._replace(**fields))
+
+    assert (refused.value.status, await copy(key)) == (status, [""])

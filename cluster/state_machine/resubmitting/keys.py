@@ -1,0 +1,137 @@
+"""Copies the idempotency keys and the `unique` of a backup's tasks, and finds their twins.
+
+A submission cannot carry these, because a backup has only their digests. A *twin* is a task of this
+cluster that has the same queue and key, but another id.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any, ClassVar, Final, NamedTuple
+
+from quorate.cluster.state_machine.archive import lookups
+from quorate.cluster.state_machine.archive.terms import KEY_PREFIX
+from quorate.cluster.state_machine.commands import Command, Refused
+from quorate.cluster.state_machine.idempotency import idempotency_keys
+from quorate.cluster.state_machine.idempotency.records import Keys, Remembered
+from quorate.cluster.state_machine.memory import quota
+from quorate.cluster.state_machine.new_task import NO_EXTRAS, TaskSpec, Unique, UniqueAmong
+from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.registry import SUBMISSION, handles
+from quorate.cluster.state_machine.rule_versions import RESUBMIT_FROM
+from quorate.cluster.state_machine.scope import Scope, UsesQueue
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.unique import duplicates
+from quorate.cluster.state_machine.unique.records import (
+    RecentSubmission,
+    UniqueTasks,
+    scope_of,
+    unique_key,
+)
+
+_KEY_BYTES_MAX: Final = sizes.KEY_BYTES + sizes.EXTRAS_BYTES + sizes.UNIQUE_BYTES
+
+
+class SavedKey(NamedTuple):
+    """An idempotency key of a task, or without a *slot* its `unique`."""
+
+    task_id: str
+    queue: str
+    digest: bytes  # `Remembered.body` or `Unique.digest`.
+    slot: str = ""
+    tenant: str | None = None
+    among: str = "unfinished"
+    period_ms: int = 0
+    in_queue: bool = True
+    left_ms: int = 0  # What is left of the period.
+
+    @classmethod
+    def of_plain(cls, values: tuple[Any, ...]) -> SavedKey:
+        """Build the record from unpacked *values*."""
+        return cls(*values)
+
+
+@dataclass(frozen=True, slots=True)
+class CopyKeys(Command[tuple[str, ...] | Refused]):
+    """Store the keys that are new. The reply has each key's task here, or "" if it had none."""
+
+    op: ClassVar[str] = "copy_keys"
+    keys: tuple[SavedKey, ...]
+    is_dry_run: bool = False
+
+
+def _scope(command: CopyKeys) -> Scope:
+    return tuple([UsesQueue(key.queue) for key in command.keys])
+
+
+def _described(command: CopyKeys) -> dict[str, Any]:
+    return {"keys": len(command.keys), "dry_run": command.is_dry_run}
+
+
+@handles(
+    CopyKeys, code=81, since=RESUBMIT_FROM, traffic=SUBMISSION, scope=_scope, describe=_described
+)
+def copy_keys(state: State, command: CopyKeys) -> tuple[str, ...] | Refused:
+    """An idempotency key may come before its task, and `unique` must come after it.
+
+    Refused: IDEMPOTENCY_FULL and CLUSTER_FULL.
+    """
+    lookups.require(state, [KEY_PREFIX + key.slot for key in command.keys if key.slot])
+    owners = tuple([_owner(state, key) for key in command.keys])
+    if command.is_dry_run:
+        return owners
+    count = owners.count("")
+    refused = idempotency_keys.refuse_more(state, count) or quota.claim(
+        state, [], keys=0, later=count * _KEY_BYTES_MAX
+    )
+    if refused is not None:
+        return refused
+    for key in command.keys:
+        if _owner(state, key):
+            continue
+        if key.slot:
+            now_ms = state.now.wall_ms
+            state.of(Keys).add(Remembered(key.slot, key.digest, key.task_id, now_ms, key.queue))
+            state.bytes_used += sizes.KEY_BYTES
+        else:
+            _add_unique(state, key)
+    return owners
+
+
+def _owner(state: State, key: SavedKey) -> str:
+    if not key.slot:
+        spec, unique = _unique_of(key)
+        return duplicates.find_equal(state, spec, unique, (key.queue,)) or ""
+    for known in lookups.known_keys(state, key.slot):
+        if known.queue == key.queue or (known.queue is None and known.body == key.digest):
+            return known.task_id
+    return ""
+
+
+def _unique_of(key: SavedKey) -> tuple[TaskSpec, Unique]:
+    unique = Unique(key.digest, UniqueAmong(key.among), key.period_ms, key.in_queue)
+    return TaskSpec("", "", queue=key.queue, tenant=key.tenant), unique
+
+
+def _add_unique(state: State, key: SavedKey) -> None:
+    spec, unique = _unique_of(key)
+    task, created_ms = state.task(key.task_id), state.now.wall_ms
+    if task is not None and (task.spec.queue, task.spec.tenant) == (key.queue, key.tenant):
+        created_ms = task.created.wall_ms
+        _make_unique(state, task, unique)
+    if key.left_ms:
+        index, name, scope = state.of(UniqueTasks), unique_key(spec, unique), scope_of(spec, unique)
+        state.bytes_used += sizes.KEY_BYTES if index.find(name, scope) is None else 0
+        until_ms = state.now.wall_ms + key.left_ms
+        index.remember(RecentSubmission(name, key.task_id, created_ms, until_ms, scope))
+
+
+def _make_unique(state: State, task: Task, unique: Unique) -> None:
+    extras = task.extras or NO_EXTRAS
+    if task.status.is_final or extras.unique or extras.debounce or extras.parent:
+        return
+    before = 0 if task.extras is None else sizes.extras_bytes(extras)
+    task.extras = extras._replace(unique=unique)
+    state.bytes_used += sizes.extras_bytes(task.extras) - before
+    state.of(UniqueTasks).opened(task)

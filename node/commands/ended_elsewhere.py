@@ -1,0 +1,99 @@
+"""Compares the ended tasks of an old disk with a cluster. It neither submits nor cancels any."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from datetime import datetime
+from itertools import islice
+
+from quorate.cluster.errors import StorageDamaged
+from quorate.cluster.state_machine import calendar
+from quorate.cluster.state_machine.archive.blocks import finished_ms
+from quorate.cluster.state_machine.model import COMPLETED, FAILED, FINAL
+from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.uploads.queries import whole
+from quorate.gateway import types
+from quorate.gateway.client.client import Client
+from quorate.gateway.wire.encoding import decode_stored
+from quorate.gateway.wire.timestamps import written
+from quorate.node.commands.calls import LOOKUPS_MAX, number_of_tasks, task_if_known
+from quorate.node.commands.output import as_json
+from quorate.node.commands.twins import SETTLED, Twins
+from quorate.node.terminal import echo
+
+_OPEN = "completed or cancelled in the source, but STILL TO RUN here; `quorate cancel ID` stops one"
+_TWICE = "completed in the source AND here; look for double effects"
+_UNWANTED = "cancelled in the source, but completed here; undo the effects if you must"
+_NEEDLESS = "completed or cancelled in the source, but failed here; do not retry"
+_DEAD = "failed in the source, and unknown here; --failed submits these dead letters"
+_DONE = "completed or cancelled in the source, and unknown here; do not submit again"
+_EXPIRED = "expired in the source, and unknown here; submit anew what you still need"
+_KINDS = (_DONE, _EXPIRED, _DEAD, _NEEDLESS, _UNWANTED, _TWICE, _OPEN)  # By rising urgency.
+_DATA_CHARACTERS_MAX = 60
+
+
+async def compare(
+    client: Client, state: State, twins: Twins, tasks: Iterator[Task], *, is_dry_run: bool
+) -> None:
+    """Print how the ended *tasks* differ, and copy the keys of those that must not run again."""
+    lines: dict[str, list[str]] = {kind: [] for kind in _KINDS}
+    while some := list(islice(tasks, LOOKUPS_MAX)):
+        found = await _look_up(client, [task.id for task in some])
+        lacked = [task for task in some if found[task.id] is None]
+        await twins.find(lacked)
+        if not is_dry_run:
+            done = [each for each in lacked if each.status in SETTLED]
+            await twins.copy_keys(done)
+            await twins.copy_unique(done)
+        found |= await _look_up(client, [twins.ids[e.id] for e in lacked if e.id in twins.ids])
+        for task in some:
+            twin = twins.ids.get(task.id)
+            if kind := _difference(task, found.get(twin or task.id), has_twin=twin is not None):
+                lines[kind].append(describe(state, task, twin))
+    for kind, listed in lines.items():
+        if listed:
+            for line in (f"{number_of_tasks(len(listed))} {kind}:", *listed):
+                echo(line, err=True)
+
+
+def describe(state: State, task: Task, twin: str | None = None) -> str:
+    """A line by which a person knows the task. It begins with its id in the cluster."""
+    spec, data = task.spec, "(large)"
+    try:
+        if not spec.plain.is_large:
+            payload = state.answer(whole, task.payload, {})
+            data = as_json(decode_stored(payload, spec.plain.content_type))
+    except StorageDamaged:
+        data = "(damaged)"
+    if len(data) > _DATA_CHARACTERS_MAX:
+        data = data[:_DATA_CHARACTERS_MAX] + "..."
+    created = written(calendar.date_ms(state, task.created.wall_ms))
+    line = f"  {twin or task.id}  {spec.type}  {spec.queue}  {task.status}  {created}  {data}"
+    return f"{line}  (in the source: {task.id})" if twin else line
+
+
+async def _look_up(client: Client, ids: list[str]) -> dict[str, types.Task | None]:
+    found = await asyncio.gather(*(task_if_known(client, each) for each in ids))
+    return dict(zip(ids, found, strict=True))
+
+
+def _difference(task: Task, here: types.Task | None, *, has_twin: bool) -> str | None:
+    if task.status not in SETTLED:
+        kind = _DEAD if task.status is FAILED else _EXPIRED
+        return None if here or has_twin or task.spec.is_child else kind
+    ran = _TWICE if task.status is COMPLETED else _UNWANTED
+    if here is None:
+        return ran if has_twin else _DONE  # A twin that was removed has probably run.
+    if here["status"] not in FINAL:
+        return _OPEN
+    if here["status"] != "completed":
+        return _NEEDLESS if here["status"] == "failed" else None
+    return None if task.status is COMPLETED and not has_twin and _is_same_end(task, here) else ran
+
+
+def _is_same_end(task: Task, here: types.Task) -> bool:
+    """Durations are compared, because a correction of a cluster's clock shifts its dates."""
+    start, end = map(datetime.fromisoformat, (here["created_at"], here["finished_at"] or ""))
+    return round((end - start).total_seconds() * 1000) == finished_ms(task) - task.created.wall_ms

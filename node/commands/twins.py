@@ -1,0 +1,128 @@
+"""Copies the keys of a backup to a cluster, and finds the tasks that it has under other ids."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from itertools import islice
+
+import msgspec
+
+from quorate.cluster.state_machine import calendar
+from quorate.cluster.state_machine.archive import blocks, lookups
+from quorate.cluster.state_machine.archive.records import KEYS, Archive
+from quorate.cluster.state_machine.idempotency.records import Keys, Remembered
+from quorate.cluster.state_machine.model import TaskStatus
+from quorate.cluster.state_machine.new_task import NO_EXTRAS
+from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.resubmitting.exporting import RECORDS_MAX
+from quorate.cluster.state_machine.resubmitting.keys import SavedKey
+from quorate.cluster.state_machine.state import State
+from quorate.gateway.client.client import Client
+from quorate.gateway.wire.ids import wall_ms
+from quorate.gateway.wire.timestamps import written
+
+SETTLED = (TaskStatus.COMPLETED, TaskStatus.CANCELLED)  # Such a task must not run again.
+
+
+class Twins:
+    """A twin has the idempotency key, the `unique` or the occurrence of a task of the backup."""
+
+    def __init__(self, client: Client, state: State, *, takes_keys: bool) -> None:
+        self.ids: dict[str, str] = {}  # By the id in the backup.
+        self.has_ignored_keys = False  # Set if the cluster is too old for them.
+        self._client, self._state, self._takes_keys = client, state, takes_keys
+        self._occurrences: dict[str, dict[str | None, str]] = {}
+        self._keys: dict[str, list[Remembered]] = defaultdict(list)
+        for key in _all_keys(state):
+            if state.of(Keys).expiry_ms(key.created_ms) > state.now.wall_ms:
+                self._keys[key.task_id].append(key)
+
+    def id_here(self, task_id: str) -> str:
+        """The id by which the cluster knows this task."""
+        return self.ids.get(task_id, task_id)
+
+    async def find(self, tasks: list[Task]) -> None:
+        """Add the twins of *tasks* to `ids`."""
+        await self._send([*self._unique(tasks), *self._idempotent(tasks)], is_dry_run=True)
+        for task in tasks:
+            if task.spec.schedule is not None and not task.spec.is_child:
+                await self._find_occurrence(task, task.spec.schedule)
+
+    async def copy_keys(self, tasks: list[Task]) -> None:
+        """Reserve the idempotency keys for *tasks*. This too adds to `ids`."""
+        await self._send(self._idempotent(tasks))
+
+    async def copy_unique(self, tasks: list[Task]) -> None:
+        """Make *tasks* unique again, after their submission."""
+        await self._send(self._unique(tasks))
+
+    async def copy_keys_of_removed(self, queues: Iterable[str]) -> None:
+        """Copy the keys of these queues that have outlived their tasks in the backup."""
+        chosen = set(queues)
+        await self._send(
+            SavedKey(task_id, key.queue, key.body, key.slot)
+            for task_id, keys in self._keys.items()
+            for key in keys
+            if key.queue and key.queue in chosen and self._is_current(key)
+            if self._state.answer(lookups.read_task, task_id, {}) is None
+        )
+
+    def queues(self) -> set[str]:
+        """The queues that have keys."""
+        return {key.queue for keys in self._keys.values() for key in keys if key.queue}
+
+    async def _send(self, keys: Iterable[SavedKey], *, is_dry_run: bool = False) -> None:
+        rest = iter(keys)
+        while some := list(islice(rest, RECORDS_MAX)):
+            if not self._takes_keys:
+                self.has_ignored_keys = True
+                return
+            body = {"keys": msgspec.msgpack.encode(some), "dry_run": is_dry_run}
+            owners = (await self._client.call("copy_keys", body))["task_ids"]
+            for key, owner in zip(some, owners, strict=True):
+                self._note(key.task_id, owner)
+
+    def _note(self, task_id: str, other: str | None) -> None:
+        """Two tasks that the backup has side by side are no twins."""
+        if other and self._state.answer(lookups.read_task, other, {}) is None:
+            self.ids[task_id] = other
+
+    async def _find_occurrence(self, task: Task, name: str) -> None:
+        if name not in self._occurrences:
+            listed = self._client.tasks(schedule=name)
+            self._occurrences[name] = {each["run_at"]: each["id"] async for each in listed}
+        time = written(calendar.run_date_ms(self._state, task) or 0)
+        self._note(task.id, self._occurrences[name].get(time))
+
+    def _idempotent(self, tasks: list[Task]) -> Iterator[SavedKey]:
+        for task in tasks:
+            for key in self._keys.get(task.id, ()):
+                if task.status not in SETTLED or self._is_current(key):
+                    yield SavedKey(task.id, task.spec.queue, key.body, key.slot)
+
+    def _is_current(self, key: Remembered) -> bool:
+        return self._left_ms(self._state.of(Keys).expiry_ms(key.created_ms)) > 0
+
+    def _left_ms(self, until_ms: int) -> int:
+        return max(0, calendar.date_ms(self._state, until_ms) - wall_ms())
+
+    def _unique(self, tasks: list[Task]) -> Iterator[SavedKey]:
+        """Only those that would still keep an equal task out."""
+        for task in tasks:
+            unique, spec = (task.extras or NO_EXTRAS).unique, task.spec
+            if unique is None or task.status is TaskStatus.CANCELLED:
+                continue
+            digest, among, period_ms, in_queue = unique
+            left_ms = min(period_ms, self._left_ms(task.created.wall_ms + period_ms))
+            if left_ms or not (period_ms or task.status.is_final):
+                options = among.value, period_ms, in_queue, left_ms
+                yield SavedKey(task.id, spec.queue, digest, "", spec.tenant, *options)
+
+
+def _all_keys(state: State) -> Iterator[Remembered]:
+    for block in state.of(Archive).blocks.values():
+        if block.section == KEYS:
+            rows = enumerate(state.answer(blocks.read, block, {}).rows)
+            yield from (lookups.key_of_row(row) for at, row in rows if block.has(at))
+    yield from state.of(Keys)

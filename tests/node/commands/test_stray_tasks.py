@@ -1,0 +1,173 @@
+"""`quorate resubmit` compares an old cluster with the new one, so that nothing is paid twice."""
+
+import asyncio
+import re
+
+import pytest
+
+from quorate import Client, Worker, WorkerSettings, task
+from quorate.cluster.snapshots.restore import read_backup, restore
+from quorate.cluster.state_machine.archive.records import Archive
+from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.gateway.client.errors import TaskFailed
+from quorate.gateway.wire.ids import wall_ms
+from tests.cluster.state_machine.archive.archiving import TINY
+from tests.served_nodes import ServedNodes, until
+
+pytestmark = pytest.mark.slow
+
+KEYS = (
+    lambda name: {"idempotency_key": name},
+    lambda _: {"unique": "unfinished"},
+    lambda name: {"unique": 3600, "unique_key": name},
+)
+
+
+@task("pay")
+async def pay(name: str):
+    assert name != "dead"
+
+
+class Side(ServedNodes):
+    """A cluster with a client. Each name has its own queue."""
+
+    async def open(self):
+        await self.start_all()
+        self.url = self.urls["node1"]
+        self.client = Client(self.url)
+
+    async def add(self, name, **options):
+        return (await self.client.submit("pay", name, queue=name, **options)).id
+
+    async def run(self, task_id):
+        queues = [(await self.client.task(task_id))["queue"]]
+        worker = Worker([pay], WorkerSettings(urls=[self.url], queues=queues))
+        work = asyncio.create_task(worker.run())
+        try:
+            await self.client.handle(task_id).result(60)
+        finally:
+            work.cancel()
+            await asyncio.wait([work])
+
+
+@pytest.fixture
+async def sides(tmp_path):
+    async with Side(tmp_path / "old", 1, archive=TINY) as old, Side(tmp_path / "new", 1) as new:
+        await old.open()
+        yield old, new
+        for side in (each for each in (old, new) if hasattr(each, "client")):
+            await side.client.close()
+
+
+@pytest.fixture
+def resubmit(command_line):
+    async def run(side, *options):
+        arguments = ("resubmit", "b", "--url", side.url, *options)
+        done = await asyncio.to_thread(command_line.run, *arguments)
+        assert done.returncode == 0, done.stderr
+        return done
+
+    return run
+
+
+async def test_the_application_may_submit_again_before_or_after(sides, resubmit, tmp_path):
+    old, new = sides
+    await new.open()
+    early = [await old.add("early", **key("early")) for key in KEYS]
+    late = [await old.add("late", **key("late")) for key in KEYS]
+    dependant = await old.add("after", depends_on=early)
+    await until(lambda: old.replicas["node1"].machine.state.of(Archive).keys)
+    await old.client.backup(tmp_path / "b")
+    twins = [await new.add("early", **key("early")) for key in KEYS]
+
+    listed, done = await resubmit(new, "--dry-run"), await resubmit(new)
+
+    assert listed.stdout.split() == done.stdout.split() == [*late, dependant]
+    assert re.search(f'{late[0]}  pay  late .* "late"', listed.stderr)
+    assert "left out: 3 tasks that the cluster has under other ids" in done.stderr
+    assert [await new.add("late", **key("late")) for key in KEYS] == late
+    assert (await new.client.task(dependant))["depends_on"] == twins
+
+
+async def test_a_purge_is_undone_while_the_keys_are_remembered(sides, resubmit, tmp_path):
+    old, _ = sides
+    ids = [await old.add("a", **key("a")) for key in KEYS]
+    await old.client.backup(tmp_path / "b")
+    for each in ids:
+        await old.client.call("delete_task", {"id": each})
+
+    await resubmit(old)
+
+    assert [await old.add("a", **key("a")) for key in KEYS] == ids
+    assert {each["id"] async for each in old.client.tasks()} == set(ids)
+
+
+async def test_tasks_that_ended_on_the_old_side_are_listed(sides, resubmit, tmp_path):
+    old, new = sides
+    shared = ("before", "paid", "cancelled", "both", "unwanted")
+    ids = {name: await old.add(name) for name in shared}
+    await old.run(ids["before"])
+    await old.client.backup(tmp_path / "a")
+    restore(read_backup(tmp_path / "a"), new.data / "node1", cluster_id="9" * 16, wall_ms=wall_ms())
+    await new.open()
+    for name in ("only", "resent", "removed"):
+        ids[name] = await old.add(name, idempotency_key=name)
+    for name in ("paid", "both", "only", "resent", "removed"):
+        await old.run(ids[name])
+    await old.client.call("delete_task", {"id": ids["removed"]})
+    for name in ("cancelled", "unwanted"):
+        await old.client.cancel(ids[name])
+    late = await old.add("late", ttl=0.1)
+    await until(lambda: old.replicas["node1"].machine.answer(GetTask(late)).status == "expired")
+    dead = await old.add("dead", max_attempts=1)
+    with pytest.raises(TaskFailed):
+        await old.run(dead)
+    await old.client.backup(tmp_path / "b")
+    for each in (ids["both"], ids["unwanted"], await new.add("resent", idempotency_key="resent")):
+        await new.run(each)
+
+    said = (await resubmit(new)).stderr
+
+    lists = re.findall(r"tasks? (.*);.*:\n((?:  .*\n)+)", said)
+    assert {kind: re.findall('"(.*)"', lines) for kind, lines in lists} == {
+        "completed or cancelled in the source, and unknown here": ["only"],
+        "expired in the source, and unknown here": ["late"],
+        "failed in the source, and unknown here": ["dead"],
+        "cancelled in the source, but completed here": ["unwanted"],
+        "completed in the source AND here": ["both", "resent"],
+        "completed or cancelled in the source, but STILL TO RUN here": ["paid", "cancelled"],
+    }
+    for name in ("only", "removed"):
+        assert await new.add(name, idempotency_key=name) == ids[name]
+    assert (await resubmit(new, "--failed")).stdout.split() == [dead]
+
+
+async def test_an_occurrence_is_recognized_on_both_sides(sides, resubmit, tmp_path):
+    old, new = sides
+    await new.open()
+    schedule = {"name": "s", "every": 1, "overlap": "allow", "task": {"type": "pay", "data": "s"}}
+    for side in sides:
+        await side.client.call("put_schedule", schedule)
+
+    def occurrences(side):
+        tasks = side.replicas["node1"].machine.state.tables.tasks.values()
+        return {each.run_at_ms: each.id for each in tasks}
+
+    await until(lambda: occurrences(old).keys() & occurrences(new))
+    time = min(occurrences(old).keys() & occurrences(new))
+    await old.client.cancel(occurrences(old)[time])
+    await old.client.backup(tmp_path / "b")
+
+    said = (await resubmit(new)).stderr
+
+    assert occurrences(new)[time] in said.partition("STILL TO RUN")[2]
+
+
+async def test_an_empty_disk_gives_no_backup(tmp_path, command_line):
+    async with ServedNodes(tmp_path, 3) as nodes:
+        await nodes.start("node1")
+
+    done = command_line.run("backup", "b", "--data", "node1")
+
+    assert (done.returncode, (tmp_path / "b").exists()) == (1, False)
+    assert "node1 is empty" in done.stderr
