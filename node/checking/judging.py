@@ -152,7 +152,10 @@ class _Comparison:
             yield unpatched
             return
         if isinstance(outcome, Failed) and outcome != CANCELLED:
-            yield from self._failure(outcome)
+            failures = list(self._failure(outcome))
+            yield from failures
+            if self._task["status"] == "failed" and all(e.kind == "fails" for e in failures):
+                yield from self._warnings()  # They may be about its retry.
             return
         if self._run.conflict is not None:  # The run only waits for its compensating children.
             yield Finding("stops", f"would stop: {self._run.conflict}")
@@ -166,6 +169,9 @@ class _Comparison:
             names = listed(dict.fromkeys(base_of(each["name"]) for each in self._left))
             warning = next(filter(None, map(self._if_renamed, self._new)), "")
             yield Finding("skips", f"would ignore the saved step {names}{warning}")
+        yield from self._warnings()
+
+    def _warnings(self) -> Iterator[Finding]:
         for text in self._run.steps.warnings:
             yield Finding("warning", f"would get the warning: {text}")
 

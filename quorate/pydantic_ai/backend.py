@@ -16,6 +16,7 @@ from pydantic_ai.exceptions import ModelRequestTimeout
 
 from quorate.node.worker.steps.step import StepOptions
 from quorate.pydantic_ai import text
+from quorate.pydantic_ai.readings import readings_of
 from quorate.pydantic_ai.runs import Run, run_of
 from quorate.pydantic_ai.steps import Saved, legal, run_step, running_context
 from quorate.pydantic_ai.tools import refuse_bare_handler
@@ -93,12 +94,13 @@ class _Bound:
             partial(self._call, params) if run is None else partial(self._request, params, run),
             encrypt=self.backend.encrypt,
             options=cast("StepOptions", config),
-            inputs=_prompt_in(params),
+            inputs=(None,) if run is None else _inputs_of(params, run),
             usage=params.ctx.usage if is_tool else None,
             may_have_steps=getattr(kind, "toolset_id", None) == RELAY_ID,
         )
         result = operation.result_codec.load(saved["value"])
         if run is not None:
+            run.readings = readings_of(_response_in(result), params.model_request_parameters)
             is_held = "held" in saved.get("facts", ())
             run.held_text = text.text_of(_response_in(result)) if is_held else ""
         return result
@@ -119,6 +121,8 @@ class _Bound:
         facts, response = run.news.copy(), _response_in(result)
         if called := run.offered.intersection(each.tool_name for each in response.tool_calls):
             facts["tools"] = sorted(called)
+        if readings := readings_of(response, params.model_request_parameters):
+            facts["readings"] = readings
         if text.is_held.get() and (words := text.text_of(response)):
             if called:  # The text is no answer, so nothing rejects it.
                 running_context().emit(words)
@@ -148,7 +152,20 @@ def _name_of(operation: durable.DurableOperationId, params: Any) -> str:
     return legal(name if run is None else f"{name} {run.run_step}")
 
 
-def _prompt_in(params: object) -> object:
-    """The prompt of a run's first request. By it, a replay notices if two runs have swapped."""
-    is_first = isinstance(params, durable.ModelRequestParams) and params.run_context.run_step == 1
-    return cast("durable.ModelRequestParams", params).run_context.prompt if is_first else None
+def _inputs_of(params: durable.ModelRequestParams, run: Run) -> tuple[object, ...]:
+    """By the prompt and `deps` of its first request, a replay notices if two runs have swapped."""
+    ctx, steps = params.run_context, run.steps
+    if ctx.run_step != 1:
+        return (None,)
+    if ctx.deps is None or run.lacks_facts(1):
+        return (ctx.prompt,)
+    if not steps.is_named_by_inputs(f"{run.scope}/model 1"):
+        return ctx.prompt, ctx.deps
+    # A fresh id in `deps` would give the step another name in each replay.
+    digest = run.news["deps"] = steps.digest(ctx.deps)
+    if run.answer(1).get("facts", {}).get("deps", digest) != digest:
+        steps.warn(
+            f"a replay gave the agent's run {run.scope!r} other deps than it was saved with. Runs"
+            " are matched by number: in a loop, make sure that the order is the same each time"
+        )
+    return (ctx.prompt,)

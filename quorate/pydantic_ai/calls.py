@@ -13,7 +13,7 @@ from pydantic_ai import ModelResponse, ModelRetry, RunContext, ToolCallPart, Too
 from pydantic_ai.capabilities import RawToolArgs, ValidatedToolArgs, WrapToolValidateHandler
 from pydantic_ai.exceptions import ToolFailed
 
-from quorate.node.worker.steps.adapters import base_of
+from quorate.node.worker.steps.adapters import Objection, base_of
 from quorate.pydantic_ai.runs import Run, run_of
 from quorate.pydantic_ai.steps import legal
 
@@ -100,7 +100,35 @@ class Call:
             return self.part.args_as_dict()
         if key in run.verdicts.get("refused", ()) and not self.ahead:
             raise ModelRetry("")  # `Run.conclude_turn` has the words.
+        if not run.is_past(run.turn):
+            kinds = [*map(self.kind_of, run.steps.under(self.scope))]
+            if not kinds or kinds[-1] not in ("result", "child"):
+                run.check_reading(key, with_defaults="question" in kinds)
         return validated
+
+    def objection(self, name: str, *, is_task: bool) -> Objection | None:
+        """Why *name* must not start: it would repeat a retried call under another key."""
+        steps = self.run.steps
+        for each in steps.uncertain(self.scope):
+            if each in steps.saved or "/" in self.own_name(each):
+                continue
+            is_other = not (steps.is_made(each) or steps.was_discarded(name))
+            is_child_now = is_task and steps.keeps_key(each)
+            if self._is_of_tool(self.own_name(each)) and (is_other or is_child_now):
+                how = "may have had its effect, and the changed tool would have another step_key"
+                return self.run.objection_to(each, how)
+        return None
+
+    def warn_of_retry(self) -> None:
+        """Say so if the workflow has ended with this call's failure, and its tool has changed."""
+        run = self.run
+        has_gone_on = any(f"{run.scope}/" not in each for each in run.steps.later())
+        if not (run.is_past(run.turn) or has_gone_on):
+            run.steps.warn(
+                f"the tool {self.part.tool_name!r} has changed since its call has failed. If that"
+                " call may have had its effect, a retry stops with steps_changed: keep the former"
+                " tool until the task has been retried"
+            )
 
     def warn_unless_saved(self, tool: ToolDefinition) -> None:
         """Say so if the call has returned without a step. Pydantic AI's own tools have a kind."""

@@ -44,7 +44,7 @@ from quorate.node.worker.context import Context, GiveUp, NotStarted, SleepTime
 from quorate.node.worker.steps import adapters
 from quorate.node.worker.steps.adapters import checked_options, sleep_fields, steps_of
 from quorate.node.worker.steps.step import StepOptions
-from quorate.pydantic_ai import approvals, clocks, errors, model_settings, toolsets
+from quorate.pydantic_ai import approvals, clocks, errors, inner, model_settings, toolsets
 from quorate.pydantic_ai.backend import METADATA_KEY, Backend
 from quorate.pydantic_ai.calls import Call, call_of, executing
 from quorate.pydantic_ai.outputs import Answer
@@ -54,6 +54,9 @@ from quorate.pydantic_ai.text import emitting
 from quorate.pydantic_ai.tools import refuse_clear_task
 
 Deps = TypeVar("Deps")
+
+# Unless its events are streamed, Pydantic AI calls the tools at the end of a `with` block.
+adapters.working_at_exit.add("pydantic_ai")
 
 
 class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
@@ -179,7 +182,8 @@ class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
         self, ctx: RunContext[Deps], *, handler: hooks.WrapRunHandler
     ) -> AgentRunResult[Any]:
         if (context := workflow_context()) is None:
-            return await handler()
+            with inner.running(self.name):
+                return await handler()
         with ExitStack() as stack:
             steps, name = steps_of(context), legal(self.name)
             stack.enter_context(context.scope(f"{name} {steps.count_use(name)}"))
@@ -273,6 +277,8 @@ class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
                 stack.enter_context(context.scope(_scope_of(own)))
                 stack.callback(executing.set, executing.get())
                 executing.set(own)
+            else:
+                stack.enter_context(inner.calling(call.tool_name))
             result = await super().wrap_tool_execute(
                 ctx, call=call, tool_def=tool_def, args=args, handler=handler
             )

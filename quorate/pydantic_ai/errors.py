@@ -1,7 +1,7 @@
 """Decides which errors of a call are tried again, and raises Pydantic AI's own again in a replay.
 
 A final error is saved as a failed step, so that a retry of the task repeats the call. Nothing is
-unpickled or imported for it: only the classes in `pydantic_ai.exceptions` are restored.
+unpickled or imported for it: see `_class_of`, and `own_errors.py`.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from quorate.node.worker.context import Context, GiveUp
 from quorate.node.worker.exceptions import ATTRIBUTE_CHARACTERS_MAX
 from quorate.node.worker.retry import SECONDS_MAX, Retry
 from quorate.node.worker.steps.errors import SavedError, StepFailed, related
+from quorate.pydantic_ai import own_errors
 
 _RESTORED = (exceptions.AgentRunError, exceptions.UserError)
 _ABOUT_THE_PROGRAM = (exceptions.UserError, exceptions.UsageLimitExceeded)  # They are not masked.
@@ -41,7 +42,7 @@ def translated(context: Context, *, encrypt: bool) -> Iterator[None]:
         yield
     except Exception as error:
         if encrypt:
-            mask(error)
+            mask((error.__cause__ or error) if isinstance(error, CallFailed) else error)
         if isinstance(error, GiveUp | Retry):
             raise
         is_hopeless = _is_hopeless(error)
@@ -55,12 +56,34 @@ def translated(context: Context, *, encrypt: bool) -> Iterator[None]:
         raise Retry(after=seconds) from error
 
 
+def is_own(error: Exception) -> bool:
+    """Whether *error* is neither a `Retry`, nor of a class of Quorate or Pydantic AI."""
+    package = type(error).__module__.partition(".")[0]
+    return package not in ("quorate", "pydantic_ai") and not isinstance(error, Retry)
+
+
+def is_last(error: Exception, context: Context) -> bool:
+    """Whether no further attempt follows *error*."""
+    return context.is_last_attempt or isinstance(error, GiveUp) or _is_hopeless(error)
+
+
+def saved_own(error: Exception, *, encrypt: bool) -> CallFailed | None:
+    """The form from which `restored` makes the program's own *error*, if it has one."""
+    if (form := own_errors.saved_form(error)) is None:
+        return None
+    saved = CallFailed(f"{type(error).__name__}: {error}")
+    vars(saved).update(_sealed({"own": form}) if encrypt else {"own": form})
+    return saved
+
+
 def restored(failed: StepFailed) -> Exception:
     """The error of Pydantic AI that *failed* has saved, if any. It is a `StepFailed` too."""
     if failed.exception_type != f"{__name__}.{CallFailed.__name__}":
         return failed
     try:
         attributes = _unsealed(failed.attributes)
+        if "own" in attributes:
+            return own_errors.restored(attributes["own"], failed)
         kind = _class_of(tuple(attributes.pop("classes")))
     except (KeyError, ValueError):  # It was too large, or a scrubber has changed it.
         return failed

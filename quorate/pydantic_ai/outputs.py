@@ -13,8 +13,11 @@ from pydantic_ai.durable_exec import JSON_CODEC
 from pydantic_ai.exceptions import ToolRetryError
 from pydantic_ai.output import OutputContext
 
+from quorate.gateway.conversion.annotations import Annotation
+from quorate.gateway.conversion.dropped_fields import dropped_fields
 from quorate.pydantic_ai.backend import Backend
-from quorate.pydantic_ai.runs import TEXT, Run
+from quorate.pydantic_ai.readings import TEXT
+from quorate.pydantic_ai.runs import Run
 from quorate.pydantic_ai.steps import HasOwnSteps, Saved, run_step, running_context
 from quorate.pydantic_ai.text import functions_in
 
@@ -35,6 +38,8 @@ class Answer:
         """Return the run's output, or raise what asks the model for another answer."""
         run = self._run
         was_rejected = self._key in run.verdicts.get("retried", ())
+        if not (was_rejected or (self._about.has_function and run.is_past(run.turn))):
+            run.check_reading(self._key)
         if self._about.has_function and not run.has_ended_verbatim:
             result = await self._call_function(handler, was_rejected=was_rejected)
         else:
@@ -95,9 +100,14 @@ class Answer:
         match saved and saved["value"]:
             case {"retry": words}:
                 raise ModelRetry(words)
-            case {"type": kind, "result": result}:
+            case {"type": kind, "result": result, **others}:
+                known: Any = others.get("dropped", ())
                 with suppress(KeyError, ValidationError):
-                    return JSON_CODEC.load(dict(self._types())[kind], result)
+                    read = JSON_CODEC.load(hint := dict(self._types())[kind], result)
+                    for field in set(_dropped(hint, result)) - set(known):
+                        how = f"has the field {field}, which this code would drop"
+                        run.stop(run.steps.scoped(name), how)
+                    return read
                 run.stop(run.steps.scoped(name), f"has a result that {function!r} cannot return")
             case {}:
                 self._warn(
@@ -120,7 +130,7 @@ class Answer:
             with suppress(Exception):  # The user's class may raise any error.
                 read = JSON_CODEC.load(hint, written := JSON_CODEC.dump(Any, result))
                 if type(read) is type(result) and read == result:
-                    return {"type": kind, "result": written}
+                    return {"type": kind, "result": written, "dropped": _dropped(hint, written)}
         return {}
 
     def _warn(self, reason: str) -> None:
@@ -132,6 +142,12 @@ class Answer:
             return {"value": None}
 
         await run_step(f"text {self._run.turn}", emit, encrypt=False, options={})
+
+
+def _dropped(hint: Any, result: Any) -> list[str]:
+    with suppress(TypeError, ValueError):  # Only pydantic can read this type.
+        return dropped_fields(Annotation(hint, owner="an output function"), result)
+    return []
 
 
 def _words_of(error: ModelRetry | ToolRetryError | ValidationError) -> str:

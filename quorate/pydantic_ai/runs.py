@@ -22,9 +22,8 @@ from quorate.node.worker.retry import Retry
 from quorate.node.worker.steps.adapters import Objection, Steps
 from quorate.node.worker.steps.errors import is_saved
 from quorate.pydantic_ai import errors
+from quorate.pydantic_ai.readings import TEXT, Reading, change_between
 from quorate.pydantic_ai.steps import Facts, workflow_context
-
-TEXT = ""  # Stands for the id of a call, if the answer is a text.
 
 _ADVICE = (
     "Keep the former agent for workflows that have begun: choose it with context.patched at the"
@@ -59,6 +58,7 @@ class Run:
         self.offered: set[str] = set()  # The names of the tools in this turn.
         self.refused: set[str] = set()  # The calls of this turn that have not passed validation.
         self.unfit: set[str] = set()  # The saved ones that today's code would not let pass.
+        self.readings: dict[str, Reading] = {}  # Of this turn's answer, by today's code.
         self.news = Facts()  # About the previous turn, for the step of the next request.
         self._end = end = steps.noted(self.end_name)
         self._success = end.result() if end and end.status == "completed" else {}
@@ -157,6 +157,25 @@ class Run:
                 raise UsageLimitExceeded(failed.error or "")
         self.turn = turn
 
+    def check_reading(self, key: str, *, with_defaults: bool = False) -> None:
+        """Stop if today's code gives the call *key* of a saved answer another meaning."""
+        if not (answer := self.answer(self.turn)):
+            return
+        saved = answer.get("facts", {}).get("readings", {}).get(key, {})
+        change = change_between(saved, self.readings.get(key, {}))
+        for path in change.dropped:
+            how = f"has the field {path!r}, which this code would drop"
+            if not self.lacks_facts(self.turn):
+                self.stop(self.last_answer, how)
+            self.steps.warn(f"the step {self.last_answer!r} {how}")  # Perhaps it always has.
+        for path in change.defaults if with_defaults else ():
+            how = f"has a call whose approval was asked for with another default of {path!r}"
+            self.stop(self.last_answer, how)
+
+    def objection_to(self, name: str, how: str) -> Objection:
+        """Like `stop`, for a guard."""
+        return lambda: (name, f"{how}. {_ADVICE}")
+
     def stop(self, name: str, how: str) -> NoReturn:
         """End the workflow's run with `steps_changed`."""
         self.steps.stop(name, f"{how}. {_ADVICE}")
@@ -202,7 +221,7 @@ class Run:
         is_unsure &= self.has_timeout or (bool(self.news) and not self._requests(self.turn))
         is_unsure &= not steps.was_retried
         if self.is_past(self.turn) or (is_unsure and steps.has_waited_for_signal()):
-            return lambda: (name, f"is new, but that turn of the agent is over. {_ADVICE}")
+            return self.objection_to(name, "is new, but that turn of the agent is over")
         call = name[len(self.scope) + 1 :].partition("/")[0]
         owed = steps.unmade(f"{self.scope}/{call}")
         if not (steps.was_retried and (steps.under(self.scope) or steps.was_discarded(name))):

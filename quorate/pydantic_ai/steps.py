@@ -9,17 +9,24 @@ from collections.abc import Awaitable, Callable
 from contextlib import nullcontext
 from typing import Any, NotRequired
 
-from pydantic_ai import RunUsage
+from pydantic_ai import AgentRunError, RunUsage
 from pydantic_ai.durable_exec import durable_unit_scope, record_durable_unit
 from typing_extensions import TypedDict
 
 from quorate.gateway.conversion.encryption.annotation import Encrypted
 from quorate.node.worker.context import Context
+from quorate.node.worker.steps import adapters
 from quorate.node.worker.steps.adapters import is_in_step, on_nested_step, steps_of
 from quorate.node.worker.steps.errors import StepFailed
 from quorate.node.worker.steps.step import StepOptions
 from quorate.pydantic_ai import errors
 from quorate.pydantic_ai.usage import Spending
+
+_REMEDY = (
+    "Keep the former order of the agent's runs for workflows that have begun: choose it with"
+    " context.patched at the start of the handler. If the order can change by itself, loop over"
+    " sorted(…), or give each run a context.scope with the id of its item"
+)
 
 
 class _Usage(TypedDict):
@@ -37,6 +44,8 @@ class Facts(TypedDict, total=False):
     refused: list[str]  # Those of the calls that have not passed validation.
     tools: list[str]  # The agent's tools that this answer calls.
     held: bool  # Present if this answer's text has not been emitted.
+    readings: dict[str, Any]  # See `readings_of`.
+    deps: str  # Their digest, if they cannot be inputs of the step.
 
 
 class Saved(_Usage):
@@ -55,6 +64,10 @@ class _SavedEncrypted(_Usage):
 
 class HasOwnSteps(BaseException):
     """The function makes steps, so it cannot be one. Call it directly."""
+
+
+class HasOwnError(HasOwnSteps):
+    """Only the function itself can raise its exception again."""
 
 
 def legal(name: str) -> str:
@@ -81,7 +94,7 @@ async def run_step(
     *,
     encrypt: bool,
     options: StepOptions,
-    inputs: object = None,
+    inputs: tuple[object, ...] = (None,),
     usage: RunUsage | None = None,
     may_have_steps: bool = False,
 ) -> Saved:
@@ -91,7 +104,9 @@ async def run_step(
     has added. If it *may_have_steps*, its first one raises `HasOwnSteps` here, in each replay.
     """
     context, call = running_context(), _Call(function, encrypt=encrypt, is_trial=may_have_steps)
-    step = context.step(name, call.encrypted if encrypt else call.clear, inputs)
+    step = context.step(name, call.encrypted if encrypt else call.clear, *inputs)
+    # New code must know of a tool that a crash has cut off. Otherwise it could use another key.
+    adapters.prepare(step, is_announced=usage is not None, remedy=_REMEDY)
     if usage is not None:
         steps = steps_of(context)
         call.spending = Spending(steps, step.name, usage)
@@ -105,6 +120,13 @@ async def run_step(
         record_durable_unit(executed=call.has_run)
         if call.spending is not None:
             call.spending.recall()
+    if "has_steps" in saved and saved["value"]:
+        steps_of(context).warn(
+            f"the step {adapters.base_of(step.name)!r} has raised an exception that cannot be"
+            " saved, so its function runs again in each replay: raise one whose class is at the top"
+            " of a module, and whose arguments and attributes are short JSON values"
+        )
+        raise HasOwnError
     if "has_steps" in saved:
         raise HasOwnSteps
     return saved
@@ -123,7 +145,7 @@ class _Call:
         self._encrypt = encrypt
         self._is_trial = is_trial
 
-    async def clear(self, _inputs: object) -> Saved:
+    async def clear(self, *_inputs: object) -> Saved:
         self.has_run = True
         outer = on_nested_step.get()  # With a test's own `Context`, the caller shares it.
         if self._is_trial:
@@ -134,7 +156,7 @@ class _Call:
                 errors.translated(running_context(), encrypt=self._encrypt),
                 self.spending.attempt() if self.spending else nullcontext(),
             ):
-                saved = await self._function()
+                saved = await self._attempt()
         except BaseException:  # The function may have wrapped or swallowed `HasOwnSteps`.
             if not self._has_steps:
                 raise
@@ -142,8 +164,25 @@ class _Call:
             on_nested_step.set(outer)
         return {"value": None, "has_steps": True} if self._has_steps else saved
 
-    async def encrypted(self, inputs: object) -> _SavedEncrypted:
-        return await self.clear(inputs)
+    async def encrypted(self, *inputs: object) -> _SavedEncrypted:
+        return await self.clear(*inputs)
+
+    async def _attempt(self) -> Saved:
+        keys: list[str] = []
+        try:
+            with adapters.watching_key(keys.append):
+                return await self._function()
+        except Exception as error:
+            if self.spending and keys and isinstance(error, AgentRunError):
+                adapters.mark_uncertain(error)  # An inner agent has failed after a tool's effect.
+            is_last = errors.is_last(error, running_context())
+            if not (self._is_trial and is_last and errors.is_own(error)):
+                raise
+            if saved := errors.saved_own(error, encrypt=self._encrypt):
+                raise saved from error
+            if keys:  # It needs its step.
+                raise
+            return {"value": True, "has_steps": True}
 
     def _on_nested_step(self) -> None:
         self._has_steps = True

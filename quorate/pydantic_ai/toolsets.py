@@ -30,7 +30,7 @@ from quorate.pydantic_ai.backend import RELAY_ID
 from quorate.pydantic_ai.calls import Call, executing
 from quorate.pydantic_ai.clocks import SPARE_SECONDS
 from quorate.pydantic_ai.runs import Run, run_of
-from quorate.pydantic_ai.steps import HasOwnSteps
+from quorate.pydantic_ai.steps import HasOwnError, HasOwnSteps
 
 Arguments = dict[str, Any]
 
@@ -88,12 +88,14 @@ class _Own(_Relaying):
             return await direct()
         if call is not None and call.next_kind == "result":
             step = call.own_name(call.ahead[0])
-        with suppress(HasOwnSteps):
-            return await self._step(step, direct, ctx, tool)
-        run.steps.warn(
-            f"the tool {name!r} makes steps, so its other code runs again in each replay. If that"
-            " code has no effect, give its ToolDefinition durable=False"
-        )
+        try:
+            with suppress(HasOwnError):
+                return await self._step(step, direct, ctx, tool)
+        except HasOwnSteps:
+            run.steps.warn(
+                f"the tool {name!r} makes steps, so its other code runs again in each replay. If"
+                " that code has no effect, give its ToolDefinition durable=False"
+            )
         return await direct()
 
 
@@ -141,9 +143,15 @@ class _Whole(_Relaying):
         # A call that runs again, as after its approval, has its whole time again.
         made = run.count_steps_in(call.scope) if (call := executing.get()) else 0
         with suppress(_TimedOut), run.steps.deadline(seconds, _TimedOut, retries=made):
-            if call is not None and _needs_stand_in(call, tool):
+            if call is None:
+                return await self.wrapped.call_tool(name, tool_args, ctx, tool)
+            is_task = tools.is_task(tool.tool_def)
+            if call.next_kind == "failure" and (call.is_unfit or is_task):
+                call.warn_of_retry()
+            if _needs_stand_in(call, tool):
                 return await self._saved_outcome(call, ctx, tool)
-            return await self.wrapped.call_tool(name, tool_args, ctx, tool)
+            with run.steps.guard(partial(call.objection, is_task=is_task)):
+                return await self.wrapped.call_tool(name, tool_args, ctx, tool)
         raise ModelRetry(f"Timed out after {seconds} seconds." if seconds else "Timed out.")
 
     async def _saved_outcome(self, call: Call, ctx: RunContext[Any], tool: ToolsetTool[Any]) -> Any:

@@ -54,13 +54,16 @@ class Chat:
 
 def problems_of(handler, handle):
     """What `quorate check` reports as problems."""
+    return [each for each in findings_of(handler, handle) if LEVELS[each.kind] != "note"]
 
+
+def findings_of(handler, handle):
     async def check():
         async with Client() as client:
             saved = await read_task(client, handle.id)
         return (await judge_steps(Program({handler.name: handler}), saved))[0]
 
-    return [each for each in asyncio.run(check()) if LEVELS[each.kind] != "note"]
+    return asyncio.run(check())
 
 
 def results(messages):

@@ -27,15 +27,34 @@ from quorate.node.worker.context import Context, NotStarted
 from quorate.node.worker.steps import conditions, workflow
 from quorate.node.worker.steps.core.journal import Saved, is_of_code
 from quorate.node.worker.steps.errors import SavedError
+from quorate.node.worker.steps.interpreter import blocks
 from quorate.node.worker.steps.kinds import Loading, Note, Single, StepsChanged
-from quorate.node.worker.steps.matching import matching
-from quorate.node.worker.steps.running import functions
+from quorate.node.worker.steps.matching import inputs, matching
+from quorate.node.worker.steps.running import functions, uncertainty
 from quorate.node.worker.steps.shells.event_loop import AsyncioShell
 from quorate.node.worker.steps.step import Step
 
 checked_options, sleep_fields = workflow.checked_options, workflow.sleep_fields
 base_of, on_nested_step = matching.base_of, functions.on_nested_step
+mark_uncertain, working_at_exit = uncertainty.mark_uncertain, blocks.working_at_exit
 Objection = conditions.Objection
+
+
+def prepare(step: Step[Any], *, is_announced: bool, remedy: str) -> None:
+    """Set these attributes of `Single`, before the wait for a function."""
+    assert isinstance(step, Single), "only groups and signals are of other classes"
+    step.is_announced, step.remedy = is_announced, remedy
+
+
+@contextmanager
+def watching_key(watch: Callable[[str], None]) -> Iterator[None]:
+    """Call *watch* with each `step_key` that the block reads."""
+    outer = functions.on_step_key.get()
+    functions.on_step_key.set((*outer, watch))
+    try:
+        yield
+    finally:
+        functions.on_step_key.set(outer)
 
 
 def is_in_step(context: Context) -> bool:
@@ -136,6 +155,19 @@ class Steps:
     def uncertain(self, scope: str) -> list[str]:
         """The steps in *scope* that a retry has discarded, and that may have had an effect."""
         return [name.removeprefix(BEGUN_PREFIX) for name in self.under(BEGUN_PREFIX + scope)]
+
+    def keeps_key(self, name: str) -> bool:
+        """Whether this one of `uncertain` is known to have been a function."""
+        return self.saved[BEGUN_PREFIX + name].inputs is not None
+
+    def is_named_by_inputs(self, base: str) -> bool:
+        """Whether other inputs would make the step with this name before its `#` another one."""
+        is_numbered = any(each.rpartition("#")[2].isdecimal() for each in self.under(base))
+        return self._replay.matching.mode == "inputs" and not is_numbered
+
+    def digest(self, value: object) -> str:
+        """What a replay would compare if *value* were the input of a step."""
+        return inputs.digest(self._workflow.context.task_id, (None, (value,), {}))
 
     def later(self) -> list[str]:
         """The ordinary steps to which an earlier run went on from here. A new run has none."""

@@ -140,6 +140,8 @@ class Single(Part):
     is_needless = False  # Whether this run has cancelled it.
     is_awaited = False  # Set only where `Matching` needs to know.
     has_emitted = False
+    is_announced = False  # Whether each attempt is saved before it begins, whatever its options.
+    remedy = ""  # For a changed order, if an adapter has made it and the usual ones do not apply.
     inputs: str | None = None
     key_id: str | None = None  # Of the key for its digests, if its inputs may be secret.
     options: Object = MappingProxyType({})  # Those of a function, from `using`.

@@ -47,7 +47,12 @@ from quorate.node.worker.steps.kinds import All, First, Part, Patch, Signal, Sin
 from quorate.node.worker.steps.matching import inputs
 from quorate.node.worker.steps.matching.branches import Branches
 from quorate.node.worker.steps.matching.hash_order import mistake_in
-from quorate.node.worker.steps.running.functions import StepContext, calling_step, check_caller
+from quorate.node.worker.steps.running.functions import (
+    StepContext,
+    calling_step,
+    check_caller,
+    on_step_key,
+)
 from quorate.node.worker.steps.step import Step, StepOptions
 
 if TYPE_CHECKING:
@@ -218,7 +223,10 @@ class Workflow:
         text = f"{self.context.task_id}\n{journal.restarts}\n{name}\n{discarded}"
         if retries := journal.discarded.get(RETRIES_FROM):
             text += f"\n{retries}"
-        return hashlib.sha256(text.encode()).hexdigest()[:32]
+        key = hashlib.sha256(text.encode()).hexdigest()[:32]
+        for watch in on_step_key.get():
+            watch(key)
+        return key
 
     def _number(self, name: str, prefix: str = "") -> str:
         check_caller(self.replay, name)

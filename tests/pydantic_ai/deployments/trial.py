@@ -171,6 +171,8 @@ class Trial:
 
     def _call(self, name, body, _extras, on_answer):
         for step in body.get("steps", ()):
+            # No chat cleans up, and neither a cancel nor a timeout would stop such a step.
+            self.ledger.expect(not step.get("compensates"), f"{step['name']} is protected")
             if (found := _QUESTION.match(step["name"])) and "result" in step:
                 number, turn, place = map(int, found.groups())
                 job = self.ledger.calls[str(number - 1), turn][place - 1]

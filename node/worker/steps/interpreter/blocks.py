@@ -21,6 +21,9 @@ _EXITS = ("__exit__", "__aexit__")
 _OWN = "quorate.node.worker."
 _CODES_MAX = 4_096
 
+# The packages whose generators do ordinary work when a `with` block ends. Adapters add theirs.
+working_at_exit: set[str] = set()
+
 
 class _Blocks:
     """The blocks of one function."""
@@ -103,9 +106,13 @@ def of_task(task: asyncio.Task[Any]) -> Iterator[FrameType]:
 
 def cleaning(frames: Iterable[FrameType]) -> FrameType | None:
     """The first of *frames* that is in a `finally` block, or is `__exit__` or `__aexit__`."""
+    called = None
     for frame in frames:
-        if _blocks_of(frame).cleans_up(frame):
+        if _blocks_of(frame).cleans_up(frame) and not (
+            called and _package_of(frame) == "contextlib" and _package_of(called) in working_at_exit
+        ):
             return frame
+        called = frame
     return None
 
 
@@ -130,6 +137,10 @@ def may_catch() -> bool:
             return True
         frame = frame.f_back
     return True  # The caller is not the handler's own asyncio task or thread.
+
+
+def _package_of(frame: FrameType) -> str:
+    return str(frame.f_globals.get("__name__")).partition(".")[0]
 
 
 def _blocks_of(frame: FrameType) -> _Blocks:

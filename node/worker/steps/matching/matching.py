@@ -156,7 +156,8 @@ class Matching:
             for name in self._by_family.get((_family_of(step.name), step.inputs), ()):
                 if self._has_taken(step, name, is_saved=is_saved):
                     how = f"has the inputs with which {name!r} was saved, so the order has changed"
-                    return StepsChanged(step.name, f"{how}. {REMEDIES}. {_IN_FLIGHT}")
+                    remedy = step.remedy or f"{REMEDIES}. {_IN_FLIGHT}"
+                    return StepsChanged(step.name, f"{how}. {remedy}")
             self._odd.pop()
         return None
 

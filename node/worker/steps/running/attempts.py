@@ -148,7 +148,7 @@ class Attempts:
             return False
         if step.undoes or self._has_lost_worker or "timeout" in step.options:
             return True
-        if step.options.get("limits"):
+        if step.options.get("limits") or step.is_announced:
             return True
         if replay.answers.is_used and replay.rules.keeps_one_path:
             return True  # Otherwise other code could take the other path after a crash.

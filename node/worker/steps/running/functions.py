@@ -25,6 +25,7 @@ running_step: ContextVar[Single | None] = ContextVar("quorate.running_step", def
 running_function: ContextVar[Attempt | None] = ContextVar("quorate.function", default=None)
 # An adapter may raise in this, if it cannot know whether a function has steps of its own.
 on_nested_step: ContextVar[Callable[[], None]] = ContextVar("quorate.nested", default=lambda: None)
+on_step_key: ContextVar[tuple[Callable[[str], None], ...]] = ContextVar("quorate.key", default=())
 
 Ended = Completed | BaseException
 

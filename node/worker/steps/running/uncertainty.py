@@ -26,13 +26,19 @@ _CLASS_NAME = re.compile(
 _STATUS_ATTRIBUTES = ("status_code", "status", "http_status", "code")
 _EXHAUSTED = re.compile("too many 50[234] error responses")  # After the retries of urllib3.
 _GRPC_CODES = ("DEADLINE_EXCEEDED", "UNAVAILABLE", "CANCELLED")
+_MARK = "_quorate_uncertain"
+
+
+def mark_uncertain(error: BaseException) -> None:
+    """Say that *error* has come after an effect, whatever its class is."""
+    vars(error)[_MARK] = True
 
 
 def is_uncertain(error: BaseException) -> bool:
     """Whether *error*, or one that led to it, is a timeout, a broken connection or a gateway's."""
     for each in related(error):
         with contextlib.suppress(Exception):  # The attributes of a user's class may raise.
-            if _has_class(each) or _has_grpc_code(each) or _has_status(each):
+            if _MARK in vars(each) or _has_class(each) or _has_grpc_code(each) or _has_status(each):
                 return True
     return False
 

@@ -1,0 +1,70 @@
+"""Watches an agent that runs inside the function of a step, and so has no steps of its own."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from functools import cache
+
+from pydantic_ai import UserError
+
+from quorate.node.worker.context import Context
+from quorate.node.worker.steps import adapters
+
+_ADVICE = (
+    "Run the agent outside the step. If a tool runs it, pass that tool as Tool(…, durable=False)"
+)
+
+_called: ContextVar[list[str] | None] = ContextVar("quorate.inner_calls", default=None)
+
+
+@contextmanager
+def running(agent: str) -> Iterator[None]:
+    """If the run fails after it has called a tool, a retry keeps the step's key."""
+    if (context := Context.current()) is None or not adapters.is_in_step(context):
+        yield
+        return
+    outer = _called.get()
+    called: list[str] = []
+    _called.set(called)
+    try:
+        yield
+    except Exception as error:
+        if called:
+            adapters.mark_uncertain(error)
+            adapters.steps_of(context).warn(
+                f"the agent {agent!r} has failed inside a step after it had called {called[0]!r},"
+                f" so a retry calls its tools again. {_ADVICE}"
+            )
+        if isinstance(error, UserError) and "DeferredToolRequests" in str(error):
+            # Pydantic AI raises this very exception, whatever a wrapper raises instead.
+            error.message = (
+                f"the agent {agent!r} cannot wait for an approval or another deferred call inside"
+                f" a step. {_ADVICE}"
+            )
+            error.args = (error.message,)
+        raise
+    finally:
+        _called.set(outer)
+
+
+@contextmanager
+def calling(tool: str) -> Iterator[None]:
+    """Warn if this call reads a `step_key` that another call of the same attempt has read."""
+    if (called := _called.get()) is None or (context := Context.current()) is None:
+        yield
+        return
+    steps = adapters.steps_of(context)
+
+    @cache
+    def on_key(key: str) -> None:
+        if steps.count_use(f"key {key} {context.attempt}") > 1:
+            steps.warn(
+                f"a call of {tool!r} has got the same step_key as another call, because their"
+                f" agent runs inside a step. A service would take it for a repetition. {_ADVICE}"
+            )
+
+    called.append(tool)
+    with adapters.watching_key(on_key):
+        yield

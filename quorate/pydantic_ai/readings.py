@@ -1,0 +1,104 @@
+"""Notices if new code reads a saved answer otherwise: it drops a field, or has another default.
+
+It compares by the JSON schemas that the model gets. Validated values may have fresh ids and times.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+from pydantic_ai import ModelResponse
+from pydantic_ai.models import ModelRequestParameters
+
+from quorate.pydantic_ai.text import text_of
+
+TEXT = ""  # Stands for the id of a call, if the answer is a text.
+
+Schema = dict[str, Any]
+# By the path of a field: None if it is given and ignored, or the default that it gets, as JSON.
+Reading = dict[str, str | None]
+
+
+class Change(NamedTuple):
+    """The paths of the fields that today's code reads otherwise."""
+
+    dropped: list[str]
+    defaults: list[str]
+
+
+def readings_of(response: ModelResponse, wanted: ModelRequestParameters) -> dict[str, Reading]:
+    """By the ids of calls. Those that are read just as they are written are left out."""
+    tools = (*wanted.function_tools, *wanted.output_tools)
+    schemas = {each.name: each.parameters_json_schema for each in tools}
+    given = [(e.tool_call_id, e.args or {}, schemas.get(e.tool_name)) for e in response.tool_calls]
+    if wanted.output_object is not None:
+        text = text_of(response)
+        data = text[text.find("{") : text.rfind("}") + 1]  # It may stand in Markdown's fences.
+        given.append((TEXT, data, wanted.output_object.json_schema))
+    found = {}
+    for key, written, schema in given:
+        with suppress(ValueError, RecursionError):  # Validation rejects such an answer.
+            value = json.loads(written) if isinstance(written, str) else written
+            if schema and (reading := dict(_read(value, schema, schema.get("$defs", {}), ""))):
+                found[key] = reading
+    return found
+
+
+def change_between(saved: Reading, today: Reading) -> Change:
+    """A field that was added with a default is no change."""
+    return Change(
+        dropped=[path for path, each in today.items() if each is None and path not in saved],
+        defaults=[path for path, each in saved.items() if each not in (None, today.get(path))],
+    )
+
+
+def _read(value: Any, schema: Any, named: Schema, path: str) -> Iterator[tuple[str, str | None]]:
+    if not isinstance(value, dict | list):
+        return
+    options = (dict(_members(value, each, named, path)) for each in _options(value, schema, named))
+    yield from min(options, key=lambda each: [*each.values()].count(None), default={}).items()
+
+
+def _options(value: Any, schema: Any, named: Schema) -> Iterator[Schema]:
+    """The members of a union that may take *value*."""
+    if not isinstance(schema, dict):
+        return
+    if "$ref" in schema:
+        yield from _options(value, named.get(schema["$ref"].rpartition("/")[2]), named)
+    elif members := schema.get("anyOf") or schema.get("oneOf"):
+        for each in members:
+            yield from _options(value, each, named)
+    elif schema.get("type") == ("array" if isinstance(value, list) else "object"):
+        fields = schema.get("properties", {}).items() if isinstance(value, dict) else ()
+        tags = {name: e["const"] for name, e in fields if isinstance(e, dict) and "const" in e}
+        if all(value.get(name, tag) == tag for name, tag in tags.items()):
+            yield schema
+
+
+def _members(
+    value: Any, schema: Schema, named: Schema, path: str
+) -> Iterator[tuple[str, str | None]]:
+    if isinstance(value, list):
+        first = iter(schema.get("prefixItems", ()))
+        for each in value:
+            yield from _read(each, next(first, schema.get("items")), named, path)
+        return
+    fields = schema.get("properties", {})
+    others = schema.get("additionalProperties", "properties" not in schema)
+    for name, each in value.items():
+        if name not in fields and others is False:
+            yield path + name, None
+        yield from _read(each, fields.get(name, others), named, f"{path}{name}.")
+    for name, field in fields.items():
+        if name not in value and isinstance(field, dict) and "default" in field:
+            yield path + name, _written(field)
+
+
+def _written(field: Schema) -> str:
+    default = field["default"]
+    if isinstance(default, list) and "uniqueItems" in str(field):  # A set has no fixed order.
+        default = sorted(default, key=str)
+    return json.dumps(default, sort_keys=True, default=str)
