@@ -121,6 +121,8 @@ class _Bound:
         facts, response = run.news.copy(), _response_in(result)
         if called := run.offered.intersection(each.tool_name for each in response.tool_calls):
             facts["tools"] = sorted(called)
+        if tasks := called & run.tasks:
+            facts["tasks"] = sorted(tasks)
         if readings := readings_of(response, params.model_request_parameters):
             facts["readings"] = readings
         if text.is_held.get() and (words := text.text_of(response)):

@@ -113,11 +113,16 @@ class Call:
             if each in steps.saved or "/" in self.own_name(each):
                 continue
             is_other = not (steps.is_made(each) or steps.was_discarded(name))
-            is_child_now = is_task and steps.keeps_key(each)
+            is_child_now = is_task and self._was_function()
             if self._is_of_tool(self.own_name(each)) and (is_other or is_child_now):
                 how = "may have had its effect, and the changed tool would have another step_key"
                 return self.run.objection_to(each, how)
         return None
+
+    def note_task(self) -> None:
+        """Save that its tool has become a task before the call. A discarded step has no kind."""
+        if self._was_function() and not (self.ahead or self.run.steps.uncertain(self.scope)):
+            self.run.steps.note(f"{self.scope}/task", True)
 
     def warn_of_retry(self) -> None:
         """Say so if the workflow has ended with this call's failure, and its tool has changed."""
@@ -140,6 +145,11 @@ class Call:
                 " pass its toolset to Agent(toolsets=…), without a wrapper that makes the call"
                 " itself. If it has no effect, give its ToolDefinition durable=False"
             )
+
+    def _was_function(self) -> bool:
+        facts = self.run.answer(self.run.turn).get("facts")
+        was_task = facts is None or self.part.tool_name in facts.get("tasks", ())
+        return not (was_task or self.run.steps.noted(f"{self.scope}/task"))
 
     def _has_passed(self) -> bool:
         """Whether the call was valid for earlier code. Stops if only that code could go on."""

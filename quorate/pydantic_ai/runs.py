@@ -56,6 +56,7 @@ class Run:
         self.scope = steps.scoped("/").removesuffix("//")
         self.end_name = f"{self.scope}/end"
         self.offered: set[str] = set()  # The names of the tools in this turn.
+        self.tasks: set[str] = set()  # Those of them that `task_tool` has made.
         self.refused: set[str] = set()  # The calls of this turn that have not passed validation.
         self.unfit: set[str] = set()  # The saved ones that today's code would not let pass.
         self.readings: dict[str, Reading] = {}  # Of this turn's answer, by today's code.

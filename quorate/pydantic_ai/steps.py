@@ -43,6 +43,7 @@ class Facts(TypedDict, total=False):
     retried: dict[str, Any]  # Why the previous turn's answer or calls were rejected, by their ids.
     refused: list[str]  # Those of the calls that have not passed validation.
     tools: list[str]  # The agent's tools that this answer calls.
+    tasks: list[str]  # Those of them that `task_tool` has made.
     held: bool  # Present if this answer's text has not been emitted.
     readings: dict[str, Any]  # See `readings_of`.
     deps: str  # Their digest, if they cannot be inputs of the step.

@@ -118,6 +118,7 @@ class _Whole(_Relaying):
         if (run := run_of(ctx)) is None:
             return found
         run.offered = set(found)
+        run.tasks = {name for name, each in found.items() if tools.is_task(each.tool_def)}
         # The answer to this request is saved, so the model is not offered the stand-ins.
         return found | {name: self._stand_in(name) for name in _gone(run, ctx.run_step)}
 
@@ -150,6 +151,8 @@ class _Whole(_Relaying):
                 call.warn_of_retry()
             if _needs_stand_in(call, tool):
                 return await self._saved_outcome(call, ctx, tool)
+            if is_task:
+                call.note_task()
             with run.steps.guard(partial(call.objection, is_task=is_task)):
                 return await self.wrapped.call_tool(name, tool_args, ctx, tool)
         raise ModelRetry(f"Timed out after {seconds} seconds." if seconds else "Timed out.")

@@ -156,10 +156,6 @@ class Steps:
         """The steps in *scope* that a retry has discarded, and that may have had an effect."""
         return [name.removeprefix(BEGUN_PREFIX) for name in self.under(BEGUN_PREFIX + scope)]
 
-    def keeps_key(self, name: str) -> bool:
-        """Whether this one of `uncertain` is known to have been a function."""
-        return self.saved[BEGUN_PREFIX + name].inputs is not None
-
     def is_named_by_inputs(self, base: str) -> bool:
         """Whether other inputs would make the step with this name before its `#` another one."""
         is_numbered = any(each.rpartition("#")[2].isdecimal() for each in self.under(base))
