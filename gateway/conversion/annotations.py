@@ -28,6 +28,7 @@ from quorate.gateway.conversion.scrubbing import remember
 from quorate.gateway.conversion.shapes.base import SCALARS, Changed, Shape
 from quorate.gateway.conversion.shapes.losses import Losses, LostBehaviour
 from quorate.gateway.conversion.shapes.making import shape_of
+from quorate.gateway.conversion.union_members import doubts
 from quorate.gateway.conversion.values import Ambiguous, advice_for, are_equal, plain, will_encrypt
 from quorate.gateway.mistakes import warn
 
@@ -202,7 +203,7 @@ class Annotation:
             if are_equal(value, arrived):
                 return
             if (changed := conversion.change(value, arrived)) is None:
-                self._warn_of_keys(conversion, written, owner)
+                self._warn_of_keys(conversion, written, arrived, owner)
                 return
             # The log gets no value: the fields that a subclass adds may be private.
             place = (
@@ -212,12 +213,16 @@ class Annotation:
             what = f"{sent} arrives changed" if sent == got else f"{sent} arrives as {got}"
             self._warn(f"{place}{what}. {_advice_for_change(changed)}", owner)
 
-    def _warn_of_keys(self, conversion: Conversion, written: Any, owner: str | None) -> None:
+    def _warn_of_keys(
+        self, conversion: Conversion, written: Any, arrived: Any, owner: str | None
+    ) -> None:
         if owner in self._warned:
             return
         for record, key in undeclared_keys(conversion.shape, written):
             what, kind = "a key" if self.is_encrypted else f"the key {shown(key)}", record.kind
             self._warn(f"{what} is dropped. Declare it in {kind.__name__}, or leave it out", owner)
+        if doubt := next(doubts([conversion.shape], written, arrived), None):
+            self._warn("a key is dropped" if self.is_encrypted else str(doubt), owner)
 
     def warn_of_losses(self, value: Any, owner: str | None = None) -> None:
         """Warn, once for each *owner*, if the annotation does not bring a part of *value* back."""
@@ -333,7 +338,7 @@ class Annotation:
         if are_equal(value, arrived):
             return written
         if not (conversion.has_serializers and (forms := conversion.json_forms_of(value))):
-            self._warn_of_keys(conversion, written, owner)
+            self._warn_of_keys(conversion, written, arrived, owner)
             return written
         if not conversion.is_written_form(written, arrived):
             return forms[0]

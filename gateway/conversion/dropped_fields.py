@@ -52,7 +52,7 @@ def declares_key(shape: Shape | None, key: str) -> bool:
     if isinstance(shape, Choice | Validated):
         return any(declares_key(each, key) for each in shape.parts)
     return isinstance(shape, Record) and (
-        key in _shapes_by_key(shape) or key in getattr(shape.kind, "__dataclass_fields__", ())
+        key in shapes_by_key(shape) or key in getattr(shape.kind, "__dataclass_fields__", ())
     )
 
 
@@ -61,9 +61,9 @@ def drops_key(shape: Shape | None, key: str) -> bool:
     if isinstance(shape, Choice):
         options = [each for each in shape.parts if each.may_be({})]
         return bool(options) and all(drops_key(each, key) for each in options)
-    if not isinstance(shape, Record) or _has_own_init(shape):
+    if not isinstance(shape, Record) or has_own_init(shape):
         return False
-    return not (shape.is_root or _decides_itself(shape) or declares_key(shape, key))
+    return not (shape.is_root or decides_itself(shape) or declares_key(shape, key))
 
 
 def _dropped(shape: Shape, value: Any) -> Iterator[Dropped]:
@@ -72,7 +72,7 @@ def _dropped(shape: Shape, value: Any) -> Iterator[Dropped]:
     if isinstance(shape, Record):
         yield from _of_record(shape, value)
     elif isinstance(shape, Choice):
-        options = (list(_dropped(each, value)) for each in shape.parts if _may_take(each, value))
+        options = (list(_dropped(each, value)) for each in shape.parts if may_take(each, value))
         yield from min(options, key=len, default=())
     elif isinstance(shape, Entries) and isinstance(value, dict):
         for each in value.values():
@@ -85,10 +85,11 @@ def _dropped(shape: Shape, value: Any) -> Iterator[Dropped]:
             yield from _dropped(part, each)
 
 
-def _may_take(shape: Shape, value: Any) -> bool:
+def may_take(shape: Shape, value: Any) -> bool:
+    """Whether the plain *value* has the tags and the required fields of the type."""
     if not shape.may_be(value):
         return False
-    if not isinstance(shape, Record) or shape.is_root or _decides_itself(shape):
+    if not isinstance(shape, Record) or shape.is_root or decides_itself(shape):
         return True
     required = (member for member, _ in _members(shape) if member.is_required)
     return all(
@@ -98,7 +99,7 @@ def _may_take(shape: Shape, value: Any) -> bool:
 
 
 def _of_record(record: Record, value: Any) -> Iterator[Dropped]:
-    if _decides_itself(record):
+    if decides_itself(record):
         return
     if record.is_root:
         yield from _dropped(record.members[0][1], value)
@@ -107,7 +108,7 @@ def _of_record(record: Record, value: Any) -> Iterator[Dropped]:
 
 
 def _of_object(record: Record | Items, value: dict[Any, Any]) -> Iterator[Dropped]:
-    shapes = _shapes_by_key(record)
+    shapes = shapes_by_key(record)
     for key, each in value.items():
         if key not in shapes:
             yield record, key
@@ -116,7 +117,7 @@ def _of_object(record: Record | Items, value: dict[Any, Any]) -> Iterator[Droppe
 
 
 @lru_cache(maxsize=4_096)
-def _decides_itself(record: Record) -> bool:
+def decides_itself(record: Record) -> bool:
     """Whether the class keeps unknown fields, or has code that may read or write them."""
     if config_of(record.kind).get("extra") == "allow":
         return True
@@ -127,7 +128,7 @@ def _decides_itself(record: Record) -> bool:
     )
 
 
-def _has_own_init(record: Record) -> bool:
+def has_own_init(record: Record) -> bool:
     """Whether pydantic passes the members to the user's `__init__`. SQLModel's reads none."""
     is_called = getattr(record.kind, "__pydantic_custom_init__", False)
     return is_called and not record.kind.__init__.__module__.startswith("sqlmodel.")
@@ -177,7 +178,7 @@ def _is_field(note: object) -> bool:
 
 
 @lru_cache(maxsize=4_096)
-def _shapes_by_key(record: Record | Items) -> dict[str, Shape | None]:
+def shapes_by_key(record: Record | Items) -> dict[str, Shape | None]:
     """The shape under each key that the class reads. It is None where the class looks inside."""
     changed = {
         name

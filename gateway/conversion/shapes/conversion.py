@@ -29,6 +29,7 @@ from quorate.gateway.conversion.shapes.containers import Entries, Items
 from quorate.gateway.conversion.shapes.making import classes_in, shape_of
 from quorate.gateway.conversion.shapes.one_pass_writers import Writer, equality_suffices, writer_of
 from quorate.gateway.conversion.shapes.records import Record
+from quorate.gateway.conversion.union_members import doubts, has_rivals
 from quorate.gateway.conversion.values import Ambiguous, are_equal, plain, unless_encrypted
 
 # Text that pydantic reads as another value than its writer probably meant. As a time, these numbers
@@ -55,6 +56,7 @@ class Conversion:
         self._convert = converter(self._adapter)
         # Whether the annotation has a say in how values are written, and not only their classes.
         self.has_serializers = has_serializers(self._adapter.core_schema)
+        self._has_rivals = has_rivals(self.shape)
         self.has_sets = any(issubclass(each, Set) for each in classes_in(self.shape))
 
     def read(self, data: Any) -> Any:
@@ -64,6 +66,10 @@ class Conversion:
             ValueError: *data* does not fit.
         """
         value = self._convert_prepared(data) if self.shape.needs_preparing else self._convert(data)
+        if self._has_rivals:
+            for doubt in doubts([self.shape], data, value):
+                if doubt.is_strong:
+                    raise Ambiguous(str(doubt))
         if type(data) is str:
             if _NUMBER.fullmatch(data):
                 _refuse_guess(data, value)

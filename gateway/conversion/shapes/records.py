@@ -77,6 +77,14 @@ class Record(Composite):
         """Whether *data* is a dict, and each of its keys belongs to a field."""
         return isinstance(data, dict) and data.keys() <= self._known_keys
 
+    def refusal_of(self, data: Any) -> str | None:
+        """Why pydantic does not read *data* as this class, if it does not."""
+        try:
+            self._shape_of.converter(self)(self.prepared(data))
+        except ValueError as error:
+            return str(error)
+        return None
+
     def holds(self, value: Any) -> bool:
         if not self.is_dict:
             return isinstance(value, self.kind)

@@ -1,0 +1,129 @@
+"""Finds objects that were read as one class of a union, but may be faulty ones of another.
+
+Pydantic ignores unknown fields, so it reads a `Partial(charge, cents)` with invalid cents as a
+`Full(charge)`. clients/typescript/src/undeclared.ts has this rule for TypeScript.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable, Iterator, Mapping
+from difflib import get_close_matches
+from functools import lru_cache
+from typing import Any, NamedTuple, get_args
+
+from quorate.gateway.conversion.dropped_fields import (
+    decides_itself,
+    has_own_init,
+    may_take,
+    shapes_by_key,
+)
+from quorate.gateway.conversion.shapes.base import Shape, Validated
+from quorate.gateway.conversion.shapes.containers import Entries, Items
+from quorate.gateway.conversion.shapes.records import Record
+from quorate.gateway.conversion.shapes.unions import Choice
+
+_RESEMBLANCE_MIN = 0.75
+_READING_FIRST = ("BeforeValidator", "WrapValidator", "PlainValidator")
+
+
+class Doubt(NamedTuple):
+    """A key that the chosen class drops, although another class may have been meant."""
+
+    chosen: Record
+    rival: Record
+    data: dict[str, Any]
+    key: str
+    is_strong: bool  # Whether the rival has such a field, or lacks one with a similar name.
+
+    def __str__(self) -> str:
+        chosen, rival = self.chosen.kind.__name__, self.rival.kind.__name__
+        text = f"{chosen} would drop {self.key!r:.100}, which may be meant for {rival}"
+        reason = self.rival.refusal_of(self.data)
+        return f"{text}: {reason}" if reason else text
+
+
+@lru_cache(maxsize=4_096)
+def has_rivals(shape: Shape) -> bool:
+    """Whether `doubts` can find anything in values of this shape."""
+    return any(
+        sum(any(isinstance(part, Record) for part in each.walk()) for each in union.options) > 1
+        for union in shape.walk()
+        if isinstance(union, Choice)
+    )
+
+
+def doubts(shapes: Iterable[Shape | None], data: Any, value: Any) -> Iterator[Doubt]:
+    """Compare the plain *data* with the *value* that was read from it as one of the *shapes*."""
+    if type(data) is not dict and type(data) is not list:
+        return
+    options = _options(*shapes)
+    while options and getattr(type(value), "__pydantic_root_model__", False):
+        value = value.root
+    if options and type(data) is dict:
+        yield from _in_object(options, data, value)
+    elif options and isinstance(value, list | tuple | deque) and len(value) == len(data):
+        lists = [each.parts for each in options if isinstance(each, Items) and each.parts]
+        for at, pair in enumerate(zip(data, value, strict=True)):
+            yield from doubts([parts[at % len(parts)] for parts in lists], *pair)
+
+
+@lru_cache(maxsize=4_096)
+def _options(*shapes: Shape | None) -> list[Shape]:
+    """The classes and containers among *shapes*, unless they leave nothing to confuse."""
+    found = list(dict.fromkeys(_unwrapped(shapes)))
+    return found if len(found) > 1 or any(map(has_rivals, found)) else []
+
+
+def _unwrapped(shapes: Iterable[Shape | None]) -> Iterator[Shape]:
+    for shape in shapes:
+        if isinstance(shape, Validated):
+            if not any(type(note).__name__ in _READING_FIRST for note in get_args(shape.hint)):
+                yield from _unwrapped(shape.parts)
+        elif isinstance(shape, Choice) or (isinstance(shape, Record) and shape.is_root):
+            yield from _unwrapped(shape.parts)
+        elif isinstance(shape, Record | Items | Entries):
+            yield shape
+
+
+def _in_object(options: list[Shape], data: dict[str, Any], value: Any) -> Iterator[Doubt]:
+    records = [each for each in options if isinstance(each, Record)]
+    held = [r for r in records if (r.holds(value) if r.is_dict else r.kind is type(value))]
+    if not held:
+        if isinstance(value, Mapping) and len(value) == len(data):
+            inner = [each.parts[1] for each in options if isinstance(each, Entries)]
+            for pair in zip(data.values(), value.values(), strict=True):
+                yield from doubts(inner, *pair)
+        return
+    chosen = min(held, key=lambda each: len(each.members))
+    if decides_itself(chosen) or has_own_init(chosen):
+        return
+    own = shapes_by_key(chosen)
+    if not data.keys() <= own.keys():
+        for rival in records:
+            if rival is not chosen:
+                yield from _against(chosen, rival, data)
+    for member, _ in chosen.members:
+        key = next((path[0] for path in member.read_from if path[0] in data), member.written_as)
+        if type(data.get(key)) in (dict, list) and own.get(key):
+            shapes = [
+                shapes_by_key(r).get(key) for r in records if r is chosen or may_take(r, data)
+            ]
+            yield from doubts(shapes, data[key], chosen.fields_of(value).get(member.name))
+
+
+def _against(chosen: Record, rival: Record, data: dict[str, Any]) -> Iterator[Doubt]:
+    own, other = shapes_by_key(chosen), shapes_by_key(rival)
+    used = data.keys() & {*own, *getattr(chosen.kind, "__dataclass_fields__", ())}
+    for key in used:
+        ours, theirs = own.get(key), other.get(key)
+        if ours and theirs and ours.choices and theirs.choices and data[key] not in theirs.choices:
+            return  # A tag tells them apart.
+    covers = used <= other.keys()
+    omitted = [key.lower() for key in other if key not in data and key not in own]
+    for key in (each for each in data if each not in used):
+        if key in other and (covers or may_take(rival, data)):
+            yield Doubt(chosen, rival, data, key, is_strong=True)
+        elif covers and omitted:
+            similar = get_close_matches(str(key).lower(), omitted, cutoff=_RESEMBLANCE_MIN)
+            yield Doubt(chosen, rival, data, key, is_strong=bool(similar))
