@@ -207,7 +207,7 @@ class BlockingClient(BlockingSchedules):
             caller = callers.of_loop(self._portal.loop_elsewhere())
             sent = caller.submit_directly(outgoing.tasks[0], outgoing.headers) if caller else None
             if sent and (answer := sent.success):
-                return self._wrap(client._handle_of(answer, submission))
+                return self._wrap(client._handle_of(answer, outgoing))
             with sent or nullcontext():
                 return self._wrap(self._portal.run(client._send_one(outgoing, sent)))
 

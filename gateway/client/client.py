@@ -183,7 +183,7 @@ class Client(
             except Exception as error:
                 check_data(outgoing.submissions, error)
                 raise
-        return self._handle_of(answer, submission)
+        return self._handle_of(answer, outgoing)
 
     async def submit_many(self, submissions: Iterable[Submission[R]]) -> list[Handle[R]]:
         """Submit up to 1,000 tasks atomically. The handles have the same order as *submissions*.
@@ -279,16 +279,16 @@ class Client(
         except Exception as error:
             check_data(outgoing.submissions, error)
             raise
-        return self._handle_of(answer, outgoing.submissions[0])
+        return self._handle_of(answer, outgoing)
 
-    def _handle_of(self, answer: Answer, submission: Submission[R]) -> Handle[R]:
-        value = answer.value
+    def _handle_of(self, answer: Answer, outgoing: Outgoing) -> Handle[Any]:
+        value, submission = answer.value, outgoing.submissions[0]
         return Handle(
             self,
             value["task_id"],
             submission.returns,
             answer.index,
-            "duplicate" in value,
+            "duplicate" in value and not _is_own(outgoing, 0, value["task_id"]),
             submission.reports,
         )
 
@@ -312,12 +312,21 @@ class Client(
         except Exception as error:
             check_data(outgoing.submissions, error)
             raise
-        pairs = zip(answer.value["task_ids"], outgoing.submissions, strict=True)
-        duplicates = frozenset(answer.value.get("duplicates", ()))
+        ids = answer.value["task_ids"]
+        pairs = zip(ids, outgoing.submissions, strict=True)
+        duplicates = {
+            at for at in answer.value.get("duplicates", ()) if not _is_own(outgoing, at, ids[at])
+        }
         return [
             Handle(self, task_id, each.returns, answer.index, place in duplicates, each.reports)
             for place, (task_id, each) in enumerate(pairs)
         ]
+
+
+def _is_own(outgoing: Outgoing, place: int, task_id: str) -> bool:
+    """Whether this call has made the id, so that a known task is from its own earlier attempt."""
+    is_chosen = outgoing.submissions[place].options.get("id") is not None
+    return not is_chosen and task_id == outgoing.tasks[place].get("id")
 
 
 def one_task(submission: Submission[Any]) -> Outgoing:

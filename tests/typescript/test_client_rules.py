@@ -98,8 +98,7 @@ def test_a_call_is_repeated_and_takes_effect_once(connect, client, proxy, kind):
 
 
 @everywhere
-def test_a_submission_is_no_duplicate_of_its_own_first_attempt(connect, proxy, python_differs):
-    python_differs("it reports a duplicate after a lost response")
+def test_a_submission_is_no_duplicate_of_its_own_first_attempt(connect, proxy):
     proxy.faults["submit"] = PASSING["lost-response"]
 
     assert connect()("submit", "any") is False
