@@ -326,7 +326,7 @@ class _Runner(SessionDriver):
         await self._processes.close()
 
     async def _drain(self) -> None:
-        """Wait up to `drain_seconds` for running tasks.
+        """Wait for running tasks: after `stop`, for up to `drain_seconds`.
 
         The cluster requeues the tasks that have not finished.
         """
@@ -334,11 +334,17 @@ class _Runner(SessionDriver):
         with self._lock:
             for run in self._runs.values():
                 run.drain()
-        if not session.is_idle:
+
+        def is_done() -> bool:
+            return session.is_idle or session.has_left or self._is_blocked
+
+        if not self._is_stopping.is_set():
+            await unless_set(self._is_stopping, self._until(is_done))
+        if not is_done():
             log.info("waiting up to %g s for running tasks", self._settings.drain_seconds)
         try:
             async with asyncio.timeout(self._settings.drain_seconds):
-                await self._until(lambda: session.is_idle or session.has_left or self._is_blocked)
+                await self._until(is_done)
             if self._is_blocked:
                 with self._lock:
                     session.give_up()

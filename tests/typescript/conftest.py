@@ -51,11 +51,3 @@ def client(urls):
 def proxy(urls):
     with faulty_proxy(urls[0]) as proxy:
         yield proxy
-
-
-@pytest.fixture
-def python_differs(request, language):
-    """Call it where Python is known to break a rule. The test fails once that is corrected."""
-    return lambda reason: request.applymarker(
-        pytest.mark.xfail(language == "python", reason=reason, raises=AssertionError, strict=True)
-    )

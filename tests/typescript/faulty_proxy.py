@@ -73,6 +73,7 @@ class FaultyProxy:
         self.outage = None  # The fault of all other requests. Nothing is pushed meanwhile.
         self.seen = []
         self.passes_websockets = True
+        self.lease_delay_heartbeats = 0  # How many overtake the next response with a lease.
 
     def requests(self, name):
         return [each for each in self.seen if each.name == name]
@@ -123,7 +124,15 @@ class FaultyProxy:
         async with self._session.request(request.method, url, headers=headers, data=data) as got:
             answer = {"status": got.status, "headers": _passed(got.headers)}
             response = web.Response(**answer, body=await got.read())
+        await self._delay_lease(response.body)
         return _error(request, fault) if fault else response
+
+    async def _delay_lease(self, content):
+        if self.lease_delay_heartbeats and b"lease_token" in content:
+            wanted = len(self.requests("heartbeat")) + self.lease_delay_heartbeats
+            self.lease_delay_heartbeats = 0
+            while len(self.requests("heartbeat")) < wanted:  # noqa: ASYNC110
+                await asyncio.sleep(0.02)
 
     async def _tunnel(self, request):
         protocols = request.headers["Sec-WebSocket-Protocol"].replace(" ", "").split(",")
@@ -153,6 +162,7 @@ class FaultyProxy:
 
     async def _pass_replies(self, request, node, peer, due):
         async for frame in _frames(node):
+            await self._delay_lease(msgpack.packb(frame))
             if fault := frame[0] == "reply" and due.pop(frame[1], None):
                 await self._fail_call(request, peer, frame[1], fault)
             elif frame[0] == "reply" or not self.outage:

@@ -89,9 +89,7 @@ def await_heartbeats(proxy, count):
 
 @everywhere
 @pytest.mark.parametrize("kind", [*PASSING, "node-500"])
-def test_each_request_is_repeated_after_an_error(start, submit, proxy, kind, python_differs):
-    if kind == "node-500":
-        python_differs("a 500 for its output fails the attempt")
+def test_each_request_is_repeated_after_an_error(start, submit, proxy, kind):
     names = {"register", "lease", "heartbeat", "emit", "progress", "complete", "fail"}
     proxy.faults |= dict.fromkeys(names, PASSING.get(kind, INTERNAL))
     good, bad = submit(rules.report, 3), submit(rules.throw, True)
@@ -306,10 +304,8 @@ def test_large_values_are_fetched_and_returned(start, submit):
 @everywhere
 @pytest.mark.parametrize("grace", [600, 0])
 def test_a_drained_worker_finishes_its_task_and_leaves(
-    start, exporting, client, proxy, gate, grace, python_differs
+    start, exporting, client, proxy, gate, grace
 ):
-    if grace == 0:
-        python_differs("--drain-seconds also limits a drain that the cluster orders")
     worker = start(grace=grace)
     handle = exporting(listens=True)
 
@@ -362,3 +358,39 @@ def test_a_handler_that_outlasts_a_stop_keeps_its_lease(start, exporting, proxy,
     gate.touch()
     assert worker.wait(60) == 0
     assert (state(handle), handle.task()["deliveries"]) == (("completed", 0), 1)
+
+
+@everywhere
+def test_a_signal_limits_a_drain_that_the_cluster_has_ordered(start, exporting, client, proxy):
+    worker = start()
+    handle = exporting(listens=True)
+    client.call("drain", {"id": handle.task()["worker_id"]})
+    await_heartbeats(proxy, 2)
+
+    worker.terminate()
+
+    worker.wait(60)
+    assert state(handle) == ("pending", 0)
+
+
+@pytest.mark.parametrize("language", COMMANDS)
+def test_a_lease_is_kept_while_its_response_is_on_the_way(start, submit, proxy):
+    proxy.lease_delay_heartbeats = 4
+    handle = submit(rules.echo, b"slow")
+
+    start()
+
+    assert handle.ended(timeout=60)["deliveries"] == 1
+
+
+@pytest.mark.parametrize("language", COMMANDS)
+def test_an_older_node_gets_heartbeats_without_the_field_that_it_refuses(start, proxy):
+    start()
+    until(lambda: proxy.requests("lease"))
+    await_heartbeats(proxy, 1)
+    assert "arriving_after" in proxy.requests("heartbeat")[-1].parameters
+
+    proxy.faults["heartbeat"] = Fault(422, "invalid")
+    await_heartbeats(proxy, 3)
+
+    assert "arriving_after" not in proxy.requests("heartbeat")[-1].parameters

@@ -200,6 +200,8 @@ function attemptOf(call: Call, token: string | undefined, waitSecondsMax = Infin
 		prefer: preferences.join(", "),
 		token,
 		timeoutSeconds: wait + Math.min(answerSeconds, left + 1),
+		onPart: call.request.onPart,
+		needsHttp: call.request.needsHttp,
 		signal,
 	};
 }

@@ -57,7 +57,7 @@ export async function overHttp(
 			: { body };
 	try {
 		const init = { method, headers, ...content };
-		return decoded(await exchange(url + target, init, attempt.timeoutSeconds + transfer, signal));
+		return decoded(await exchange(url + target, init, attempt.timeoutSeconds + transfer, attempt));
 	} catch (error) {
 		signal?.throwIfAborted();
 		if (error instanceof InvalidValue) throw error;
@@ -77,7 +77,12 @@ function encoded({ name, parameters }: Attempt) {
 }
 
 /** Give up if the response, or the next part of its body, takes longer than `seconds`. */
-async function exchange(url: string, init: RequestInit, seconds: number, signal?: AbortSignal) {
+async function exchange(
+	url: string,
+	init: RequestInit,
+	seconds: number,
+	{ signal, onPart }: Partial<Attempt> = {},
+) {
 	const ending = new AbortController();
 	const end = () => ending.abort(new Error(`timed out after ${Math.round(seconds)} s`));
 	let timer = setTimeout(end, seconds * 1000);
@@ -93,6 +98,7 @@ async function exchange(url: string, init: RequestInit, seconds: number, signal?
 		const parts: Bytes[] = [];
 		for (let part = await reader?.read(); part?.value; part = await reader?.read()) {
 			parts.push(part.value);
+			if (response.ok) onPart?.();
 			clearTimeout(timer);
 			timer = setTimeout(end, seconds * 1000);
 		}

@@ -36,10 +36,13 @@ export interface Request {
 	/** How long to wait for an answer after that, before the next node is asked. */
 	answerSeconds?: number;
 	patienceSeconds?: number;
+	/** Called for each part of a successful response. A WebSocket does not show parts. */
+	onPart?: () => void;
+	needsHttp?: boolean;
 }
 
 /** A request as one node gets it. */
-export interface Attempt {
+export interface Attempt extends Pick<Request, "onPart" | "needsHttp"> {
 	name: Operation;
 	parameters: Members;
 	/** The header `Prefer`. */

@@ -25,10 +25,19 @@ interface Registered {
 	heartbeat_seconds: number;
 }
 
+interface Orders {
+	cancel: string[];
+	lost: number[];
+	drain: boolean;
+}
+
 const POLL_SECONDS = 5;
 const PATIENCE_SECONDS = 10; // After this time without an answer, the worker warns and tries again.
 const LEAVE_SECONDS = 5;
 const PAUSE_SECONDS = 1;
+// A silent poll may be delivering leases until it has timed out, and the next one has begun.
+const ARRIVING_SECONDS = 2 * POLL_SECONDS + PATIENCE_SECONDS;
+const OLDER_NODE_SECONDS = 60; // How long heartbeats leave out a field that a node has refused.
 // A task may wait for the program's thread for a tenth of its timeout, within these bounds.
 const START_SECONDS_MIN = 0.05;
 const START_SECONDS_MAX = 1;
@@ -48,6 +57,9 @@ class Session {
 	/** How many tasks to lease at once. It is lower than the slots after the thread was blocked. */
 	#leasesMax: number;
 	#wasBlocked = false;
+	/** Set until a poll is answered: how long heartbeats keep the leases that it may be delivering. */
+	#arrivingUntil: number | undefined;
+	#olderNodeUntil = 0;
 	#outcomes: [lease: number, Outcome][] = [];
 	#gathering: ReturnType<typeof setTimeout> | undefined;
 
@@ -134,18 +146,7 @@ class Session {
 		await this.#loop("heartbeat", signal, ended, async () => {
 			await sleep(due - nowSeconds(), signal);
 			const next = nowSeconds() + session.heartbeat_seconds;
-			const orders = await this.#call<{ cancel: string[]; lost: number[]; drain: boolean }>({
-				name: "heartbeat",
-				// A repetition with the earlier tokens would give up the leases since then.
-				parameters: () => ({
-					id: session.worker_id,
-					lease_tokens: [...this.#runs.keys()],
-					blocked_slots: [...this.#runs.values()].filter((run) => run.isLost).length,
-				}),
-				signal,
-				// A frozen node must leave time for another. An answer may be 250 ms late.
-				answerSeconds: 0.25 + Math.max(1, session.heartbeat_seconds / 2),
-			});
+			const orders = await this.#heartbeat(session, signal);
 			due = next;
 			for (const [token, run] of this.#runs) {
 				if (orders.lost.includes(token)) run.lose();
@@ -153,6 +154,31 @@ class Session {
 			}
 			if (orders.drain) this.#drain();
 		});
+	}
+
+	async #heartbeat(session: Registered, signal: AbortSignal): Promise<Orders> {
+		const mayNameArriving = nowSeconds() >= this.#olderNodeUntil;
+		try {
+			return await this.#call({
+				name: "heartbeat",
+				// A repetition with the earlier tokens would give up the leases since then.
+				parameters: () => ({
+					id: session.worker_id,
+					lease_tokens: [...this.#runs.keys()],
+					blocked_slots: [...this.#runs.values()].filter((run) => run.isLost).length,
+					...(mayNameArriving &&
+						nowSeconds() < (this.#arrivingUntil ?? 0) && { arriving_after: 0 }),
+				}),
+				signal,
+				// A frozen node must leave time for another. An answer may be 250 ms late.
+				answerSeconds: 0.25 + Math.max(1, session.heartbeat_seconds / 2),
+			});
+		} catch (error) {
+			if (!(mayNameArriving && error instanceof RequestRefused && error.status === 422))
+				throw error;
+			this.#olderNodeUntil = nowSeconds() + OLDER_NODE_SECONDS;
+			return this.#heartbeat(session, signal);
+		}
 	}
 
 	async #keepLeasing(session: Registered, ended: AbortController): Promise<void> {
@@ -168,11 +194,18 @@ class Session {
 			}
 			// With the tokens, any node sends the leases of a lost response again.
 			const parameters = { id: session.worker_id, max, lease_tokens: [...this.#runs.keys()] };
-			const poll = { parameters, signal, waitSeconds: POLL_SECONDS };
+			const onPart = () => {
+				this.#arrivingUntil = nowSeconds() + ARRIVING_SECONDS;
+			};
+			const needsHttp = this.#arrivingUntil !== undefined; // The last poll has failed.
+			if (!needsHttp) onPart();
+			const poll = { parameters, signal, onPart, needsHttp, waitSeconds: POLL_SECONDS };
 			const { tasks } = await this.#call<{ tasks: Lease[] }>({ name: "lease", ...poll });
+			this.#arrivingUntil = undefined;
 			this.#leasesMax = Math.min(slots, 2 * this.#leasesMax);
 			this.#take(tasks.filter((lease) => !this.#runs.has(lease.lease_token)));
 		});
+		this.#arrivingUntil = undefined;
 	}
 
 	/** Repeat `step` until the signal is aborted, whatever fails. */

@@ -39,8 +39,8 @@ export class Sockets {
 		return overHttp().finally(() => this.#count(attempt.token, -1));
 	}
 
-	#socketFor({ name, token }: Attempt): Socket | undefined {
-		if (ONLY_HTTP.includes(name) || !isRepeatable(name)) return undefined;
+	#socketFor({ name, token, needsHttp }: Attempt): Socket | undefined {
+		if (needsHttp || ONLY_HTTP.includes(name) || !isRepeatable(name)) return undefined;
 		this.#sockets = this.#sockets.filter((each) => !each.isRetired);
 		const own = this.#sockets.filter((each) => each.token === token);
 		const free = own.find((each) => each.hasRoom);

@@ -14,6 +14,7 @@ import logging
 import threading
 from collections import deque
 from collections.abc import Coroutine, Mapping
+from http import HTTPStatus
 from typing import Any, NamedTuple
 
 from quorate.cluster.errors import NotCommitted, OutcomeUnknown
@@ -36,6 +37,8 @@ WAITING_BYTES_MAX = 256 << 10
 # A handler on the event loop cannot wait. Beyond this, its oldest unsent values are dropped.
 UNSENT_BYTES_MAX = 16 << 20
 _LINE_BYTES = 24  # A line without its texts.
+_FAILURES_MAX = 5  # How often a batch is sent to nodes that fail on it.
+_FAILURE_PAUSE_SECONDS = 1.0
 _UNSUPPORTED = frozenset({"not_found", "upgrade_pending"})
 
 log = logging.getLogger(__name__)
@@ -323,11 +326,17 @@ class _Batches:
         return {**body, self._kind.member: items} if items else None
 
     async def _send(self, body: Mapping[str, Any]) -> None:
+        failures = 0
         while True:
             try:
                 await self._sender.caller.call(self._kind.call, body)
             except (NotCommitted, OutcomeUnknown) as error:
                 self._sender.rarely.warn(f"still trying to store a task's {self._kind.what}", error)
+            except RequestRefused as error:
+                failures += 1
+                if error.status != HTTPStatus.INTERNAL_SERVER_ERROR or failures >= _FAILURES_MAX:
+                    raise
+                await asyncio.sleep(_FAILURE_PAUSE_SECONDS)
             else:
                 return
 
