@@ -10,8 +10,11 @@ from __future__ import annotations
 
 import inspect
 import json
+import re
 from collections.abc import Callable, Sequence
-from enum import Flag
+from contextlib import suppress
+from decimal import Decimal
+from enum import Enum, Flag
 from math import isfinite
 from typing import Any, NoReturn
 
@@ -21,14 +24,16 @@ from pydantic.json_schema import GenerateJsonSchema, JsonSchemaMode, SkipJsonSch
 from pydantic_core import PydanticOmit
 
 from quorate.gateway.conversion.annotations import Annotation
-from quorate.gateway.conversion.pydantic_types import adapter_of
+from quorate.gateway.conversion.pydantic_types import adapter_of, dump_model
 from quorate.gateway.conversion.shapes.making import classes_in, shape_of
-from quorate.gateway.conversion.shapes.members import has_pydantic_fields, members_of
+from quorate.gateway.conversion.shapes.members import has_pydantic_fields, is_model, members_of
 
 Schema = dict[str, Any]
 
 UNDESCRIBED = "x-undescribed"  # Its value says why a schema allows any value.
+ADJUSTED = "x-adjusted"  # Python may change the value before it checks the bounds within.
 
+_LIMITS = {"gt": "exclusiveMinimum", "ge": "minimum", "lt": "exclusiveMaximum", "le": "maximum"}
 _NO_FORM = "pydantic knows no JSON Schema for it: annotate it with `WithJsonSchema`"
 _MISSING = getattr(pydantic_core, "MISSING", ...)  # Older versions lack it.
 _CLASSES = ("model", "dataclass", "typed-dict")
@@ -158,13 +163,37 @@ class _PlainForms(GenerateJsonSchema):
         reason = "its `PlainValidator` has no `json_schema_input_type`"
         return super().function_plain_schema(schema) or {UNDESCRIBED: reason}
 
+    def function_before_schema(self, schema: Any) -> Schema:
+        return super().function_before_schema(schema) | _adjustment_by(schema)
+
+    def function_wrap_schema(self, schema: Any) -> Schema:
+        return super().function_wrap_schema(schema) | _adjustment_by(schema)
+
+    def function_after_schema(self, schema: Any) -> Schema:
+        """Pydantic turns a bound that follows a validator into a validator of its own."""
+        is_bound = not _adjustment_by(schema)
+        mark = _adjustment_by(schema["schema"]) if is_bound else {}
+        return super().function_after_schema(schema) | mark
+
+    def chain_schema(self, schema: Any) -> Schema:
+        return super().chain_schema(schema) | _adjustment_by(schema["steps"][0])
+
+    def str_schema(self, schema: Any) -> Schema:
+        described = super().str_schema(schema)
+        if getattr(schema.get("pattern"), "flags", re.UNICODE) != re.UNICODE:
+            del described["pattern"]  # Its text lacks its flags.
+        is_stripped = schema.get("strip_whitespace", self._config.str_strip_whitespace)
+        return described | ({ADJUSTED: True} if is_stripped else {})
+
     def json_schema(self, schema: Any) -> Schema:  # noqa: ARG002
         return {"type": "string", "contentMediaType": "application/json"}
 
     # These do not depend on a model's settings for JSON.
 
-    def datetime_schema(self, schema: Any) -> Schema:  # noqa: ARG002
-        return {"type": "string", "format": "date-time"}
+    def datetime_schema(self, schema: Any) -> Schema:
+        zone = schema.get("tz_constraint")
+        offset = {} if zone is None else {"x-has-offset": zone != "naive"}
+        return {"type": "string", "format": "date-time", **offset}
 
     def date_schema(self, schema: Any) -> Schema:  # noqa: ARG002
         return {"type": "string", "format": "date"}
@@ -175,17 +204,30 @@ class _PlainForms(GenerateJsonSchema):
     def timedelta_schema(self, schema: Any) -> Schema:  # noqa: ARG002
         return {"type": ["string", "number"], "format": "duration"}
 
-    def bytes_schema(self, schema: Any) -> Schema:  # noqa: ARG002
+    def bytes_schema(self, schema: Any) -> Schema:
         content = {"$bytes": {"type": "string", "contentEncoding": "base64"}}
-        return {"type": "object", "format": "bytes", "properties": content, "required": ["$bytes"]}
+        described = {
+            "type": "object",
+            "format": "bytes",
+            "properties": content,
+            "required": ["$bytes"],
+        }
+        self.update_with_validations(described, schema, self.ValidationsMapping.bytes)
+        return described
 
     def decimal_schema(self, schema: Any) -> Schema:
         """A number is sent as it is, such as the 0 of an empty `sum`."""
         form = "decimal-or-special" if schema.get("allow_inf_nan") else "decimal"
-        return {"type": ["string", "number"], "format": form}
+        described: Schema = {"type": ["string", "number"], "format": form}
+        for name, keyword in (_LIMITS | {"multiple_of": "multipleOf"}).items():
+            if name in schema and isfinite(schema[name]):
+                described[keyword] = float(schema[name])
+        digits = {"max_digits": "x-max-digits", "decimal_places": "x-decimal-places"}
+        self.update_with_validations(described, schema, digits)
+        return described
 
     def int_schema(self, schema: Any) -> Schema:
-        bounds = (schema.get(name) or 0 for name in ("lt", "le", "gt", "ge"))
+        bounds = (schema.get(name) or 0 for name in _LIMITS)
         is_wide = any(abs(bound) > _EXACT_MAX for bound in bounds)
         return super().int_schema(schema) | ({"format": "int64"} if is_wide else {})
 
@@ -215,11 +257,17 @@ class _PlainForms(GenerateJsonSchema):
     def default_schema(self, schema: Any) -> Schema:
         described = super().default_schema(schema)
         default = described.get("default")
-        # A set's order would differ from run to run, and JSON has no infinity.
-        if isinstance(default, list | dict) or (type(default) is float and not isfinite(default)):
+        if type(default) is float and not isfinite(default):  # JSON has no infinity.
             del described["default"]
+        elif isinstance(default, list | dict):
+            del described["default"]
+            with suppress(TypeError, ValueError):
+                if _is_constant(dump_model(schema["default"])):
+                    described["default"] = default
         if (factory := schema.get("default_factory")) in (list, set, frozenset, tuple, dict):
             default = {} if factory is dict else []
+        elif self.mode == "validation" and is_model(factory):
+            default = {}
         if default in ([], {}):
             described["default"] = default
         if schema.get("default", ...) is None:
@@ -244,6 +292,20 @@ class _PlainForms(GenerateJsonSchema):
 
     def handle_invalid_for_json_schema(self, schema: Any, error_info: str) -> Schema:  # noqa: ARG002
         return {UNDESCRIBED: _NO_FORM}
+
+
+def _adjustment_by(schema: Any) -> Schema:
+    is_users = "function" in schema and not _is_pydantics(schema["function"]["function"])
+    return {ADJUSTED: True} if is_users else {}
+
+
+def _is_constant(value: Any) -> bool:
+    """Whether its JSON is exact, and the same in each run, unlike a set's order or a new id."""
+    if isinstance(value, list | tuple | dict):
+        return all(map(_is_constant, value.values() if isinstance(value, dict) else value))
+    if isinstance(value, int | float):
+        return abs(value) < _EXACT_MAX
+    return value is None or isinstance(value, str | Decimal | Enum)
 
 
 def _undescribed(reason: str) -> Any:

@@ -11,7 +11,7 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from quorate.gateway.conversion.json_schemas import Schema
+from quorate.gateway.conversion.json_schemas import ADJUSTED, Schema
 from quorate.node.codegen.catalogue import ENCRYPTED, OPTIONS
 
 _HEAD = """\
@@ -24,6 +24,23 @@ _SCALARS = {"integer": "number", "number": "number", "string": "string", "boolea
 _FORMATS = {"bytes": "Uint8Array", "int64": "bigint", "date-time": "quorate.DateTime"}
 _CHECKED = (*_FORMATS, "date", "time", "duration", "decimal", "uuid", "integer")
 _EXACT_MAX = 2**53
+_LIMITS = {"exclusiveMinimum": "gt", "minimum": "ge", "exclusiveMaximum": "lt", "maximum": "le"}
+_LIMITS |= {name: name for name in _LIMITS.values()}  # Pydantic's keywords after a validator.
+_STEPS = _LIMITS | {"multipleOf": "multipleOf"}
+_LENGTHS = {"minLength": "minLength", "maxLength": "maxLength"}
+# For a format or a type, the names of its keywords in `Bounds` of clients/typescript/src/bounds.ts.
+_BOUNDS = {
+    "number": _LIMITS,
+    "integer": _STEPS,
+    "int64": _STEPS,
+    "decimal": _STEPS | {"x-max-digits": "maxDigits", "x-decimal-places": "decimalPlaces"},
+    "string": _LENGTHS | {"pattern": "pattern"},
+    "password": _LENGTHS,
+    "bytes": _LENGTHS,
+    "array": {"minItems": "minLength", "maxItems": "maxLength"},
+    "object": {"minProperties": "minLength", "maxProperties": "maxLength"},
+    "date-time": {"x-has-offset": "hasOffset"},
+}
 
 
 def typescript_of(catalogue: Schema) -> str:
@@ -115,7 +132,7 @@ class _Writer:
         if "enum" in own:
             return " | ".join(map(json.dumps, own["enum"])) or "never"
         kind = own.get("type", "unknown")
-        if own.get("format") in _FORMATS:
+        if own.get("format") in _FORMATS and schema.get("x-has-offset") is not False:
             return _FORMATS[own["format"]]
         if kind == "array":
             return self._array(own, indent)
@@ -160,9 +177,19 @@ def _outline(schema: Schema) -> Schema:
     if "format" in schema and isinstance(kinds := schema.get("type"), list) and "null" not in kinds:
         schema = schema | {"type": kinds[0]}  # The client converts the others to it.
     own = _choice(schema) or _structure(schema)
-    if "default" in schema and (_is_exact(schema["default"]) or schema["default"] in ([], {})):
+    if "default" in schema and (
+        _is_exact(schema["default"]) or isinstance(schema["default"], list | dict)
+    ):
         own["default"] = schema["default"]
-    return own
+    if "type" in own and "prefixItems" not in own and (bounds := _bounds(schema)):
+        own["bounds"] = bounds
+    return own | ({"isAdjusted": True} if ADJUSTED in schema else {})
+
+
+def _bounds(schema: Schema) -> Schema:
+    names = _BOUNDS.get(schema.get("format") or schema["type"], {})
+    found = {name: schema[keyword] for keyword, name in names.items() if keyword in schema}
+    return {name: each if _is_exact(each) else str(each) for name, each in found.items()}
 
 
 def _choice(schema: Schema) -> Schema:

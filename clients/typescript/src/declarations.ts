@@ -191,7 +191,13 @@ export class TaskType {
 	}
 
 	#converted(value: unknown, declared: Declared, what: string, way: { isSent: boolean }): Plain {
-		const setting = { ...way, definitions: this.#definitions, isSecret: !!declared.encrypted };
+		const isForHandler = !way.isSent && what === "arguments";
+		const setting = {
+			...way,
+			isForHandler,
+			definitions: this.#definitions,
+			encrypted: declared.encrypted,
+		};
 		return converted(value, declared.schema, `${this.name}: ${what}`, setting);
 	}
 }

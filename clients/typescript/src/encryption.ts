@@ -52,16 +52,11 @@ export class Keys {
 	async encrypt(value: Plain, places: Places = false, method: Method = "random"): Promise<Plain> {
 		if (places === true) return { [TAG]: await this.#seal(value, method) };
 		if (places === false || value === null) return value;
-		const { items, values, members } = places;
-		if (Array.isArray(value) && items !== undefined) {
-			return Promise.all(value.map((item) => this.encrypt(item, items, method)));
-		}
-		if (!isMembers(value) || (members ?? values) === undefined) {
-			return this.encrypt(value, true, method);
-		}
-		const placesOf = (key: string) =>
-			members === undefined ? values : !Object.hasOwn(members, key) || members[key];
-		return mapMembers(value, (item, key) => this.encrypt(item, placesOf(key), method));
+		if (isWhole(value, places)) return this.encrypt(value, true, method);
+		const inner = (item: Plain, key: string | number) =>
+			this.encrypt(item, placesAt(places, key), method);
+		if (Array.isArray(value)) return Promise.all(value.map(inner));
+		return mapMembers(value as Record<string, Plain>, inner);
 	}
 
 	/** Decrypt all encrypted values in `value`, at any depth. */
@@ -110,6 +105,21 @@ export class Keys {
 		this.#keys.set(id, key);
 		return key;
 	}
+}
+
+/** Whether a value is encrypted as a whole, with its keys. */
+export function isWhole(value: unknown, places: Places): boolean {
+	if (typeof places === "boolean") return places;
+	if (Array.isArray(value)) return places.items === undefined;
+	return !isMembers(value) || (places.members ?? places.values) === undefined;
+}
+
+/** The places within an item or a member. */
+export function placesAt(places: Places, key: string | number): Places {
+	if (typeof places === "boolean") return places;
+	const { items = true, values = true, members } = places;
+	if (typeof key === "number") return items;
+	return members === undefined ? values : !Object.hasOwn(members, key) || (members[key] as Places);
 }
 
 export function hasEncrypted(value: Plain): boolean {

@@ -1,9 +1,12 @@
 // Checks values against their JSON Schemas, and converts them to and from plain values.
-// A value arrives exactly, or an `InvalidValue` says why not. Rules beyond types, such as a minimum
-// or a pattern, are left to Python. Each part meets each schema once, so the time is linear.
+// A value arrives exactly, or an `InvalidValue` says why not.
+// Each part meets each schema once, so the time is linear.
 
+import { type Bounds, brokenBound } from "./bounds.js";
+import { isWhole, type Places, placesAt } from "./encryption.js";
 import { InvalidValue } from "./errors.js";
 import { isMembers, type Members, type Plain, put } from "./msgpack.js";
+import { gettersOf, type Located, Rival, type Surplus, warnOf } from "./undeclared.js";
 
 /** The part of JSON Schema that `quorate codegen` writes into a TypeScript file. */
 export interface Schema {
@@ -20,14 +23,19 @@ export interface Schema {
 	required?: string[];
 	additionalProperties?: Schema | boolean;
 	propertyNames?: Schema;
+	bounds?: Bounds;
+	/** Whether Python may change the value before it checks the bounds within. */
+	isAdjusted?: boolean;
 }
 
 export interface Setting {
 	definitions: Record<string, Schema>;
 	/** Whether the value comes from the program, and not from the cluster. */
 	isSent: boolean;
-	/** Whether messages must not quote the value. */
-	isSecret: boolean;
+	/** Whether a handler gets the value, so that Python neither checks it nor adds defaults. */
+	isForHandler?: boolean;
+	/** The parts that messages must not quote. */
+	encrypted?: Places;
 }
 
 const ANYTHING: Schema = {};
@@ -36,6 +44,7 @@ const DEPTH_MAX = 63;
 const INTEGER_MIN = -(2n ** 63n);
 const INTEGER_MAX = 2n ** 64n - 1n;
 const SHOWN_CHARACTERS_MAX = 100;
+const FOR_BIGINT = "annotate it in Python with Annotated[int, Field(lt=2**64)]";
 const KINDS: Record<string, string> = {
 	null: "null",
 	boolean: "a boolean",
@@ -67,12 +76,16 @@ const FORMATS: Record<string, [RegExp, string]> = {
 
 /** Convert a value that has no declared type. `place` names it in messages. */
 export function plain(value: unknown, place: string): Plain {
-	return converted(value, ANYTHING, place, { definitions: {}, isSent: true, isSecret: false });
+	return converted(value, ANYTHING, place, { definitions: {}, isSent: true });
 }
 
 export function converted(value: unknown, schema: Schema, place: string, setting: Setting): Plain {
+	const checksBounds = setting.isSent || setting.isForHandler === true;
+	const walk: Walk = { setting, checksBounds, surplus: [], unknown: 0, defaults: 0, recast: 0 };
 	try {
-		return new Part(value, place, 0, { setting, unknown: 0, defaults: 0, recast: 0 }).as(schema);
+		const result = new Part(value, place, 0, walk, setting.encrypted ?? false).as(schema);
+		if (setting.isSent) walk.surplus.forEach(warnOf);
+		return result;
 	} catch (error) {
 		throw error instanceof Misfit ? new InvalidValue(error.reasons.join("; or ")) : error;
 	}
@@ -96,9 +109,9 @@ interface Distance {
 	recast: number;
 }
 
-type Fit = Distance & { value: Plain };
+type Fit = Distance & { value: Plain; surplus: Surplus[] };
 /** What all parts of a value share. The distance is that of the parts so far. */
-type Walk = Distance & { setting: Setting };
+type Walk = Distance & { setting: Setting; checksBounds: boolean; surplus: Surplus[] };
 
 /** A value, or a part of one. */
 class Part {
@@ -112,6 +125,8 @@ class Part {
 		readonly place: string,
 		readonly depth: number,
 		readonly walk: Walk,
+		readonly encrypted: Places,
+		readonly within?: Located["within"],
 	) {
 		this.value = (hasToJson(given) ? given.toJSON() : given) ?? null;
 		this.setting = walk.setting;
@@ -121,20 +136,36 @@ class Part {
 		return this.#known === undefined ? this.#convert(schema) : this.#accept(this.#try(schema));
 	}
 
+	/** The place of an undeclared field, whose name may be a secret. */
+	placeOf(key: string): string {
+		return `${this.place}.${this.#isSecret ? "*" : key}`;
+	}
+
+	get #isSecret(): boolean {
+		return isWhole(this.value, this.encrypted);
+	}
+
 	#try(schema: Schema): Fit | Misfit {
 		let fit = this.#known?.fits.get(schema);
 		if (fit !== undefined) return fit;
 		const { walk } = this;
-		const { unknown, defaults, recast } = walk;
+		const { unknown, defaults, recast, surplus } = walk;
+		walk.surplus = [];
 		walk.unknown = walk.defaults = walk.recast = 0;
 		try {
 			const value = this.#convert(schema);
-			fit = { value, unknown: walk.unknown, defaults: walk.defaults, recast: walk.recast };
+			fit = {
+				value,
+				unknown: walk.unknown,
+				defaults: walk.defaults,
+				recast: walk.recast,
+				surplus: walk.surplus,
+			};
 		} catch (error) {
 			if (!(error instanceof Misfit)) throw error;
 			fit = error;
 		}
-		Object.assign(walk, { unknown, defaults, recast });
+		Object.assign(walk, { unknown, defaults, recast, surplus });
 		this.#known?.fits.set(schema, fit);
 		return fit;
 	}
@@ -144,6 +175,7 @@ class Part {
 		this.walk.unknown += fit.unknown;
 		this.walk.defaults += fit.defaults;
 		this.walk.recast += fit.recast;
+		for (const each of fit.surplus) this.walk.surplus.push(each);
 		return fit.value;
 	}
 
@@ -152,6 +184,22 @@ class Part {
 	}
 
 	#convert(schema: Schema): Plain {
+		const { walk } = this;
+		if (schema.isAdjusted && walk.checksBounds && this.setting.isSent) {
+			walk.checksBounds = false;
+			try {
+				return this.#typed(schema);
+			} finally {
+				walk.checksBounds = true;
+			}
+		}
+		const value = this.#typed(schema);
+		const wanted = walk.checksBounds && schema.bounds && brokenBound(value, schema.bounds);
+		if (!wanted) return value;
+		throw typeof value === "object" ? this.#invalid(`must be ${wanted}`) : this.#misfit(wanted);
+	}
+
+	#typed(schema: Schema): Plain {
 		const { value, setting } = this;
 		if (schema.$ref !== undefined) {
 			// A union may require a tag that has a default in its class.
@@ -163,7 +211,7 @@ class Part {
 		const other = setting.isSent ? undefined : recast(value, schema);
 		if (other !== undefined) {
 			this.walk.recast++;
-			return new Part(other, this.place, this.depth, this.walk).as(schema);
+			return new Part(other, this.place, this.depth, this.walk, this.encrypted).as(schema);
 		}
 		if (schema.enum?.includes(value) === false) {
 			throw this.#misfit(schema.enum.map((each) => JSON.stringify(each)).join(" or "));
@@ -211,10 +259,27 @@ class Part {
 			(a, b) => a.unknown - b.unknown || a.defaults - b.defaults || a.recast - b.recast,
 		);
 		if (best === undefined) throw deepest(misfits);
+		if (best.surplus.length > 0) this.#refuseIfInDoubt(best, options);
 		if (best.defaults > 0 && next?.unknown === best.unknown) {
 			throw this.#invalid("lacks the fields that tell the types of its union apart");
 		}
 		return this.#accept(best);
+	}
+
+	#refuseIfInDoubt(best: Fit, options: Schema[]): void {
+		const { definitions, isSent, isForHandler = false } = this.setting;
+		for (const option of options) {
+			const fit = this.#try(option);
+			if (fit === best) continue;
+			const rival = new Rival(option, this, definitions);
+			for (const each of best.surplus) {
+				const doubt = rival.doubt(each, isSent || isForHandler);
+				if (doubt === undefined) continue;
+				throw doubt.lost && fit instanceof Misfit
+					? fit
+					: new Misfit([doubt.reason], this.depth + 1);
+			}
+		}
 	}
 
 	#asNumber(value: number | bigint, { type, format }: Schema): number | bigint {
@@ -228,7 +293,10 @@ class Part {
 		if (typeof value === "number") {
 			const isRounded = Number.isInteger(value) && Math.abs(value) <= INTEGER_MAX;
 			if (type === "integer" || (type === undefined && isRounded)) {
-				throw this.#invalid(`is ${this.#shown()}, which may have been rounded: use a bigint`);
+				const first = type === "integer" && format !== "int64" ? `${FOR_BIGINT}, and ` : "";
+				throw this.#invalid(
+					`is ${this.#shown()}, which may have been rounded: ${first}use a bigint`,
+				);
 			}
 			return value;
 		}
@@ -238,13 +306,14 @@ class Part {
 		}
 		if (type !== "number" && (format === "int64" || this.setting.isSent)) return value;
 		throw this.#invalid(
-			`is ${this.#shown()}, which a number cannot hold exactly: to get a bigint, annotate it ` +
-				"in Python with Annotated[int, Field(lt=2**64)]",
+			`is ${this.#shown()}, which a number cannot hold exactly: to get a bigint, ${FOR_BIGINT}`,
 		);
 	}
 
 	#asString(value: string, schema: Schema): string {
-		if (!this.setting.isSent) return value;
+		// Python reads times in more forms than a client may send.
+		if (!this.setting.isSent && !(this.walk.checksBounds && schema.format === "decimal"))
+			return value;
 		const format = FORMATS[schema.format ?? ""];
 		if (format?.[0].test(value) === false) throw this.#misfit(format[1]);
 		if (schema.format?.startsWith("date") && !isInCalendar(value)) {
@@ -268,66 +337,85 @@ class Part {
 			throw this.#invalid(`must have ${most} items, not ${items.length}`);
 		}
 		return items.map((item, at) =>
-			this.#at(at, `[${at}]`, item).as(prefixItems?.[at] ?? each ?? ANYTHING),
+			this.#at(at, `${this.place}[${at}]`, item).as(prefixItems?.[at] ?? each ?? ANYTHING),
 		);
 	}
 
 	#asObject(given: Record<string, unknown>, schema: Schema): Plain {
 		const { properties = {}, required = [], additionalProperties: other } = schema;
-		const { isSent, isSecret } = this.setting;
+		const { isSent, isForHandler } = this.setting;
 		// `Object.keys` lacks the getters of a class.
 		const declared = Object.keys(properties).filter((key) => !(key in Object.prototype));
 		const keys = new Set([...Object.keys(given), ...declared]);
 		const lacking = required.filter((key) => !keys.has(key) || given[key] === undefined);
 		const needed = lacking.find((key) => properties[key]?.default === undefined);
 		if (needed !== undefined) throw this.#missing(needed);
-		// Beside an unknown field, a default may be wrong: the field is misspelt, or of another class.
-		const omitted = (isSent ? declared : lacking).find((key) => !(key in given));
+		// Python ignores an unknown field, so a misspelt one would get its default.
+		const omitted = isSent ? declared.find((key) => !(key in given)) : undefined;
+		const unknown: string[] = [];
 		const members: Members = {};
 		for (const key of keys) {
 			const item = given[key];
 			if (item === undefined) continue;
 			const isDeclared = Object.hasOwn(properties, key);
-			const part = this.#at(key, isSecret && !isDeclared ? ".*" : `.${key}`, item);
+			const part = this.#at(key, isDeclared ? `${this.place}.${key}` : this.placeOf(key), item);
 			const own = isDeclared ? properties[key] : other;
 			if (own === false) throw part.#invalid("is unknown");
 			if (own === undefined && omitted !== undefined) {
-				throw part.#invalid(
-					isSent
-						? `is unknown, and may be a misspelling of the omitted '${omitted}'`
-						: `is unknown, and '${omitted}' is missing: the generated file may be out of date`,
-				);
+				throw part.#invalid(`is unknown, and may be a misspelling of the omitted '${omitted}'`);
 			}
 			if (!isDeclared) {
-				if (schema.properties) this.walk.unknown++;
-				new Part(key, `${this.place}: a key`, this.depth, this.walk).as(
+				if (schema.properties) unknown.push(key);
+				new Part(key, `${this.place}: a key`, this.depth, this.walk, this.#isSecret).as(
 					schema.propertyNames ?? ANYTHING,
 				);
 			}
 			put(members, key, part.as(typeof own === "object" ? own : ANYTHING));
 		}
+		const getters = schema.properties ? gettersOf(given).filter((key) => !keys.has(key)) : [];
+		this.walk.unknown += unknown.length + getters.length;
+		if (!other && unknown.length + getters.length > 0) {
+			this.walk.surplus.push({ part: this, schema, keys: unknown, getters, lacking: lacking[0] });
+		}
 		// An older result may lack a field that has a default.
 		for (const key of lacking) {
-			const own = properties[key] as Schema;
-			const part = new Part(
-				structuredClone(own.default),
-				`${this.place}.${key}`,
-				this.depth + 1,
-				this.walk,
-			);
-			put(members, key, part.as(own));
+			const fit = this.#defaultOf(key, properties[key] as Schema);
+			if (fit instanceof Misfit) throw fit;
+			put(members, key, fit.value);
 			this.walk.defaults++;
+		}
+		// A default of None is left out, so that a handler can tell "unchanged" from "cleared".
+		for (const key of isForHandler ? declared : []) {
+			if (key in members || properties[key]?.default == null) continue;
+			const fit = this.#defaultOf(key, properties[key]);
+			put(
+				members,
+				key,
+				fit instanceof Misfit ? (structuredClone(properties[key].default) as Plain) : fit.value,
+			);
 		}
 		return members;
 	}
 
-	#at(key: string | number, step: string, value: unknown): Part {
+	/** Python does not check a default. */
+	#defaultOf(key: string, schema: Schema): Fit | Misfit {
+		const walk = { ...this.walk, checksBounds: false };
+		const value = structuredClone(schema.default);
+		return new Part(value, `${this.place}.${key}`, this.depth + 1, walk, false).#try(schema);
+	}
+
+	#at(key: string | number, place: string, value: unknown): Part {
 		if (this.depth >= DEPTH_MAX) {
 			const start = this.place.slice(0, SHOWN_CHARACTERS_MAX);
 			throw new InvalidValue(`${start}… contains itself, or has more than ${DEPTH_MAX} levels`);
 		}
 		const parts = typeof value === "object" ? this.#known?.parts : undefined;
-		const part = parts?.get(key) ?? new Part(value, this.place + step, this.depth + 1, this.walk);
+		const part =
+			parts?.get(key) ??
+			new Part(value, place, this.depth + 1, this.walk, placesAt(this.encrypted, key), {
+				parent: this,
+				key,
+			});
 		if (parts?.set(key, part)) part.#remember();
 		return part;
 	}
@@ -349,7 +437,7 @@ class Part {
 		const type = typeOf(value);
 		if (type === "array" || type === "object" || !(type in KINDS))
 			return KINDS[type] ?? `a ${type}`;
-		if (this.setting.isSecret) return `this ${type} (encrypted, so it is not shown)`;
+		if (this.#isSecret) return `this ${type} (encrypted, so it is not shown)`;
 		const text = type === "string" ? JSON.stringify(value) : String(value);
 		return text.length > SHOWN_CHARACTERS_MAX ? `${text.slice(0, SHOWN_CHARACTERS_MAX)}…` : text;
 	}

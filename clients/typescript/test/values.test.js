@@ -24,9 +24,15 @@ test("a newer result keeps its further fields", () => {
 });
 
 test("a class that the generated file lacks gets no defaults of another one", () => {
-	for (const schema of [payment, paid]) {
-		assert.throws(() => read({ eta: 5 }, schema), /result.eta is unknown, and 'paid' is missing/);
+	assert.throws(() => read({ eta: 5 }, payment), /result.eta is unknown, and 'paid' is missing/);
+});
+
+test("a result whose class is certain gets its defaults beside an unknown field", () => {
+	for (const schema of [paid, ...["null", "string"].map((type) => ({ anyOf: [paid, { type }] }))]) {
+		assert.deepEqual(read({ eta: 5 }, schema), { eta: 5, paid: true });
 	}
+	const anyOf = ["a", "b"].map((tag) => record({ tag: { enum: [tag] }, ...paid.properties }));
+	assert.deepEqual(read({ tag: "b", eta: 5 }, { anyOf }), { tag: "b", eta: 5, paid: true });
 });
 
 test("a value that could get the defaults of two classes is refused", () => {
