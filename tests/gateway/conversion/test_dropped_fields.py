@@ -157,7 +157,7 @@ OLD = {"old": 1}
         (Root, [OLD], ["Item.old"]),
         (Card | Cash, {"kind": "card", **OLD}, ["Card.old"]),
         (Card | Cash, {"kind": "cash", **OLD}, []),
-        (Item | Named, OLD, ["Item.old"]),
+        (Item | Named, {"new": 1, **OLD}, ["Item.old"]),
         (Aliased, OLD, []),
         (Deep, {"inner": OLD}, []),
         (Open, OLD, []),
