@@ -93,10 +93,14 @@ class Generators:
         since: dict[Task, int] = {}
         for closer in sorted(busy.values(), key=lambda each: -each.since):
             since |= dict.fromkeys(closer.around, closer.since)
-        held = set()
+        held, closers = set(), {each.task: each for each in busy.values()}
         for wait, lineage in lineages.items():
             outer = (busy[each] for each in lineage if each in busy)
             stamps = [each.since for each in outer if each.task not in lineage]
+            if own := next((closers[each] for each in lineage if each in closers), None):
+                # Among generators, the one that was left first is closed first.
+                stamps += [since[branch] for branch in own.around[:1]]
+                stamps = [each for each in stamps if each < own.since]
             if wait.rank[1] > min([*stamps, since.get(lineage[0], math.inf)]):
                 held.add(wait)
         return held

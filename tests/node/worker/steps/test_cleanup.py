@@ -421,3 +421,28 @@ def test_a_restart_warns_of_the_cleanup_around_it(quorate_cluster, is_plain):
 
     (warning,) = handle.ended(timeout=30)["warnings"]
     assert (calls, "has skipped the cleanup 'log out'" in warning) == ([1], True)
+
+
+def test_the_generator_of_a_branch_is_closed_before_the_one_around_it(quorate_cluster):
+    calls = []
+
+    async def outer(context):
+        try:
+            yield
+        finally:
+            await context.step("leave", calls.append, "leave")
+
+    async def branch(context):
+        async for _ in locked(context, calls, "a"):
+            break
+
+    @task("flow")
+    async def flow(context):
+        async for _ in outer(context):
+            await asyncio.gather(branch(context))
+            break
+
+    handle = started(quorate_cluster, flow, double)
+    quorate_cluster.advance(6)
+
+    assert (handle.status(), calls) == ("completed", ["lock a", "unlock a", "leave"])
