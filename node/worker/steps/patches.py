@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING
 
-from quorate.cluster.state_machine.step_values import BEGUN_PREFIX, PATCH_PREFIX
+from quorate.cluster.state_machine.step_values import BEGUN_PREFIX, NOTE_PREFIX, PATCH_PREFIX
 from quorate.node.worker.session.actions import Object
 from quorate.node.worker.steps.core.journal import Journal, Saved, is_asked_for, is_of_code
 from quorate.node.worker.steps.core.unsaved import Backlog
@@ -132,6 +132,11 @@ class Patches:
     def __init__(self, journal: Journal, asked: Mapping[str, Single], failed_starts: int) -> None:
         self._asked = asked
         self._steps = sorted(journal.steps.items(), key=lambda item: item[1].added)
+        # A retry has discarded the failures that the alerts before it were for.
+        retried = max(
+            (e.added for name, e in self._steps if name.startswith(BEGUN_PREFIX)), default=0
+        )
+        self._before_retry = {name for name, each in self._steps if each.added < retried}
         self.by_name: dict[str, _Patch] = {}
         for name, saved in self._steps:
             if name.startswith(PATCH_PREFIX):
@@ -175,7 +180,7 @@ class Patches:
             step = self._asked.get(name)
             # Both paths may have a step of this name, each with another function.
             is_made = step is not None and step.inputs in (None, saved.inputs or step.inputs)
-            if is_of_code(name) and not is_made:
+            if is_of_code(name) and not (is_made or alert_note(name) in self._before_retry):
                 return name
             self._steps.pop()
         return None
@@ -230,6 +235,11 @@ class Guesses:
         while self._later and self._later[-1] in self._asked:
             self._later.pop()
         return self._later[-1] if self._later else None
+
+
+def alert_note(step: str) -> str:
+    """The name of the note which says that *step* handles an exception, and undoes nothing."""
+    return f"{NOTE_PREFIX}alert:{step.replace('#', ':')}"
 
 
 def _lacking(step: str, patch: str, answer: bool) -> StepsChanged:

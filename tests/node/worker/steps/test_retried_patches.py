@@ -178,3 +178,24 @@ def test_a_wait_that_gets_a_second_name_keeps_its_deadline(quorate_cluster):
     quorate_cluster.advance(21)
 
     assert "no signal 'approval' arrived" in handle.task()["error"]
+
+
+def test_a_retry_goes_on_past_an_alert_after_the_patch_is_removed(quorate_cluster):
+    is_mended = False
+
+    @task("flow")
+    async def flow(context):
+        if is_mended or await context.patched("pay"):
+            try:
+                await context.step("pay", int if is_mended else decline)
+            except Exception:
+                with context.compensating(False):
+                    await context.step("alert", int)
+                raise
+
+    handle = started(quorate_cluster, flow)
+    is_mended = True
+    handle.retry()
+    settle(quorate_cluster)
+
+    assert handle.status() == "completed"
