@@ -30,6 +30,7 @@ _NEEDLESS = "completed or cancelled in the source, but failed here; do not retry
 _DEAD = "failed in the source, and unknown here; --failed submits these dead letters"
 _DONE = "completed or cancelled in the source, and unknown here; do not submit again"
 _EXPIRED = "expired in the source, and unknown here; submit anew what you still need"
+_REMOVED = "ended and removed in the source, but STILL TO RUN here; look for their effects"
 _KINDS = (_DONE, _EXPIRED, _DEAD, _NEEDLESS, _UNWANTED, _TWICE, _OPEN)  # By rising urgency.
 _DATA_CHARACTERS_MAX = 60
 
@@ -51,27 +52,49 @@ async def compare(
         for task in some:
             twin = twins.ids.get(task.id)
             if kind := _difference(task, found.get(twin or task.id), has_twin=twin is not None):
-                lines[kind].append(describe(state, task, twin))
+                lines[kind].append(describe(state, task, twin, found.get(twin or task.id)))
     for kind, listed in lines.items():
         if listed:
             for line in (f"{number_of_tasks(len(listed))} {kind}:", *listed):
                 echo(line, err=True)
 
 
-def describe(state: State, task: Task, twin: str | None = None) -> str:
+async def list_unfinished(client: Client, ids: list[str]) -> None:
+    """Print those of the *ids*, which the source has removed, that would still run here."""
+    lines = []
+    for start in range(0, len(ids), LOOKUPS_MAX):
+        found = filter(None, (await _look_up(client, ids[start : start + LOOKUPS_MAX])).values())
+        lines += [
+            f"  {each['id']}  {each['type']}  {each['queue']}  {_brief(each['data'])}"
+            for each in found
+            if each["status"] not in FINAL
+        ]
+    if lines:
+        echo(f"{number_of_tasks(len(lines))} {_REMOVED}:", *lines, err=True)
+
+
+def describe(
+    state: State, task: Task, twin: str | None = None, here: types.Task | None = None
+) -> str:
     """A line by which a person knows the task. It begins with its id in the cluster."""
     spec, data = task.spec, "(large)"
     try:
         if not spec.plain.is_large:
             payload = state.answer(whole, task.payload, {})
-            data = as_json(decode_stored(payload, spec.plain.content_type))
+            value = decode_stored(payload, spec.plain.content_type)
+            data = _brief(value)
+            if here is not None and here["data"] != value:
+                data += f", but OTHER DATA here: {_brief(here['data'])}"
     except StorageDamaged:
         data = "(damaged)"
-    if len(data) > _DATA_CHARACTERS_MAX:
-        data = data[:_DATA_CHARACTERS_MAX] + "..."
     created = written(calendar.date_ms(state, task.created.wall_ms))
     line = f"  {twin or task.id}  {spec.type}  {spec.queue}  {task.status}  {created}  {data}"
     return f"{line}  (in the source: {task.id})" if twin else line
+
+
+def _brief(value: object) -> str:
+    text = as_json(value)
+    return text[:_DATA_CHARACTERS_MAX] + "..." * (len(text) > _DATA_CHARACTERS_MAX)
 
 
 async def _look_up(client: Client, ids: list[str]) -> dict[str, types.Task | None]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import suppress
 from functools import partial
@@ -50,12 +50,12 @@ from quorate.node.commands import whole_workflows
 from quorate.node.commands.backup_options import BACKUP_FILE, identity_option
 from quorate.node.commands.batches import batches
 from quorate.node.commands.calls import LOOKUPS_MAX, number_of_tasks, task_if_known, with_client
-from quorate.node.commands.ended_elsewhere import compare, describe
+from quorate.node.commands.ended_elsewhere import compare, describe, list_unfinished
 from quorate.node.commands.events import INDEX_MAX
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import as_json
 from quorate.node.commands.repeats import Filter
-from quorate.node.commands.twins import Twins
+from quorate.node.commands.twins import SETTLED, Twins
 from quorate.node.terminal import echo
 
 _SCHEDULED = "of schedules; `quorate schedules run` submits a schedule's task"
@@ -75,8 +75,15 @@ _KEYS_IGNORED = (
     "warning: until the cluster is upgraded, idempotency keys and `unique` are neither compared nor"
     " copied. A task that your application submits again runs twice"
 )
-_UNFINISHED = "quorate: repeat this command: the cluster may have keys whose tasks it still lacks"
-_ERRORS = (_DAMAGED, _INCOMPLETE, _SURVIVED)
+_REMOVED = (
+    "whose keys the cluster remembers, so it has probably run and removed them. If they were"
+    " deleted instead, or this command was interrupted, --removed submits them:"
+)
+_MAY_BE_REMOVED = (
+    "a task that the cluster has finished and forgotten looks like a lost one, and runs again"
+)
+_UNFINISHED = "quorate: repeat this command with --removed: the cluster may have keys without tasks"
+_ERRORS = (_DAMAGED, _INCOMPLETE, _SURVIVED, _REMOVED)
 _REASONS = (
     *(_SCHEDULED, _HIDDEN, _CHILD, _BEGUN, _COMPLETED, _DEBOUNCED, _REPLACED),
     *(*_ERRORS, _DEPENDANT, _EARLY, _TWIN),
@@ -100,6 +107,12 @@ _COPIED = ("id", "type", "run_at", *(each.name for each in STORED if each.name n
     "--finished", "has_finished", is_flag=True, help="Also tasks that had ended; they run again."
 )
 @click.option("--failed", "has_failed", is_flag=True, help="Also dead letters; they run again.")
+@click.option(
+    "--removed",
+    "has_removed",
+    is_flag=True,
+    help="From another cluster's data: also tasks of which this cluster has only the key left.",
+)
 @click.option(
     "--workflows",
     "has_workflows",
@@ -129,6 +142,7 @@ def resubmit(
     queues: tuple[str, ...],
     has_finished: bool,
     has_failed: bool,
+    has_removed: bool,
     has_workflows: bool,
     repeats_steps: bool,
     has_debounced: bool,
@@ -152,7 +166,7 @@ def resubmit(
     content = _read(source, identities or [])
     while has_workflows and endings.follow_up(content.machine.state):
         pass  # A request to cancel may not have reached all children yet.
-    flags = _Flags(has_workflows, repeats_steps, has_debounced)
+    flags = _Flags(has_workflows, repeats_steps, has_debounced, has_removed)
     choice = _Choice(queues, from_index, has_finished, has_failed)
     work = partial(_resubmit, source=str(source), content=content, choice=choice, flags=flags)
     return with_client(url, patience, partial(work, is_dry_run=is_dry_run, wants_json=wants_json))
@@ -174,22 +188,26 @@ async def _resubmit(
     is_visible = partial(matches, None if allowed is None else tuple(allowed))
     view = await _view(client)
     twins = Twins(client, machine.state, takes_keys=view.get("rules", 0) >= RESUBMIT_FROM)
-    selection, listed = _Selection(client, machine, flags, twins), []
+    is_own = view.get("cluster_id") == place.configuration.cluster_id  # As after a purge.
+    flags = flags._replace(has_removed=flags.has_removed or is_own or "cluster_id" not in view)
+    selection = _Selection(client, machine, flags, twins)
     tasks = filter(choice.is_wanted, choice.among(machine, has_archived=has_finished or has_failed))
     async for lacked in selection.among(tasks, is_visible):
         if is_dry_run:
-            listed += [describe(machine.state, task) for task in lacked]
+            selection.lines["new"] += [describe(machine.state, task) for task in lacked]
         for task in lacked if is_dry_run else await selection.send(lacked):
             echo(as_json({"task_id": task.id}) if wants_json else task.id)
     counts, time = selection.counts, whole_workflows.time_of(machine.state)
-    _report(counts, time, {"new": listed, _TWIN: selection.twin_lines}, is_dry_run=is_dry_run)
+    _report(counts, time, selection.lines, is_dry_run=is_dry_run)
+    if is_dry_run and counts["new"] and not is_own:
+        echo(_MAY_BE_REMOVED, err=True)
     # A cluster knows of all ends in its own backups, unless it has lost the last entries.
-    if from_index or view.get("cluster_id") != place.configuration.cluster_id:
+    if from_index or not is_own:
         others = filterfalse(choice.is_wanted, choice.among(machine, has_archived=True))
         ended = (task for task in others if is_visible(task.spec.queue))
         await compare(client, machine.state, twins, ended, is_dry_run=is_dry_run)
-        if not is_dry_run:
-            await twins.copy_keys_of_removed(filter(is_visible, queues or twins.queues()))
+        own = filter(is_visible, queues or twins.queues())
+        await list_unfinished(client, await twins.copy_keys_of_removed(own, is_dry_run=is_dry_run))
     if twins.has_ignored_keys:
         echo(_KEYS_IGNORED, err=True)
     if not any(counts.values()):
@@ -219,6 +237,7 @@ class _Flags(NamedTuple):
     has_workflows: bool
     repeats_steps: bool
     has_debounced: bool
+    has_removed: bool
 
     def keeps_steps(self, task: Task) -> bool:
         return self.has_workflows and task.spec.has_steps
@@ -249,8 +268,9 @@ def _report(
             f"completed steps that run again: {counts['repeated']:,}; children that get new ids "
             f"and step keys: {counts['replaced']:,}. With --workflows instead, none does"
         )
-    lines += [f"left out: {number_of_tasks(counts[why])} {why}" for why in _REASONS if counts[why]]
-    for line in lines + listed[_TWIN]:
+    for why in filter(counts.get, _REASONS):
+        lines += [f"left out: {number_of_tasks(counts[why])} {why}", *listed[why]]
+    for line in lines:
         echo(line, err=True)
 
 
@@ -285,7 +305,7 @@ class _Selection:
     """Finds the tasks that must be submitted, and counts the others by their reason."""
 
     def __init__(self, client: Client, machine: StateMachine, flags: _Flags, twins: Twins) -> None:
-        self.twin_lines: list[str] = []
+        self.lines: dict[str, list[str]] = defaultdict(list)  # By the same reasons.
         self.counts: Counter[str] = Counter()
         self._client = client
         self._machine = machine
@@ -320,7 +340,7 @@ class _Selection:
         """Submit *tasks*, and return those that have not got a twin meanwhile."""
         try:
             await self._twins.copy_keys(tasks)  # From now on, no application can add a twin.
-            sent = [task for task in tasks if not self._list_twin(task)]
+            sent = [task for task in tasks if not await self._list_twin(task)]
             await _send(self._client, self._machine, sent, self._flags, self._twins)
             await self._twins.copy_unique(sent)
         except BaseException:
@@ -329,9 +349,10 @@ class _Selection:
         self.counts.update({"new": len(sent) - len(tasks), _TWIN: len(tasks) - len(sent)})
         return sent
 
-    def _list_twin(self, task: Task) -> bool:
+    async def _list_twin(self, task: Task) -> bool:
         if twin := self._twins.ids.get(task.id):
-            self.twin_lines.append(describe(self._machine.state, task, twin))
+            here = await task_if_known(self._client, twin)
+            self.lines[_TWIN].append(describe(self._machine.state, task, twin, here))
         return twin is not None
 
     async def _look_up(self, task_ids: set[str]) -> None:
@@ -349,7 +370,7 @@ class _Selection:
 
     async def _fate(self, task: Task) -> str:
         """Return "new" if the task must be submitted, "had" if it exists, or why it is left out."""
-        if reason := self._existence(task) or self._exclusion(task):
+        if reason := await self._existence(task) or self._exclusion(task):
             return reason
         try:
             if self._flags.keeps_steps(task):
@@ -365,12 +386,16 @@ class _Selection:
         self._count_repeated(task)
         return "new"
 
-    def _existence(self, task: Task) -> str | None:
+    async def _existence(self, task: Task) -> str | None:
         if task.id in self._incomplete:
             return None if self._flags.keeps_steps(task) else _INCOMPLETE
         if self._exists[task.id]:
             return _REPLACED if _is_debounced(task) else "had"
-        return _TWIN if self._list_twin(task) else None
+        has_run = task.id in self._twins.remembered and task.status not in SETTLED
+        if has_run and not self._flags.has_removed:
+            self.lines[_REMOVED].append(describe(self._machine.state, task))
+            return _REMOVED
+        return _TWIN if await self._list_twin(task) else None
 
     def _exclusion(self, task: Task) -> str | None:
         if _is_debounced(task) and not self._flags.has_debounced:

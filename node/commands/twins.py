@@ -30,6 +30,7 @@ class Twins:
 
     def __init__(self, client: Client, state: State, *, takes_keys: bool) -> None:
         self.ids: dict[str, str] = {}  # By the id in the backup.
+        self.remembered: set[str] = set()  # The ids that the cluster's own keys stand for.
         self.has_ignored_keys = False  # Set if the cluster is too old for them.
         self._client, self._state, self._takes_keys = client, state, takes_keys
         self._occurrences: dict[str, dict[str | None, str]] = {}
@@ -57,16 +58,18 @@ class Twins:
         """Make *tasks* unique again, after their submission."""
         await self._send(self._unique(tasks))
 
-    async def copy_keys_of_removed(self, queues: Iterable[str]) -> None:
-        """Copy the keys of these queues that have outlived their tasks in the backup."""
+    async def copy_keys_of_removed(self, queues: Iterable[str], *, is_dry_run: bool) -> list[str]:
+        """Copy the keys that have outlived their tasks in the backup. Returns their tasks here."""
         chosen = set(queues)
-        await self._send(
+        orphans = [
             SavedKey(task_id, key.queue, key.body, key.slot)
             for task_id, keys in self._keys.items()
             for key in keys
             if key.queue and key.queue in chosen and self._is_current(key)
             if self._state.answer(lookups.read_task, task_id, {}) is None
-        )
+        ]
+        await self._send(orphans, is_dry_run=is_dry_run)
+        return list({self.ids[key.task_id]: None for key in orphans if key.task_id in self.ids})
 
     def queues(self) -> set[str]:
         """The queues that have keys."""
@@ -82,6 +85,8 @@ class Twins:
             owners = (await self._client.call("copy_keys", body))["task_ids"]
             for key, owner in zip(some, owners, strict=True):
                 self._note(key.task_id, owner)
+                if owner == key.task_id:
+                    self.remembered.add(owner)
 
     def _note(self, task_id: str, other: str | None) -> None:
         """Two tasks that the backup has side by side are no twins."""

@@ -171,3 +171,26 @@ async def test_an_empty_disk_gives_no_backup(tmp_path, command_line):
 
     assert (done.returncode, (tmp_path / "b").exists()) == (1, False)
     assert "node1 is empty" in done.stderr
+
+
+async def test_keys_tell_of_tasks_that_one_side_has_removed(
+    sides, resubmit, tmp_path, command_line
+):
+    old, new = sides
+    here, there = [await old.add(name, idempotency_key=name) for name in ("here", "there")]
+    await old.client.backup(tmp_path / "a")
+    restore(read_backup(tmp_path / "a"), new.data / "node1", cluster_id="9" * 16, wall_ms=wall_ms())
+    await new.open()
+    for side, paid, cents in ((new, here, "200"), (old, there, "100")):
+        await side.run(paid)
+        await side.client.delete_task(paid)
+        await side.client.submit("pay", cents, idempotency_key="both")
+    await old.client.backup(tmp_path / "b")
+
+    done = await asyncio.to_thread(command_line.run, "resubmit", "b", "--url", new.url)
+
+    assert (done.returncode, done.stdout) == (1, "")
+    assert f"--removed submits them:\n  {here}" in done.stderr
+    assert there in done.stderr.partition("STILL TO RUN")[2]
+    assert '"100", but OTHER DATA here: "200"' in done.stderr
+    assert (await resubmit(new, "--removed")).stdout.split() == [here]
