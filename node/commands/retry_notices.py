@@ -32,6 +32,7 @@ async def warn_of_workflows(client: Client, filters: Any) -> None:
                         " out or lost its connection. If one may have had its effect, retry its"
                         " task by id with --keep-keys",
                         "quorate: each retried task runs its cancelled and deleted children again."
+                        " One that has compensated fails again, and needs --from."
                         f" To see all this for one task: quorate retry {task['id']} --dry-run",
                         err=True,
                     )

@@ -85,8 +85,9 @@ def _error(root: Task, time: str) -> str:
         f"{RESUBMITTED} this workflow is from a backup of {time}, which lacks all that came later. "
         "Later steps run again, later children do so under new ids and step keys, and children "
         "that were deleted may have compensated: check each that was unfinished, and name it in "
-        "`--anew` if its work was undone. A step that was retried since may get another "
-        "key. Tenants that were erased or cancelled since are back: erase them before the retry, "
+        "`--anew` if its work was undone and is still wanted, because no pause lets you cancel the "
+        "new task. A step that was retried since may get another key. "
+        "Tenants that were erased or cancelled since are back: erase them before the retry, "
         "and pause the queues until you have cancelled them after it. If that is safe, go on with "
         f"`quorate retry {root.id}`. In the backup: {earlier}"
     )[:_ERROR_CHARACTERS_MAX]

@@ -41,7 +41,7 @@ _ERROR_CHARACTERS_MAX: Final = 300
 
 
 class Child(NamedTuple):
-    """A descendant. Its parent's steps give the fields up to `is_withdrawn`."""
+    """A descendant. Its parent's steps give the fields up to `is_revived`."""
 
     id: str
     parent: str
@@ -51,6 +51,7 @@ class Child(NamedTuple):
     is_completed: bool = False
     error: str | None = None
     is_withdrawn: bool = False  # Whether it is gone, or was cancelled but not by its parent.
+    is_revived: bool = False  # Whether its parent goes on from a backup, also without it.
     status: str = "gone"  # That of the task, or `erased` or `hidden`.
     type: str | None = None
     tenant: str | None = None
@@ -108,7 +109,7 @@ def preview_retry(state: State, query: PreviewRetry) -> RetryPreview | None:
             examined += len(own.by_name)
             count = step_retries.completed_work(own.by_name.values())
             discarded += count if child.action == "anew" else 0
-            found.append(Child(*child[:8], task.status, task.spec.type, tenant_of(task), count))
+            found.append(Child(*child[:9], task.status, task.spec.type, tenant_of(task), count))
             pending += list(_below(task, own, child, anew))[::-1]
     following = Place(queue, anew, tuple(pending)) if pending else None
     return RetryPreview(queue, tuple(found), discarded, following)
@@ -175,6 +176,7 @@ def _children(task: Task, own: Steps, start: Step | None, anew: dict[str, None])
             is_completed,
             error or None,
             step.fate == WITHDRAWN,
+            is_revived,
         )
     last = step_retries.place_of(own, start)
     for name, each in (own.resumable or {}).items():
@@ -196,4 +198,6 @@ def _gone(child: Child) -> Child:
         return child._replace(status="erased", error=None)
     if child.action != "resume":
         return child
+    if child.is_revived:
+        return child._replace(action="stay")
     return child._replace(action="stop" if child.stake >= STEPS_AT_STAKE else "anew")

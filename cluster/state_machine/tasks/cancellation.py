@@ -30,7 +30,14 @@ from quorate.cluster.state_machine.step_values import (
     StepStatus,
     advice_for_failed,
 )
-from quorate.cluster.state_machine.tasks import leases, overruns, steps, transitions, warning_texts
+from quorate.cluster.state_machine.tasks import (
+    family,
+    leases,
+    overruns,
+    steps,
+    transitions,
+    warning_texts,
+)
 from quorate.cluster.state_machine.tasks.commands import Accepted, Cancel
 from quorate.cluster.state_machine.workflows.records import Cancellation, Workflows
 
@@ -52,11 +59,7 @@ def cancel(state: State, command: Cancel) -> Accepted | Refused:
             ("not_cancellable", task.id, task.status),
         )
     if task.run and task.run.steps and task.run.steps.dormant_at is not None:
-        return Refused(
-            Refusal.NOT_CANCELLABLE,
-            f"task {task.id} is from a backup, and goes on when its workflow is retried: delete "
-            "it, or pause its queue and cancel it after that retry",
-        )
+        return Refused(Refusal.NOT_CANCELLABLE, _of_dormant(state, task))
 
     is_repeat = task.status.is_final if command.force else not is_cancellable(task)
     if command.force:
@@ -64,6 +67,20 @@ def cancel(state: State, command: Cancel) -> Accepted | Refused:
     elif not is_repeat:
         request(state, task)
     return Accepted(task.id, task.status, is_duplicate=is_repeat)
+
+
+def _of_dormant(state: State, task: Task) -> str:
+    parent = family.parent_of(state, task)
+    if parent is None or family.step_of(parent, task) is None:
+        return (
+            f"task {task.id} is from a backup, and will not run. If a retry has named it in "
+            "`anew`, a new task runs in its place, even if you delete this one: cancel that task "
+            "once it exists, or the whole workflow now"
+        )
+    return (
+        f"task {task.id} is from a backup, and goes on when its workflow is retried. Do not name "
+        "it in `anew`. Delete it, or pause its queue and cancel it after that retry"
+    )
 
 
 def _advice(task: Task) -> str:

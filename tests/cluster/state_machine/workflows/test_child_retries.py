@@ -580,3 +580,19 @@ def test_the_preview_says_that_a_child_has_compensated(driver, start, undone):
     driver.fail_both(saved("charge"), RAISED, saved("refund")._replace(compensates="failure"))
 
     assert driver.machine.answer(PreviewRetry(Retry("b", from_step=start))).undone == undone
+
+
+def test_what_is_said_of_children_from_a_backup_is_what_happens(driver):
+    driver.block("a", new("b"), new("c"))
+    parts = list(exporting.commands(driver.machine.state, driver.machine.state.task("a"), "noon"))
+    driver.delete("a")
+    driver.left_after(0)
+    driver.entry(*parts)
+    driver.delete("c")
+    assert "Do not name it in `anew`" in driver.do(Cancel("b")).detail
+    assert driver.preview(Retry("a"))[0]["c"] == "gone stay"
+
+    driver.do(Retry("a", anew=("b",)))
+
+    assert driver.ends("a") == {"c": "cancelled"}
+    assert "a new task runs in its place, even if you delete" in driver.do(Cancel("b")).detail
