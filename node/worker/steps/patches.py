@@ -82,6 +82,11 @@ class Answers:
         for note in guesses.notes:
             self._save(note, backlog)
 
+    def note_alert(self, step: Single, backlog: Backlog) -> None:
+        """Save that runs need not come to *step* after a retry."""
+        if self.is_used:
+            backlog.add(Note(_alert_note(step.name)), {"result": None})
+
     def _save(self, note: Single, backlog: Backlog) -> None:
         backlog.add(note, {"result": note.value})
         self.unsaved = note.name
@@ -180,7 +185,7 @@ class Patches:
             step = self._asked.get(name)
             # Both paths may have a step of this name, each with another function.
             is_made = step is not None and step.inputs in (None, saved.inputs or step.inputs)
-            if is_of_code(name) and not (is_made or alert_note(name) in self._before_retry):
+            if is_of_code(name) and not (is_made or _alert_note(name) in self._before_retry):
                 return name
             self._steps.pop()
         return None
@@ -237,7 +242,7 @@ class Guesses:
         return self._later[-1] if self._later else None
 
 
-def alert_note(step: str) -> str:
+def _alert_note(step: str) -> str:
     """The name of the note which says that *step* handles an exception, and undoes nothing."""
     return f"{NOTE_PREFIX}alert:{step.replace('#', ':')}"
 

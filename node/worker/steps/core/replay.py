@@ -25,7 +25,6 @@ from quorate.node.worker.steps.errors import SavedError
 from quorate.node.worker.steps.kinds import (
     Group,
     Loading,
-    Note,
     Part,
     Patch,
     Signal,
@@ -35,7 +34,6 @@ from quorate.node.worker.steps.kinds import (
     Wait,
 )
 from quorate.node.worker.steps.matching.matching import Matching, base_of
-from quorate.node.worker.steps.patches import alert_note
 from quorate.node.worker.steps.step import Step
 from quorate.node.worker.steps.versions import rules_of
 
@@ -327,8 +325,8 @@ class Replay:
         saved, patches = self.saved.get(step.name), self.answers.saved
         for note, answer in patches.take_notes() if patches and saved is None else ():
             self.backlog.add(note, {"result": answer})
-        if step.is_alert and self.answers.is_used and saved is None:
-            self.backlog.add(Note(alert_note(step.name)), {"result": None})
+        if step.is_alert and saved is None:
+            self.answers.note_alert(step, self.backlog)
         if step.kind != "function":
             if saved is None:
                 step.is_started = True
