@@ -1,4 +1,4 @@
-"""Compares the ended tasks of an old disk with a cluster. It neither submits nor cancels any."""
+"""Compares the work of an old disk with that of a cluster. It neither submits nor cancels."""
 
 from __future__ import annotations
 
@@ -11,11 +11,13 @@ from quorate.cluster.errors import StorageDamaged
 from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.archive.blocks import finished_ms
 from quorate.cluster.state_machine.model import COMPLETED, FAILED, FINAL
-from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.step_values import StepKind
 from quorate.cluster.state_machine.uploads.queries import whole
 from quorate.gateway import types
 from quorate.gateway.client.client import Client
+from quorate.gateway.client.errors import TaskUnknown
 from quorate.gateway.wire.encoding import decode_stored
 from quorate.gateway.wire.timestamps import written
 from quorate.node.commands.calls import LOOKUPS_MAX, number_of_tasks, task_if_known
@@ -31,7 +33,13 @@ _DEAD = "failed in the source, and unknown here; --failed submits these dead let
 _DONE = "completed or cancelled in the source, and unknown here; do not submit again"
 _EXPIRED = "expired in the source, and unknown here; submit anew what you still need"
 _REMOVED = "ended and removed in the source, but STILL TO RUN here; look for their effects"
-_KINDS = (_DONE, _EXPIRED, _DEAD, _NEEDLESS, _UNWANTED, _TWICE, _OPEN)  # By rising urgency.
+_CHILD = "completed in the source as children; a parent that runs here repeats them under new ids"
+_AHEAD = (
+    "with steps or signals that only the source has; send those signals again. Those children"
+    " RUN AGAIN here under new ids and keys, unless you cancel or delete the task"
+)
+_KINDS = (_DONE, _EXPIRED, _DEAD, _NEEDLESS, _CHILD, _UNWANTED, _TWICE, _OPEN)  # By rising urgency.
+_NAMED_MAX = 10
 _DATA_CHARACTERS_MAX = 60
 
 
@@ -57,6 +65,24 @@ async def compare(
         if listed:
             for line in (f"{number_of_tasks(len(listed))} {kind}:", *listed):
                 echo(line, err=True)
+
+
+async def list_ahead(client: Client, state: State, twins: Twins, tasks: list[Task]) -> None:
+    """Print those of the *tasks* that both sides have, and that came further in the source."""
+    lines = []
+    for task in tasks:
+        if (own := steps_of(task)) is None:
+            continue
+        try:
+            here = {(e["name"], e["task_id"]) for e in await client.steps(twins.id_here(task.id))}
+        except TaskUnknown:
+            continue
+        made = (e for e in own.by_name.values() if e.kind is not StepKind.SLEEP and "#" in e.name)
+        if names := [each.name for each in made if (each.name, each.task_id) not in here]:
+            named = as_json(names[:_NAMED_MAX]) + " and more" * (len(names) > _NAMED_MAX)
+            lines.append(f"{describe(state, task, twins.ids.get(task.id))}  {named}")
+    if lines:
+        echo(f"{number_of_tasks(len(lines))} {_AHEAD}:", *lines, err=True)
 
 
 async def list_unfinished(client: Client, ids: list[str]) -> None:
@@ -89,7 +115,7 @@ def describe(
         data = "(damaged)"
     created = written(calendar.date_ms(state, task.created.wall_ms))
     line = f"  {twin or task.id}  {spec.type}  {spec.queue}  {task.status}  {created}  {data}"
-    return f"{line}  (in the source: {task.id})" if twin else line
+    return f"{line}  (as in the source, where it is {task.id})" if twin else line
 
 
 def _brief(value: object) -> str:
@@ -108,7 +134,8 @@ def _difference(task: Task, here: types.Task | None, *, has_twin: bool) -> str |
         return None if here or has_twin or task.spec.is_child else kind
     ran = _TWICE if task.status is COMPLETED else _UNWANTED
     if here is None:
-        return ran if has_twin else _DONE  # A twin that was removed has probably run.
+        unknown = _CHILD if task.spec.is_child and task.status is COMPLETED else _DONE
+        return ran if has_twin else unknown  # A twin that was removed has probably run.
     if here["status"] not in FINAL:
         return _OPEN
     if here["status"] != "completed":
@@ -119,4 +146,6 @@ def _difference(task: Task, here: types.Task | None, *, has_twin: bool) -> str |
 def _is_same_end(task: Task, here: types.Task) -> bool:
     """Durations are compared, because a correction of a cluster's clock shifts its dates."""
     start, end = map(datetime.fromisoformat, (here["created_at"], here["finished_at"] or ""))
+    if start == end and task.spec.is_child:  # `--workflows` has brought it.
+        return True
     return round((end - start).total_seconds() * 1000) == finished_ms(task) - task.created.wall_ms

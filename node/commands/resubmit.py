@@ -50,7 +50,7 @@ from quorate.node.commands import whole_workflows
 from quorate.node.commands.backup_options import BACKUP_FILE, identity_option
 from quorate.node.commands.batches import batches
 from quorate.node.commands.calls import LOOKUPS_MAX, number_of_tasks, task_if_known, with_client
-from quorate.node.commands.ended_elsewhere import compare, describe, list_unfinished
+from quorate.node.commands.ended_elsewhere import compare, describe, list_ahead, list_unfinished
 from quorate.node.commands.events import INDEX_MAX
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import as_json
@@ -206,6 +206,7 @@ async def _resubmit(
         others = filterfalse(choice.is_wanted, choice.among(machine, has_archived=True))
         ended = (task for task in others if is_visible(task.spec.queue))
         await compare(client, machine.state, twins, ended, is_dry_run=is_dry_run)
+        await list_ahead(client, machine.state, twins, selection.shared)
         own = filter(is_visible, queues or twins.queues())
         await list_unfinished(client, await twins.copy_keys_of_removed(own, is_dry_run=is_dry_run))
     if twins.has_ignored_keys:
@@ -306,6 +307,7 @@ class _Selection:
 
     def __init__(self, client: Client, machine: StateMachine, flags: _Flags, twins: Twins) -> None:
         self.lines: dict[str, list[str]] = defaultdict(list)  # By the same reasons.
+        self.shared: list[Task] = []  # Those with steps or signals that the cluster has too.
         self.counts: Counter[str] = Counter()
         self._client = client
         self._machine = machine
@@ -334,6 +336,8 @@ class _Selection:
                 if fate == "new":
                     self._exists[task.id] = True
                     lacked.append(task)
+                elif fate in ("had", _TWIN) and steps_of(task) is not None:
+                    self.shared.append(task)
             yield lacked
 
     async def send(self, tasks: list[Task]) -> list[Task]:

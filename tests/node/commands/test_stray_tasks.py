@@ -194,3 +194,31 @@ async def test_keys_tell_of_tasks_that_one_side_has_removed(
     assert there in done.stderr.partition("STILL TO RUN")[2]
     assert '"100", but OTHER DATA here: "200"' in done.stderr
     assert (await resubmit(new, "--removed")).stdout.split() == [here]
+
+
+async def test_a_workflow_that_came_further_on_the_old_side_is_listed(sides, resubmit, tmp_path):
+    @task("order")
+    async def order(context):
+        await context.step("pay", pay, "a")
+        await context.signal("never")
+
+    old, new = sides
+    handle = await old.client.submit(order)
+    await old.client.backup(tmp_path / "a")
+    restore(read_backup(tmp_path / "a"), new.data / "node1", cluster_id="9" * 16, wall_ms=wall_ms())
+    await new.open()
+    await handle.signal("go")
+    work = asyncio.create_task(Worker([order, pay], WorkerSettings(urls=[old.url])).run())
+    machine = old.replicas["node1"].machine
+    await until(lambda: "never" in str(machine.answer(GetTask(handle.id))))
+    work.cancel()
+    await asyncio.wait([work])
+    await old.client.backup(tmp_path / "b")
+
+    before = (await resubmit(new, "--workflows")).stderr
+    await new.client.delete_task(handle.id)
+    after = (await resubmit(new, "--workflows")).stderr
+
+    assert re.search(f"RUN AGAIN.*\n  {handle.id} .*signal:go#1.*pay#1", before)
+    assert "workflows among them: 1, with 1 descendants" in after
+    assert " here" not in after
