@@ -39,6 +39,6 @@ export const tasks: quorate.Declarations<Tasks> = {
   },
   tasks: {
     "story.render": {"parameters": ["text"], "arguments": {"schema": {"type": "object", "properties": {"text": {"type": "string"}}, "required": ["text"], "additionalProperties": false}}, "result": {"schema": {"type": "string"}}, "output": {"schema": {}}, "progress": {"schema": {}}, "signals": {}, "options": {"queue": "node", "requires": ["node"]}},
-    "story.write": {"parameters": ["topic", "pages"], "arguments": {"schema": {"type": "object", "properties": {"topic": {"type": "string"}, "pages": {"type": "integer"}}, "required": ["topic"], "additionalProperties": false}}, "result": {"schema": {"anyOf": [{"$ref": "Story"}, {"type": "null"}]}}, "output": {"schema": {"type": "string"}}, "progress": {"schema": {}}, "signals": {"approved": {"schema": {"type": "boolean"}}}, "options": {}},
+    "story.write": {"parameters": ["topic", "pages"], "arguments": {"schema": {"type": "object", "properties": {"topic": {"type": "string"}, "pages": {"type": "integer", "default": 1}}, "required": ["topic"], "additionalProperties": false}}, "result": {"schema": {"anyOf": [{"$ref": "Story"}, {"type": "null"}]}}, "output": {"schema": {"type": "string"}}, "progress": {"schema": {}}, "signals": {"approved": {"schema": {"type": "boolean"}}}, "options": {}},
   },
 };

@@ -5,6 +5,7 @@ It depends only on the program's code, so that a generated file can be compared 
 
 from __future__ import annotations
 
+import ast
 import inspect
 import logging
 from collections.abc import Iterator, Mapping
@@ -22,12 +23,14 @@ from quorate.gateway.conversion.json_schemas import (
     or_null,
 )
 from quorate.gateway.conversion.values import plain
+from quorate.node.codegen.defaults import public_default, written_defaults
 from quorate.node.worker.handler import Handler
 from quorate.node.worker.loading.imports import referred_to_by, values_in, with_imported
 from quorate.node.worker.readings import doubt
 from quorate.node.worker.tasks import options_of
 
 ENCRYPTED = "x-encrypted"
+HIDDEN_DEFAULT = "x-hidden-default"
 OPTIONS = "x-options"
 
 log = logging.getLogger(__name__)
@@ -101,8 +104,9 @@ def _signals_of(module: str) -> dict[str, Signal[Any]]:
 
 
 def _task(handler: Handler[..., Any], parts: Mapping[str, dict[str, Schema]]) -> Schema:
+    written = written_defaults(handler.function)
     arguments = {
-        each.name: _or_null(schema) if each.default is None else schema
+        each.name: _with_default(schema, each.default, written.get(each.name))
         for each in handler.parameters
         for schema in [parts["arguments"][each.name]]
     }
@@ -117,6 +121,16 @@ def _task(handler: Handler[..., Any], parts: Mapping[str, dict[str, Schema]]) ->
     described = {"type": "object", "properties": properties, OPTIONS: plain(options)}
     summary = inspect.cleandoc(handler.function.__doc__ or "").partition("\n\n")[0]
     return {"description": summary, **described} if summary else described
+
+
+def _with_default(schema: Schema, value: object, written: ast.expr | None) -> Schema:
+    if value is inspect.Parameter.empty:
+        return schema
+    if value is None:
+        is_computed = written is not None and not isinstance(written, ast.Constant)
+        return _or_null(schema) | ({HIDDEN_DEFAULT: True} if is_computed else {})
+    public = None if ENCRYPTED in schema else public_default(value, written, schema)
+    return schema | ({HIDDEN_DEFAULT: True} if public is None else {"default": public})
 
 
 def _closed(properties: dict[str, Schema], required: list[str]) -> Schema:

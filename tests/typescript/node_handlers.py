@@ -1,7 +1,32 @@
 """The types of the tasks that worker.ts runs."""
 
+import os
+from decimal import Decimal
+from enum import Enum
+from typing import Literal
+
 from quorate import Encrypted, task
 from tests.typescript.models import Everything
+
+
+class Speed(Enum):
+    SLOW = "slow"
+    FAST = "fast"
+
+
+@task("node.pay", queue="node")
+def pay(
+    *,
+    dry: bool = True,
+    cents: int = -60 * 100,
+    fee: Decimal = Decimal("0.10"),
+    way: Literal["card", "cash"] | None = "card",
+    speed: Speed = Speed.SLOW,
+    note: str | None = None,
+    key: str = "sk_live",
+    pin: int = int(os.environ.get("PAY_PIN", "731942")),
+    code: Encrypted[int] = 864213,
+) -> None: ...
 
 
 @task("node.relay", queue="node")

@@ -53,6 +53,8 @@ export interface Declared {
 export interface Declaration {
 	/** The names of the handler's parameters, in order. */
 	parameters: string[];
+	/** The parameters whose defaults the generated file leaves out. */
+	hiddenDefaults?: string[];
 	arguments: Declared;
 	result: Declared;
 	output: Declared;
@@ -81,6 +83,7 @@ export class TaskType {
 	#declaration: Declaration | undefined;
 	#definitions: Record<string, Schema>;
 	#keys: Keys;
+	#warned = new Set<string>();
 
 	constructor(name: string, declarations: Declarations<unknown> | undefined, keys: Keys) {
 		if (declarations !== undefined && !Object.hasOwn(declarations.tasks, name)) {
@@ -137,6 +140,19 @@ export class TaskType {
 			if (argument !== null || !namesOnly(data, parameters)) throw error;
 			return this.#read(data, declared, "arguments");
 		}
+	}
+
+	/** Warn, once for each parameter, if what a handler gets lacks a default that Python has. */
+	warnOfHiddenDefaults(received: unknown, warn: (message: string) => void): void {
+		const names = this.#declaration?.hiddenDefaults?.filter(
+			(name) => !this.#warned.has(name) && !Object.hasOwn(received as Members, name),
+		);
+		if (!names?.length) return;
+		for (const name of names) this.#warned.add(name);
+		warn(
+			`the handler of '${this.name}' gets undefined for '${names.join("', '")}': the generated ` +
+				"file leaves out defaults that may be secrets. Submit a value, or use a default of None",
+		);
 	}
 
 	/** The plain form of what a handler reports, still in clear, and the places to encrypt. */

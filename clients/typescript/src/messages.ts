@@ -59,6 +59,7 @@ export type ToSession =
 	| { kind: "outcome"; lease: number; outcome: Outcome }
 	| { kind: "ready" } // The thread has dealt with a message `run`.
 	| { kind: "drain" } // Lease no more tasks, and leave when the others are reported.
+	| { kind: "account" } // Warn of the outcomes that are not reported, and answer `accounted`.
 	| { kind: "leave" };
 
 export type FromSession =
@@ -68,4 +69,5 @@ export type FromSession =
 	| { kind: "sent"; lease: number; bytes: number }
 	| { kind: "warning"; message: string }
 	| { kind: "refused"; status: number; problem: Problem }
+	| { kind: "accounted" }
 	| { kind: "left" };

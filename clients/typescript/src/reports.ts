@@ -11,17 +11,21 @@ import { sleep } from "./waiting.js";
 
 const BATCH_VALUES_MAX = 1_000;
 const BATCH_BYTES_MAX = 512 * 1024;
+const LOST = "the task's lease is lost";
 const PAUSE_SECONDS = 1;
 const REFUSALS_MAX = 5; // How often a report is sent if its refusal may be a passing fault.
 
 export interface Listener {
 	sent(bytes: number): void;
+	warn(message: string): void;
 	/** The handler should stop, because nothing more will be reported. */
 	stop(reason: string): void;
 }
 
 export class Reports {
 	isLost = false;
+	hasOutcome = false;
+	#isCompleted = false;
 	#output: { reported: Reported; bytes: number }[] = [];
 	#offset = 0;
 	#progress: Reported | undefined;
@@ -46,17 +50,22 @@ export class Reports {
 	}
 
 	lose(): void {
-		if (!this.isLost) this.listener.stop("the task's lease is lost");
+		if (!this.isLost) this.listener.stop(LOST);
 		this.isLost = true;
 	}
 
 	async end(outcome: Outcome): Promise<void> {
+		this.hasOutcome = !("isHandedBack" in outcome);
 		await this.#sending;
 		if ("isHandedBack" in outcome && this.#failure === undefined) return this.#post("release", {});
 		if ("result" in outcome && this.#failure === undefined) {
 			await this.#report("result", async () => {
 				await this.#post("complete", { result: await this.#encrypted(outcome.result) });
 			});
+		}
+		if ("result" in outcome && !this.#isCompleted) {
+			const reason = this.#failure?.error ?? LOST;
+			this.listener.warn(`the result of task ${this.lease.id} is dropped: ${reason}`);
 		}
 		const failure = this.#failure ?? ("failure" in outcome ? outcome.failure : undefined);
 		if (failure !== undefined) await this.#post("fail", failure);
@@ -119,6 +128,7 @@ export class Reports {
 		for (let refusals = 0; !this.isLost; await sleep(PAUSE_SECONDS)) {
 			try {
 				await this.caller.call({ name, parameters });
+				this.#isCompleted ||= name === "complete";
 				return;
 			} catch (error) {
 				const code = error instanceof RequestRefused ? error.code : undefined;

@@ -7,6 +7,7 @@ import type { Handle } from "./handle.js";
 import type { Lease, Outcome, Reported, ToSession } from "./messages.js";
 import { pack } from "./msgpack.js";
 import { messageOf, nameOf, stackOf } from "./thrown.js";
+import { WatchedSignal } from "./watched-signal.js";
 
 export interface Context<T extends TasksOf<T> = AnyTasks, Own extends keyof T = keyof T> {
 	readonly taskId: string;
@@ -20,7 +21,7 @@ export interface Context<T extends TasksOf<T> = AnyTasks, Own extends keyof T = 
 	readonly meta: Record<string, string>;
 	/**
 	 * Aborted if the task is cancelled or times out, its lease is lost, or the worker leaves. The
-	 * result of a handler that uses the signal is then dropped, because it may be incomplete.
+	 * result of a handler that can have seen this is dropped, because it may be incomplete.
 	 */
 	readonly signal: AbortSignal;
 	/** Add a value to the output. Await it to slow down while 4 MiB are unsent. */
@@ -41,7 +42,7 @@ const UNSENT_BYTES_MAX = 4 * VALUE_BYTES_MAX;
 const TEXT_CHARACTERS_MAX = 7_000;
 
 export class Run {
-	#stopping: AbortController | undefined; // Made when the handler asks for its signal.
+	#stopping: WatchedSignal | undefined; // Made when the handler asks for its signal.
 	#stopReason: DOMException | undefined;
 	#isHandedBack = false;
 	#unsentBytes = 0;
@@ -51,6 +52,7 @@ export class Run {
 		readonly lease: Lease,
 		readonly type: TaskType,
 		readonly tell: (message: ToSession) => void,
+		readonly warn: (message: string) => void,
 	) {
 		if (lease.cancel_requested) this.abort("the task is cancelled");
 	}
@@ -68,11 +70,12 @@ export class Run {
 			onError(error);
 			return { failure: { error: storable(messageOf(error)), started: false } };
 		}
+		this.type.warnOfHiddenDefaults(data, this.warn);
 		let result: unknown;
 		try {
 			if (this.#stopReason) throw this.#stopReason;
 			result = await handler(data, this.#context(client));
-			this.#stopping?.signal.throwIfAborted();
+			this.#dropIfIncomplete();
 		} catch (error) {
 			if (this.#isHandedBack) return { isHandedBack: true };
 			if (!this.#stopReason) onError(error);
@@ -104,6 +107,15 @@ export class Run {
 		if (!this.#mustWait()) for (const wake of this.#waiters.splice(0)) wake();
 	}
 
+	#dropIfIncomplete(): void {
+		if (!this.#stopReason || !this.#stopping?.mayBeSeen) return;
+		this.warn(
+			`the result of task ${this.lease.id} is dropped: ${this.#stopReason.message}, and the ` +
+				"handler may have returned early because of `context.signal`",
+		);
+		throw this.#stopReason;
+	}
+
 	#mustWait(): boolean {
 		return this.#unsentBytes > UNSENT_BYTES_MAX && !this.#stopReason;
 	}
@@ -112,9 +124,9 @@ export class Run {
 		const { id, lease_token: lease, attempt, max_attempts, queue, tenant, meta } = this.lease;
 		const origin = { origin: id, origin_tenant: this.lease.origin_tenant };
 		const signal = () => {
-			this.#stopping ??= new AbortController();
+			this.#stopping ??= new WatchedSignal();
 			if (this.#stopReason) this.#stopping.abort(this.#stopReason);
-			return this.#stopping.signal;
+			return this.#stopping.take();
 		};
 		return {
 			taskId: id,

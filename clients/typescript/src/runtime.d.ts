@@ -28,3 +28,7 @@ declare module "node:process" {
 	const process: Record<"on" | "off", (event: "exit", listener: () => void) => void>;
 	export default process;
 }
+
+declare module "node:events" {
+	export function getEventListeners(target: EventTarget, name: string): unknown[];
+}

@@ -88,6 +88,18 @@ class Session {
 				for (const run of this.#runs.values()) run.lose();
 			}
 		}
+		this.#account();
+	}
+
+	#account(): void {
+		for (const { lease, hasOutcome } of this.#runs.values()) {
+			if (!hasOutcome) continue;
+			warn(
+				`task ${lease.id} of type '${lease.type}' may run again: its handler has ended, but ` +
+					"the worker stops before the cluster has confirmed the outcome",
+			);
+		}
+		tell({ kind: "accounted" });
 	}
 
 	receive(message: ToSession): void {
@@ -96,6 +108,7 @@ class Session {
 		else if (message.kind === "replaced") cluster.leave(message.left);
 		else if (message.kind === "output") run?.emit(message.reported, message.bytes);
 		else if (message.kind === "progress") run?.progress(message.reported);
+		else if (message.kind === "account") this.#account();
 		else if (message.kind === "ready") {
 			clearTimeout(this.#starting.shift());
 			this.#reportOutcomes();
@@ -231,6 +244,7 @@ class Session {
 		for (const given of leases) {
 			const lease = given.lease_token;
 			const run = new Reports(given, this.#caller, this.#keys, {
+				warn,
 				sent: (bytes) => tell({ kind: "sent", lease, bytes }),
 				stop: (reason) => tell({ kind: "abort", lease, reason }),
 			});

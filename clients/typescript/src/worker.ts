@@ -57,9 +57,10 @@ const OWN_SETTINGS = [
 	"log",
 ] as const;
 const TOKEN_SECONDS = 1; // How often the session gets the current token.
-// Together, these three stay below the 30 s after which Kubernetes kills a process.
+// Together, these four stay below the 30 s after which Kubernetes kills a process.
 const GRACE_SECONDS = 20;
 const ABORT_SECONDS = 3; // How long `stop` waits for handlers that it has aborted.
+const ACCOUNT_SECONDS = 1; // How long it then waits for the session's last warnings.
 const LEAVE_SECONDS = 5; // How long a process that then exits waits for the cluster.
 const SAME_STOP_SECONDS = 0.25; // One Ctrl-C may arrive twice: from the terminal and from npm.
 const TIMER_SECONDS_MAX = 2_000_000; // A longer timer would fire at once.
@@ -77,6 +78,7 @@ export class Worker<T extends TasksOf<T> = AnyTasks> {
 	#ended = new AbortController();
 	#stopping: { since: number; done: Promise<void> } | undefined;
 	#grace = new AbortController();
+	#accounted = new AbortController();
 	#endRun = () => {};
 
 	constructor(settings: WorkerSettings<T>) {
@@ -105,6 +107,9 @@ export class Worker<T extends TasksOf<T> = AnyTasks> {
 	 * throws `RequestRefused` if the cluster refuses its registration.
 	 */
 	run(): Promise<void> {
+		if (this.#stopping || this.#ended.signal.aborted) {
+			this.#log("run() takes no tasks, because this worker was stopped: create a new Worker");
+		}
 		this.#running ??= new Promise((resolve, reject) => {
 			this.#endRun = resolve;
 			this.#run().then(resolve, reject);
@@ -142,6 +147,8 @@ export class Worker<T extends TasksOf<T> = AnyTasks> {
 					"lease until its handler ends or the process exits",
 			);
 		}
+		this.#tell({ kind: "account" });
+		await wait(ACCOUNT_SECONDS, this.#accounted);
 		this.#thread?.unref();
 		this.#endRun();
 	}
@@ -202,13 +209,14 @@ export class Worker<T extends TasksOf<T> = AnyTasks> {
 		if (message.kind === "run") this.#startAll(message.leases, message.claims);
 		else if (message.kind === "abort") this.#runs.get(message.lease)?.abort(message.reason);
 		else if (message.kind === "sent") this.#runs.get(message.lease)?.sent(message.bytes);
+		else if (message.kind === "accounted") this.#accounted.abort();
 		else if (message.kind === "warning") this.#log(message.message);
 	}
 
 	async #startAll(leases: Lease[], claims: Int32Array): Promise<void> {
 		const runs = leases.map((lease) => {
 			const [type, handler] = this.#handlers.get(lease.type) as [TaskType, AnyHandler];
-			const run = new Run(lease, type, (message) => this.#tell(message));
+			const run = new Run(lease, type, (message) => this.#tell(message), this.#log);
 			this.#runs.set(lease.lease_token, run);
 			if (this.#grace.signal.aborted) run.handBack();
 			return [run, handler] as const;
@@ -237,6 +245,9 @@ export class Worker<T extends TasksOf<T> = AnyTasks> {
 		);
 		begun();
 		this.#runs.delete(lease.lease_token);
+		if (this.#thread === undefined && "result" in outcome) {
+			this.#log(`the result of task ${lease.id} is dropped: the worker has left`);
+		}
 		this.#tell({ kind: "outcome", lease: lease.lease_token, outcome });
 	}
 
