@@ -22,6 +22,7 @@ from quorate.node.worker.context import SleepTime
 from quorate.node.worker.retry import SECONDS_MAX
 from quorate.node.worker.steps.adapters import encrypted, steps_of
 from quorate.node.worker.steps.errors import InvalidSignal, SignalTimeout
+from quorate.pydantic_ai.arguments import with_defaults
 from quorate.pydantic_ai.calls import APPROVE, Call
 from quorate.pydantic_ai.steps import Saved, legal, run_step, running_context
 
@@ -35,7 +36,7 @@ class Approval:
     Attributes:
         signal: the name of the signal that answers it, with True or False.
         tool: the tool's name.
-        arguments: what the model wants to call it with.
+        arguments: what the model wants to call it with, and the defaults of the others.
     """
 
     signal: str
@@ -49,21 +50,28 @@ Output: TypeAlias = str | Approval
 OnApproval: TypeAlias = Callable[[Approval], object]
 
 
-async def ask(call: ToolCallPart, on_approval: OnApproval | None, *, encrypt: bool) -> str:
+async def ask(
+    call: ToolCallPart, own: Call | None, on_approval: OnApproval | None, *, encrypt: bool
+) -> str:
     """Emit an `Approval` for *call* in a step, and return the name of its signal."""
 
     async def asking() -> Saved:
         signal = _signal_for(APPROVE + call.tool_name)
-        approval = Approval(signal, call.tool_name, call.args_as_dict())
+        arguments = own.run.arguments.get(own.name) if own else None
+        values = arguments.saved_form() if arguments else {}
+        approval = Approval(signal, call.tool_name, with_defaults(call.args_as_dict(), values))
         if on_approval is not None:
             # A plain function may block. An async one only makes its coroutine on the thread.
             told = await asyncio.to_thread(on_approval, approval)
             if inspect.isawaitable(told):
                 await told
         running_context().emit(approval)
-        return {"value": signal}
+        return {"value": signal, "facts": values}
 
-    return str((await run_step("ask", asking, encrypt=encrypt, options={}))["value"])
+    saved = await run_step("ask", asking, encrypt=encrypt, options={})
+    if own is not None:
+        own.run.asked[own.name] = saved.get("facts", {})
+    return str(saved["value"])
 
 
 def saved_question(call: Call | None) -> str | None:

@@ -6,6 +6,7 @@ A name has the number of the agent's request to the model, so it does not depend
 from __future__ import annotations
 
 import asyncio
+import re
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, cast
@@ -14,6 +15,7 @@ from pydantic_ai import ModelResponse, ToolsetTool
 from pydantic_ai import durable_exec as durable
 from pydantic_ai.exceptions import ModelRequestTimeout
 
+from quorate.node.worker.steps.adapters import steps_of
 from quorate.node.worker.steps.step import StepOptions
 from quorate.pydantic_ai import text
 from quorate.pydantic_ai.readings import readings_of
@@ -26,6 +28,7 @@ RELAY_ID = "quorate relay"  # See `toolsets.Relay`.
 
 Operation = durable.DurableOperation[Any, Any, Any]
 
+_TIMED_OUT = re.compile(r"Timed out after \S+ seconds\.")  # Pydantic AI gives no other sign.
 _GENERATING = (durable.ModelRequestId, durable.ModelCompactMessagesId)
 _NAMES = {
     durable.ModelRequestId: "model",
@@ -106,7 +109,18 @@ class _Bound:
         return result
 
     async def _call(self, params: Any) -> Saved:
-        return self._saved_form(await self.operation.handler(params))
+        is_tool = isinstance(self.operation.operation_id, durable.ToolsetCallToolId)
+        is_plain = is_tool and not getattr(params.tool, "is_async", True)
+        try:
+            saved = self._saved_form(await self.operation.handler(params))
+        except asyncio.CancelledError:
+            if is_plain:
+                _warn_of_thread(params.name)
+            raise
+        if is_plain and _TIMED_OUT.fullmatch(str(saved["value"].get("message"))):
+            _warn_of_thread(params.name)
+            saved["value"]["message"] += " The call may still have its effect."
+        return saved
 
     async def _request(self, params: durable.ModelRequestParams, run: Run) -> Saved:
         text.is_held.set(self.backend.stream and text.may_be_rejected(params))
@@ -139,6 +153,14 @@ class _Bound:
             saved["input_tokens"] = response.usage.input_tokens
             saved["output_tokens"] = response.usage.output_tokens
         return saved
+
+
+def _warn_of_thread(tool: str) -> None:
+    steps_of(running_context()).warn(
+        f"a call of the tool {tool!r} has timed out or was cancelled, but a plain function cannot"
+        " be stopped, so it may still have its effect. Make the tool async, or give the timeout"
+        " to the client that it uses"
+    )
 
 
 def _response_in(result: Any) -> Any:

@@ -14,6 +14,7 @@ from pydantic_ai.capabilities import RawToolArgs, ValidatedToolArgs, WrapToolVal
 from pydantic_ai.exceptions import ToolFailed
 
 from quorate.node.worker.steps.adapters import Objection, base_of
+from quorate.pydantic_ai.arguments import Arguments
 from quorate.pydantic_ai.runs import Run, run_of
 from quorate.pydantic_ai.steps import legal
 
@@ -85,7 +86,7 @@ class Call:
         return "attempt" if saved.position is None else "failure"
 
     async def validate(
-        self, args: RawToolArgs, handler: WrapToolValidateHandler
+        self, tool: ToolDefinition, args: RawToolArgs, handler: WrapToolValidateHandler
     ) -> ValidatedToolArgs:
         """Validate the arguments, unless the saved steps show how that has ended."""
         run, key = self.run, self.part.tool_call_id
@@ -98,13 +99,14 @@ class Call:
                 raise
             run.unfit.add(key)
             return self.part.args_as_dict()
+        except Exception as error:
+            # If a validator asks for approval, Pydantic AI raises a private class with the values.
+            if (deferred := getattr(error, "validated_args", None)) is not None:
+                self._as_asked(deferred, tool)
+            raise
         if key in run.verdicts.get("refused", ()) and not self.ahead:
             raise ModelRetry("")  # `Run.conclude_turn` has the words.
-        if not run.is_past(run.turn):
-            kinds = [*map(self.kind_of, run.steps.under(self.scope))]
-            if not kinds or kinds[-1] not in ("result", "child"):
-                run.check_reading(key, with_defaults="question" in kinds)
-        return validated
+        return self._as_asked(validated, tool)
 
     def objection(self, name: str, *, is_task: bool) -> Objection | None:
         """Why *name* must not start: it would repeat a retried call under another key."""
@@ -145,6 +147,26 @@ class Call:
                 " pass its toolset to Agent(toolsets=…), without a wrapper that makes the call"
                 " itself. If it has no effect, give its ToolDefinition durable=False"
             )
+
+    def _as_asked(self, validated: ValidatedToolArgs, tool: ToolDefinition) -> ValidatedToolArgs:
+        """Put the values of its question back. Stops if an unfinished call would have others."""
+        run, given = self.run, self.part.args_as_dict()
+        names = run.steps.under(self.scope)
+        questions = [
+            e for e in names if self.own_name(e) == "ask" and self.kind_of(e) == "question"
+        ]
+        saved = run.steps.read(questions[0]).get("facts") if questions else None
+        arguments = Arguments(given, validated, tool)
+        if saved := run.asked.get(self.name, saved):
+            validated = arguments.restored(saved)
+        run.arguments[self.name] = Arguments(given, validated, tool)
+        if run.is_past(run.turn) or (names and self.kind_of(names[-1]) in ("result", "child")):
+            return validated
+        run.check_reading(self.part.tool_call_id, with_defaults=bool(questions))
+        for path in arguments.changed:
+            how = f"has a call whose approval was asked for with another value of {path!r}"
+            run.stop(run.last_answer, how)
+        return validated
 
     def _was_function(self) -> bool:
         facts = self.run.answer(self.run.turn).get("facts")

@@ -27,6 +27,7 @@ from pydantic_ai import (
     RunContext,
     ToolCallPart,
     ToolDefinition,
+    UserError,
 )
 from pydantic_ai import capabilities as hooks
 from pydantic_ai import durable_exec as durable
@@ -160,7 +161,10 @@ class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
         return clock.start
 
     def get_wrapper_toolset(self, toolset: AbstractToolset[Deps]) -> AbstractToolset[Deps] | None:
-        found = super().get_wrapper_toolset(toolset)
+        try:
+            found = super().get_wrapper_toolset(toolset)
+        except UserError as error:  # The run has not begun, so `on_run_error` is not called.
+            raise (errors.as_final(error) if self.in_durable_context else error) from None
         if not self.in_durable_context or isinstance(toolset, toolsets.Relay):
             return found
         return toolsets.wrapped(found or toolset, self._durable_relay)
@@ -254,9 +258,8 @@ class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
         args: hooks.RawToolArgs,
         handler: hooks.WrapToolValidateHandler,
     ) -> ValidatedToolArgs:
-        del tool_def
         own = call_of(ctx, call)
-        return await (handler(args) if own is None else own.validate(args, handler))
+        return await (handler(args) if own is None else own.validate(tool_def, args, handler))
 
     async def wrap_tool_execute(
         self,
@@ -321,7 +324,7 @@ class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
             elif question or self._approvals:
                 with context.scope(_scope_of(own)):
                     signals[part.tool_call_id] = await approvals.ask(
-                        part, self._on_approval, encrypt=self._backend.encrypt
+                        part, own, self._on_approval, encrypt=self._backend.encrypt
                     )
         for call_id, signal in signals.items():
             answers[call_id] = await approvals.decision(signal, self._approval_timeout)

@@ -26,6 +26,7 @@ from quorate.pydantic_ai import own_errors
 
 _RESTORED = (exceptions.AgentRunError, exceptions.UserError)
 _ABOUT_THE_PROGRAM = (exceptions.UserError, exceptions.UsageLimitExceeded)  # They are not masked.
+_REPEATED = (*_ABOUT_THE_PROGRAM, exceptions.UnexpectedModelBehavior, exceptions.RunTimedOut)
 _PASSING_STATUSES = (408, 409, 429)  # Any other one below 500 would be answered again.
 _KEPT_HEADERS = ("retry-after", "request-id", "x-should-retry")  # Others may be long, or cookies.
 _SEALED_BYTES_MAX = 800  # Of one attribute, so that a message and a body fit into a step's error.
@@ -87,27 +88,24 @@ def restored(failed: StepFailed) -> Exception:
         kind = _class_of(tuple(attributes.pop("classes")))
     except (KeyError, ValueError):  # It was too large, or a scrubber has changed it.
         return failed
-    error = kind.__new__(kind, attributes.get("message"))
+    error: Exception = _blank(kind, attributes.get("message"))
     vars(error).update(vars(failed), **attributes, _failed=failed)
     return error
 
 
 class _Final(SavedError):
-    """It follows from the saved answers, so another attempt of the task would raise it again."""
+    """It follows from the code and the saved steps, so another attempt would raise it again."""
 
 
-def as_final(error: BaseException, last_answer: str) -> BaseException:
-    """*error*, or a copy that fails the task at once, if a limit or the retries are used up."""
-    is_limit = isinstance(error, exceptions.UsageLimitExceeded)
-    is_repeated = is_limit or isinstance(error, exceptions.UnexpectedModelBehavior)
-    if isinstance(error, SavedError) or not is_repeated:
+def as_final(error: BaseException, last_answer: str = "") -> BaseException:
+    """*error*, or a copy that fails the task at once, if each attempt would raise it."""
+    if isinstance(error, SavedError) or not isinstance(error, _REPEATED):
         return error
     original: type = type(error)
-    kind = _final_class(original)
-    final = kind.__new__(kind, *error.args)
+    final: _Final = _blank(_final_class(original), *error.args)
     vars(final).update(vars(error))
     final.__cause__, final.__suppress_context__ = error.__cause__, True
-    if not is_limit:
+    if isinstance(error, exceptions.UnexpectedModelBehavior):
         final.advise(f"{last_answer!r} (from_step in Python), which asks the model again")
     return final.with_traceback(error.__traceback__)
 
@@ -115,6 +113,13 @@ def as_final(error: BaseException, last_answer: str) -> BaseException:
 def is_final(error: BaseException) -> bool:
     """Whether `as_final` has made *error*."""
     return isinstance(error, _Final)
+
+
+def _blank(kind: Any, *args: object) -> Any:
+    """Skips `__init__`. `RunTimedOut` is an `OSError`, but inherits another `__new__`."""
+    error = (OSError if issubclass(kind, OSError) else kind).__new__(kind)
+    error.args = args
+    return error
 
 
 @cache

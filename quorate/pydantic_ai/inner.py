@@ -7,13 +7,18 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import cache
 
-from pydantic_ai import UserError
+from pydantic_ai import UsageLimitExceeded, UserError
 
 from quorate.node.worker.context import Context
 from quorate.node.worker.steps import adapters
 
 _ADVICE = (
     "Run the agent outside the step. If a tool runs it, pass that tool as Tool(…, durable=False)"
+)
+_REPEATS = (
+    "An agent has reached its limit inside a step, so a retry repeats the calls that it has made:"
+    " check their effects first. For new tasks, run it outside the step, or in a"
+    " Tool(…, durable=False). "
 )
 
 _called: ContextVar[list[str] | None] = ContextVar("quorate.inner_calls", default=None)
@@ -33,6 +38,7 @@ def running(agent: str) -> Iterator[None]:
     except Exception as error:
         if called:
             adapters.mark_uncertain(error)
+            amend_advice(error)
             adapters.steps_of(context).warn(
                 f"the agent {agent!r} has failed inside a step after it had called {called[0]!r},"
                 f" so a retry calls its tools again. {_ADVICE}"
@@ -47,6 +53,13 @@ def running(agent: str) -> Iterator[None]:
         raise
     finally:
         _called.set(outer)
+
+
+def amend_advice(error: Exception) -> None:
+    """Pydantic AI advises a higher limit. Add what a retry of the step would then do."""
+    if isinstance(error, UsageLimitExceeded) and _REPEATS not in error.message:
+        error.message = _REPEATS + error.message
+        error.args = (error.message,)
 
 
 @contextmanager

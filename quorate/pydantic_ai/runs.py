@@ -14,7 +14,7 @@ from typing import Any, NoReturn
 
 from pydantic import TypeAdapter
 from pydantic_ai import ModelRequest, ModelRequestPart, RunContext, ToolReturnPart
-from pydantic_ai.exceptions import RunTimedOut, UsageLimitExceeded
+from pydantic_ai.exceptions import RunTimedOut, UsageLimitExceeded, UserError
 from pydantic_ai.messages import RetryFeedbackPart
 
 from quorate.node.worker.context import GiveUp
@@ -22,6 +22,7 @@ from quorate.node.worker.retry import Retry
 from quorate.node.worker.steps.adapters import Objection, Steps
 from quorate.node.worker.steps.errors import is_saved
 from quorate.pydantic_ai import errors
+from quorate.pydantic_ai.arguments import Arguments
 from quorate.pydantic_ai.readings import TEXT, Reading, change_between
 from quorate.pydantic_ai.steps import Facts, workflow_context
 
@@ -60,6 +61,8 @@ class Run:
         self.refused: set[str] = set()  # The calls of this turn that have not passed validation.
         self.unfit: set[str] = set()  # The saved ones that today's code would not let pass.
         self.readings: dict[str, Reading] = {}  # Of this turn's answer, by today's code.
+        self.arguments: dict[str, Arguments] = {}  # Of this turn's calls, by their names.
+        self.asked: dict[str, dict[str, Any]] = {}  # Likewise, as their questions have saved them.
         self.news = Facts()  # About the previous turn, for the step of the next request.
         self._end = end = steps.noted(self.end_name)
         self._success = end.result() if end and end.status == "completed" else {}
@@ -142,6 +145,7 @@ class Run:
         request.parts = parts
         self.news = Facts(retried=retried, refused=sorted(self.refused)) if retried else Facts()
         self.refused, self.unfit = set(), set()
+        self.arguments, self.asked = {}, {}
         self._awaited.clear()
 
     def begin_turn(self, turn: int) -> None:
@@ -205,6 +209,8 @@ class Run:
             self.stop(self.last_answer, f"was the agent's answer, but it now fails with {kind}")
 
     def _save_error(self, error: Exception) -> None:
+        if isinstance(error, UserError):  # Corrected code may go on.
+            return
         is_old = self.lacks_facts(self.turn) and self.steps.later()
         if (errors.is_final(error) or isinstance(error, RunTimedOut)) and not is_old:
             # Other messages may quote the conversation.

@@ -19,7 +19,7 @@ from quorate.node.worker.steps import adapters
 from quorate.node.worker.steps.adapters import is_in_step, on_nested_step, steps_of
 from quorate.node.worker.steps.errors import StepFailed
 from quorate.node.worker.steps.step import StepOptions
-from quorate.pydantic_ai import errors
+from quorate.pydantic_ai import errors, inner
 from quorate.pydantic_ai.usage import Spending
 
 _REMEDY = (
@@ -174,6 +174,8 @@ class _Call:
             with adapters.watching_key(keys.append):
                 return await self._function()
         except Exception as error:
+            if self.spending:
+                inner.amend_advice(error)
             if self.spending and keys and isinstance(error, AgentRunError):
                 adapters.mark_uncertain(error)  # An inner agent has failed after a tool's effect.
             is_last = errors.is_last(error, running_context())

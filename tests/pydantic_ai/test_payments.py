@@ -6,7 +6,7 @@ from decimal import Decimal
 
 import pytest
 from pydantic import create_model
-from pydantic_ai import Agent, PromptedOutput, RunContext, Tool, UsageLimits
+from pydantic_ai import Agent, FunctionToolset, PromptedOutput, RunContext, Tool, UsageLimits
 
 from quorate import Context, task
 from quorate.pydantic_ai import QuorateDurability, task_tool
@@ -225,3 +225,47 @@ def test_a_program_catches_its_own_exception(quorate_cluster, tool, amount, encr
 
     assert handle.result(timeout=30) == f"declined 5: {amount!r}"
     assert bool(handle.task()["warnings"]) == isinstance(amount, Decimal)
+
+
+@pytest.mark.parametrize("capabilities", [[], [QuorateDurability()]])
+def test_the_limit_of_an_inner_agent_says_that_a_retry_repeats_calls(start, capabilities):
+    inner = Agent(Script(CALL, results).model, name="in", tools=[refund], capabilities=capabilities)
+    handle = start(around(inner, UsageLimits(request_limit=2)), replay=False)
+
+    assert error_of(handle).count("a retry repeats") == 1
+
+
+@pytest.mark.parametrize(
+    "options", [{"timeout": 0.5}, {"metadata": {"quorate": {"timeout": 0.5, "max_attempts": 1}}}]
+)
+def test_a_plain_tool_that_outlives_its_timeout_gets_a_warning(start, options):
+    def work() -> None:  # After the timeout of a step, Pydantic AI waits for the thread.
+        (released if "timeout" in options else Context.current().cancelled).wait(60)
+
+    released, tool = threading.Event(), Tool(work, **options)
+    handle = start(Script([("work", {})], results).agent(tool), replay=False)
+    error = error_of(handle)
+    released.set()
+
+    assert "may still have its effect" in str(handle.task()["warnings"])
+    assert error or "may still have its effect" in handle.result()
+
+
+@pytest.mark.parametrize("cause", ["timeout", "toolset", "handler"])
+def test_an_error_that_each_attempt_would_repeat_fails_at_once(quorate_cluster, cause):
+    tool = task("refund")(refund) if cause == "handler" else Tool(refund, requires_approval=True)
+    agent, attempts = Script(CALL, results).agent(tool), set()
+    options = {"timeout": {"timeout": 600}, "toolset": {"toolsets": [FunctionToolset([line])]}}
+
+    @task("hopeless", max_attempts=2)
+    async def hopeless(context: Context) -> None:
+        attempts.add(context.attempt)
+        await agent.run("go", **options.get(cause, {}))
+
+    quorate_cluster.serve(hopeless)
+    handle = hopeless.submit()
+    quorate_cluster.advance(1_000)
+
+    assert (handle.task()["status"], attempts) == ("failed", {1})
+    assert error_of(handle).startswith("RunTimedOut" if cause == "timeout" else "UserError")
+    assert "plain retry" not in error_of(handle)

@@ -61,7 +61,10 @@ def is_saved(error: BaseException) -> bool:
     """Whether *error* is a `SavedError`, or a group of nothing else."""
     if isinstance(error, BaseExceptionGroup):
         return all(map(is_saved, error.exceptions))
-    return isinstance(error, SavedError)
+    # A library may raise an adapter's error anew, with the class that the adapter has extended.
+    kind, cause = type(error), error.__cause__
+    is_copy = isinstance(cause, kind) and type(cause).__name__ == kind.__name__
+    return isinstance(error, SavedError) or (is_copy and isinstance(cause, SavedError))
 
 
 def advice_for(error: BaseException | None) -> str:
