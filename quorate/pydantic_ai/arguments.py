@@ -1,7 +1,7 @@
 """Saves the validated arguments of a call with its question, and holds the call to them.
 
-A factory may give another value each time, so its saved value is put back. If a value that the
-model gave is validated to another one, its unit may have changed, so neither of them is safe.
+A factory or a validator may give another value each time, so the saved value is put back.
+A validator may also have got another unit, which looks the same, so that deserves a warning.
 """
 
 from __future__ import annotations
@@ -30,6 +30,7 @@ class Arguments:
         self, given: dict[str, Any], validated: dict[str, Any], tool: ToolDefinition
     ) -> None:
         self.changed: list[str] = []  # The paths of the values that `restored` has not put back.
+        self.overruled: list[str] = []  # Those that it has, in place of a validator's new value.
         self._given = given
         self._offered = set(tool.parameters_json_schema.get("properties", ()))
         self._only = None  # A lone parameter whose fields the model sees as the parameters.
@@ -67,9 +68,11 @@ class Arguments:
                     kept[key] = self._restored(members[key], each, own, f"{path}{name}.")
                 return _replaced(value, kept)
             path += str(lost[0]) if lost else ""
-        elif (given is _ABSENT or isinstance(value, _FRESH)) and not isinstance(today, list | dict):
+        elif not isinstance(today, list | dict):
             with suppress(ValueError, PydanticUserError):
                 if _plain(approved := TypeAdapter(type(value)).validate_python(saved)) == saved:
+                    if not (given is _ABSENT or isinstance(value, _FRESH)):
+                        self.overruled.append(path.removesuffix("."))
                     return approved
         self.changed.append(path.removesuffix("."))
         return value
@@ -82,6 +85,16 @@ def with_defaults(given: Any, saved: Any) -> Any:
     if isinstance(given, list) and isinstance(saved, list) and len(given) == len(saved):
         return list(map(with_defaults, given, saved))
     return given
+
+
+def added_fields(today: Any, saved: Any, path: str = "") -> Iterator[str]:
+    """The paths that only the first of these two saved forms has."""
+    if (former := _members(saved)) is not None:
+        for name, each in (_members(today) or {}).items():
+            if name in former:
+                yield from added_fields(each, former[name], f"{path}{name}.")
+            else:
+                yield f"{path}{name}"
 
 
 def _members(value: Any) -> dict[Any, Any] | None:

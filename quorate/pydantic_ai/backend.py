@@ -25,6 +25,7 @@ from quorate.pydantic_ai.tools import refuse_bare_handler
 
 METADATA_KEY = "quorate"  # In a tool's metadata, for the options of its steps.
 RELAY_ID = "quorate relay"  # See `toolsets.Relay`.
+MAY_HAVE_EFFECT = " The call may still have its effect."  # For the model, after a timeout.
 
 Operation = durable.DurableOperation[Any, Any, Any]
 
@@ -119,7 +120,7 @@ class _Bound:
             raise
         if is_plain and _TIMED_OUT.fullmatch(str(saved["value"].get("message"))):
             _warn_of_thread(params.name)
-            saved["value"]["message"] += " The call may still have its effect."
+            saved["value"]["message"] += MAY_HAVE_EFFECT
         return saved
 
     async def _request(self, params: durable.ModelRequestParams, run: Run) -> Saved:

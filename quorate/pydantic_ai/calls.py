@@ -14,7 +14,7 @@ from pydantic_ai.capabilities import RawToolArgs, ValidatedToolArgs, WrapToolVal
 from pydantic_ai.exceptions import ToolFailed
 
 from quorate.node.worker.steps.adapters import Objection, base_of
-from quorate.pydantic_ai.arguments import Arguments
+from quorate.pydantic_ai.arguments import Arguments, added_fields
 from quorate.pydantic_ai.runs import Run, run_of
 from quorate.pydantic_ai.steps import legal
 
@@ -157,8 +157,8 @@ class Call:
         ]
         saved = run.steps.read(questions[0]).get("facts") if questions else None
         arguments = Arguments(given, validated, tool)
-        if saved := run.asked.get(self.name, saved):
-            validated = arguments.restored(saved)
+        if values := run.asked.get(self.name, saved):
+            validated = arguments.restored(values)
         run.arguments[self.name] = Arguments(given, validated, tool)
         if run.is_past(run.turn) or (names and self.kind_of(names[-1]) in ("result", "child")):
             return validated
@@ -166,6 +166,17 @@ class Call:
         for path in arguments.changed:
             how = f"has a call whose approval was asked for with another value of {path!r}"
             run.stop(run.last_answer, how)
+        for path in arguments.overruled:
+            run.steps.warn(
+                f"a validator of the tool {tool.name!r} now gives another value of {path!r}. The"
+                " call keeps the value that it had when its approval was asked for, which is"
+                " wrong if the tool now expects another unit"
+            )
+        for path in added_fields(arguments.saved_form(), saved) if saved is not None else ():
+            run.steps.warn(
+                f"the tool {tool.name!r} has got the parameter {path!r} since its approval was"
+                " asked for, so an approved call runs with a default that the question did not show"
+            )
         return validated
 
     def _was_function(self) -> bool:

@@ -21,6 +21,7 @@ _REPEATS = (
     " Tool(…, durable=False). "
 )
 
+step_name: ContextVar[str] = ContextVar("quorate.outer_step", default="")
 _called: ContextVar[list[str] | None] = ContextVar("quorate.inner_calls", default=None)
 
 
@@ -45,9 +46,12 @@ def running(agent: str) -> Iterator[None]:
             )
         if isinstance(error, UserError) and "DeferredToolRequests" in str(error):
             # Pydantic AI raises this very exception, whatever a wrapper raises instead.
+            step = repr(step_name.get()) if step_name.get() else "that step"
             error.message = (
                 f"the agent {agent!r} cannot wait for an approval or another deferred call inside"
-                f" a step. {_ADVICE}"
+                f" a step. {_ADVICE}. Then retry this task from {step} (from_step in Python). That"
+                " repeats the agent's calls and all later steps with new keys: check their effects"
+                " first"
             )
             error.args = (error.message,)
         raise

@@ -63,6 +63,7 @@ class Run:
         self.readings: dict[str, Reading] = {}  # Of this turn's answer, by today's code.
         self.arguments: dict[str, Arguments] = {}  # Of this turn's calls, by their names.
         self.asked: dict[str, dict[str, Any]] = {}  # Likewise, as their questions have saved them.
+        self.cut_off: set[str] = set()  # The tools with steps or a child that were interrupted.
         self.news = Facts()  # About the previous turn, for the step of the next request.
         self._end = end = steps.noted(self.end_name)
         self._success = end.result() if end and end.status == "completed" else {}
@@ -79,6 +80,8 @@ class Run:
                 yield
         except Exception as error:
             self.check_error(error)  # A hook may have raised it after `on_run_error`.
+            for tool in sorted(self.cut_off) if isinstance(error, RunTimedOut) else ():
+                self.warn_of_timeout(tool)
             self._save_error(error)
             raise
         else:
@@ -174,8 +177,19 @@ class Run:
                 self.stop(self.last_answer, how)
             self.steps.warn(f"the step {self.last_answer!r} {how}")  # Perhaps it always has.
         for path in change.defaults if with_defaults else ():
-            how = f"has a call whose approval was asked for with another default of {path!r}"
-            self.stop(self.last_answer, how)
+            what = f"another default of {path!r}"
+            if path not in self.readings.get(key, {}):
+                what = f"{path!r}, which is now dropped or renamed, or has no fixed default"
+            self.stop(self.last_answer, f"has a call whose approval was asked for with {what}")
+
+    def warn_of_timeout(self, tool: str) -> None:
+        """Say what a timeout of this turn means for a *tool* that has steps or a child."""
+        if not self.is_past(self.turn):
+            self.steps.warn(
+                f"a call of the tool {tool!r} has timed out, but may still have its effect: a"
+                " cancel undoes nothing by itself, and cannot stop a plain function. Check the"
+                " effect before the call is repeated"
+            )
 
     def objection_to(self, name: str, how: str) -> Objection:
         """Like `stop`, for a guard."""

@@ -106,6 +106,7 @@ async def run_step(
     """
     context, call = running_context(), _Call(function, encrypt=encrypt, is_trial=may_have_steps)
     step = context.step(name, call.encrypted if encrypt else call.clear, *inputs)
+    call.name = step.name
     # New code must know of a tool that a crash has cut off. Otherwise it could use another key.
     adapters.prepare(step, is_announced=usage is not None, remedy=_REMEDY)
     if usage is not None:
@@ -136,6 +137,7 @@ async def run_step(
 class _Call:
     """The function of a step. A closure would make each replay digest the whole conversation."""
 
+    name = ""
     has_run = _has_steps = False
     spending: Spending | None = None
 
@@ -148,6 +150,7 @@ class _Call:
 
     async def clear(self, *_inputs: object) -> Saved:
         self.has_run = True
+        inner.step_name.set(self.name)
         outer = on_nested_step.get()  # With a test's own `Context`, the caller shares it.
         if self._is_trial:
             on_nested_step.set(self._on_nested_step)

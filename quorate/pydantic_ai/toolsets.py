@@ -6,6 +6,7 @@ timeout of a tool that is no step.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -23,10 +24,11 @@ from pydantic_ai import (
     ToolsetTool,
     WrapperToolset,
 )
+from pydantic_ai.exceptions import RunTimedOut
 from pydantic_core import SchemaValidator, core_schema
 
 from quorate.pydantic_ai import tools
-from quorate.pydantic_ai.backend import RELAY_ID
+from quorate.pydantic_ai.backend import MAY_HAVE_EFFECT, RELAY_ID
 from quorate.pydantic_ai.calls import Call, executing
 from quorate.pydantic_ai.clocks import SPARE_SECONDS
 from quorate.pydantic_ai.runs import Run, run_of
@@ -153,9 +155,17 @@ class _Whole(_Relaying):
                 return await self._saved_outcome(call, ctx, tool)
             if is_task:
                 call.note_task()
-            with run.steps.guard(partial(call.objection, is_task=is_task)):
-                return await self.wrapped.call_tool(name, tool_args, ctx, tool)
-        raise ModelRetry(f"Timed out after {seconds} seconds." if seconds else "Timed out.")
+            try:
+                with run.steps.guard(partial(call.objection, is_task=is_task)):
+                    return await self.wrapped.call_tool(name, tool_args, ctx, tool)
+            except (RunTimedOut, asyncio.CancelledError):  # Another call may see the timeout first.
+                if tool.tool_def.durable is False:
+                    run.cut_off.add(name)
+                raise
+        run.warn_of_timeout(name)
+        # If the model has been told already, `Run.conclude_turn` puts those words back.
+        words = f"Timed out after {seconds} seconds." if seconds else "Timed out."
+        raise ModelRetry(words if run.lacks_facts(run.turn + 1) else words + MAY_HAVE_EFFECT)
 
     async def _saved_outcome(self, call: Call, ctx: RunContext[Any], tool: ToolsetTool[Any]) -> Any:
         step = call.ahead[0]

@@ -48,6 +48,9 @@ class Chat:
         assert self.handle.task()["status"] == "completed", self.handle.task()["error"]
         return self.handle.result()
 
+    def findings(self):
+        return findings_of(self._handler, self.handle)
+
     def problems(self):
         return problems_of(self._handler, self.handle)
 

@@ -59,16 +59,29 @@ def test_a_factorys_value_is_shown_and_kept(quorate_cluster, shape):
 
 
 @pytest.mark.parametrize("shape", SHAPES)
-def test_a_changed_validator_stops_only_an_unfinished_call(quorate_cluster, shape):
-    chat = Chat(quorate_cluster, former := paying(shape, asked := []))
-    chat.agent = changed = paying(shape, asked, factor=100)
+def test_a_validators_value_is_kept_with_a_warning(quorate_cluster, shape):
+    chat = Chat(quorate_cluster, paying(shape, asked := [], factor=1.5))
+    chat.agent = paying(shape, asked, factor=100)  # An integer cannot hold the saved value.
     assert [(e.kind, "amount'" in e.text) for e in chat.problems()] == [("stops", True)]
 
-    chat.agent = former
+    chat.agent = paying(shape, asked, factor=1.25)
+    assert [(e.kind, "amount'" in e.text) for e in chat.findings()] == [("warning", True)]
     chat.handle.signal(asked[0].signal, True)
-    quorate_cluster.run_until_idle()
-    chat.agent = changed
-    assert chat.end() == ["7 EUR"]
+    assert chat.end() == ["10.5 EUR"]
+    assert "another unit" in str(chat.handle.task()["warnings"])
+
+
+def test_a_parameter_that_the_question_did_not_show_gets_a_warning(quorate_cluster):
+    def agent(pay):
+        return script.agent(Tool(pay, name="pay", requires_approval=True), on_approval=asked.append)
+
+    script, asked = Script([("pay", {})], results), []
+    chat = Chat(quorate_cluster, agent(lambda: 0))
+    chat.agent = agent(lambda fee=9: fee)
+
+    assert [(e.kind, "'fee'" in e.text) for e in chat.findings()] == [("warning", True)]
+    chat.handle.signal(asked[0].signal, True)
+    assert (chat.end(), "'fee'" in str(chat.handle.task()["warnings"])) == (["9"], True)
 
 
 @pytest.mark.parametrize("replay", [False, True])

@@ -112,8 +112,22 @@ def test_the_timeout_of_a_task_as_a_tool_lasts_across_replays(quorate_cluster, i
         chat.handle.wake()
         quorate_cluster.advance(2_000)
 
-    assert chat.end() == ["Timed out after 3600 seconds."]
+    assert chat.end() == ["Timed out after 3600 seconds. The call may still have its effect."]
+    assert "may still have its effect" in str(chat.handle.task()["warnings"])
     assert [each.status for each in quorate_cluster.submitted(work)] == ["cancelled"]
+
+
+def test_the_words_for_a_timeout_of_steps_stay_in_replays(quorate_cluster):
+    async def work() -> None:
+        await Context.current().sleep("long", 5_000)
+
+    script = Script(WORK, results, results)
+    chat = Chat(quorate_cluster, script.agent(Tool(work, durable=False, timeout=60)))
+    quorate_cluster.advance(100)
+    chat.agent = script.agent(Tool(work, durable=False, timeout=90))
+
+    told = "Timed out after 60 seconds. The call may still have its effect."
+    assert (chat.end("again"), len(chat.handle.task()["warnings"])) == ([told] * 2, 1)
 
 
 def test_a_timeout_cancels_all_children_and_a_retry_gives_new_time(quorate_cluster):
@@ -129,6 +143,7 @@ def test_a_timeout_cancels_all_children_and_a_retry_gives_new_time(quorate_clust
 
     assert [each.status for each in quorate_cluster.submitted(work)] == ["cancelled"] * 2
     assert handle.task()["error"].startswith("RunTimedOut")
+    assert "may still have its effect" in str(handle.task()["warnings"])
     seconds[0] = 9_000
     handle.retry()
     quorate_cluster.advance(6_000)

@@ -78,6 +78,7 @@ def line(**defaults):
     [
         ({"cents": 0, "fee": 1}, "lines.amount"),
         ({"amount": 0, "fee": 500}, "lines.fee"),
+        ({"amount": 0}, "'lines.fee', which is now dropped or renamed"),
         ({"amount": 9, "fee": 1, "added": 0}, None),
     ],
 )
@@ -159,11 +160,11 @@ def test_a_call_with_an_unknown_outcome_gets_no_other_key(quorate_cluster, chang
     assert len(set(keys)) == 1
 
 
-def around(inner, limits=None):
+def around(inner, limits=None, **options):
     async def delegate(ctx: RunContext) -> str:
         return (await inner.run("go", usage=ctx.usage, usage_limits=limits)).output
 
-    return Script([("delegate", {})], results).agent(delegate)
+    return Script([("delegate", {})], results).agent(Tool(delegate, **options))
 
 
 @pytest.mark.parametrize("capabilities", [[], [QuorateDurability()]])
@@ -185,10 +186,21 @@ def test_calls_of_an_inner_agent_that_share_a_key_get_a_warning(start, calls):
     assert ("same step_key" in str(handle.task()["warnings"])) == (calls == 2)
 
 
-def test_an_approval_inside_a_step_names_the_remedy(start):
-    inner = Script(CALL, results).agent(Tool(refund, requires_approval=True))
+def test_an_approval_inside_a_step_names_the_remedy(quorate_cluster):
+    script, asked = Script(CALL, [("more", {"order": 8})], results), []
+    more = Tool(refund, name="more", requires_approval=True)
+    agents = [around(inner := script.agent(refund, more, on_approval=asked.append))]
+    quorate_cluster.serve(handler := asking(lambda: agents[-1]))
+    handle, step = handler.submit(), "bot 1/tool 1.1/delegate#1"
+    quorate_cluster.run_until_idle(raise_failures=False)
+    assert f"durable=False). Then retry this task from {step!r}" in error_of(handle)
+    assert "check their effects first" in error_of(handle)
 
-    assert "durable=False" in error_of(start(around(inner), replay=False))
+    agents.append(around(inner, durable=False))
+    handle.retry(from_step=step)
+    quorate_cluster.run_until_idle()
+    handle.signal(asked[0].signal, True)
+    assert (handle.result(timeout=30), len(set(keys))) == ("paid 7, paid 8", 3)
 
 
 class DeclinedError(Exception):
