@@ -32,6 +32,7 @@ Schema = dict[str, Any]
 
 UNDESCRIBED = "x-undescribed"  # Its value says why a schema allows any value.
 ADJUSTED = "x-adjusted"  # Python may change the value before it checks the bounds within.
+HIDDEN_DEFAULT = "x-hidden-default"
 
 _LIMITS = {"gt": "exclusiveMinimum", "ge": "minimum", "lt": "exclusiveMaximum", "le": "maximum"}
 _NO_FORM = "pydantic knows no JSON Schema for it: annotate it with `WithJsonSchema`"
@@ -43,15 +44,17 @@ _EXACT_MAX = 2**53  # Above this, a double no longer has every integer.
 
 def json_schemas(
     annotations: Sequence[tuple[Annotation, JsonSchemaMode]],
+    is_public: Callable[[type, str, object], bool],
 ) -> tuple[list[Schema], dict[str, Schema]]:
     """Return a schema for each annotation, and the `$defs` to which they refer.
 
     The mode is "serialization" for a result, which has all its fields. A type whose plain form is
     unknown gets the keyword `UNDESCRIBED`. If a schema has a format and several types, the first is
-    the usual one.
+    the usual one. *is_public* says whether to show a default, given its class, field and value.
     """
+    forms = type("Forms", (_PlainForms,), {"_is_public": staticmethod(is_public)})
     inputs = [(at, mode, _adapter(each)) for at, (each, mode) in enumerate(annotations)]
-    found, shared = TypeAdapter.json_schemas(inputs, schema_generator=_PlainForms)
+    found, shared = TypeAdapter.json_schemas(inputs, schema_generator=forms)
     schemas = [found[at, mode]["prefixItems"][0] for at, mode, _ in inputs]
     for schema, (each, _) in zip(schemas, annotations, strict=True):
         if not each.is_known and each.hint is not inspect.Parameter.empty:
@@ -82,15 +85,18 @@ class _PlainForms(GenerateJsonSchema):
     ignored_warning_kinds = {"skipped-choice", "non-serializable-default"}  # noqa: RUF012
 
     _owner: Any = None  # The class whose fields are being described, if pydantic has made it.
+    _class: Any = None  # The same, whoever has made it.
+    _is_public: Callable[[type, str, object], bool]
 
     def generate_inner(self, schema: Any) -> Schema:
-        outer = self._owner
+        outer = self._owner, self._class
         if schema["type"] in _CLASSES:
+            self._class = schema.get("cls")
             self._owner = schema["cls"] if has_pydantic_fields(schema.get("cls", dict)) else None
         try:
             described = super().generate_inner(self._with_written_form(_unskipped(schema)))
         finally:
-            self._owner = outer
+            self._owner, self._class = outer
         if described.get("type") == "string" and "$bytes" in described.get("properties", ()):
             described["type"] = ["string", "object"]  # A model writes encoded text as bytes.
         return described
@@ -114,14 +120,23 @@ class _PlainForms(GenerateJsonSchema):
         return {"type": "union", "choices": [own, written], **reference}
 
     def model_fields_schema(self, schema: Any) -> Schema:
-        fields = {name: self._as_sent(name, each) for name, each in schema["fields"].items()}
+        fields = {
+            name: self._as_sent(name, self._judged(name, each))
+            for name, each in schema["fields"].items()
+        }
         return super().model_fields_schema(schema | {"fields": fields})
 
     def dataclass_args_schema(self, schema: Any) -> Schema:
         is_result = self.mode == "serialization"
         kept = [each for each in schema["fields"] if not (is_result and each.get("init_only"))]
-        fields = [self._as_sent(each["name"], each) for each in kept]
+        fields = [self._as_sent(each["name"], self._judged(each["name"], each)) for each in kept]
         return super().dataclass_args_schema(schema | {"fields": fields})
+
+    def _judged(self, name: str, field: Any) -> Any:
+        own = field["schema"]
+        if "default" in own and self._is_public(self._class, name, own["default"]):
+            return field | {"schema": own | {"is_public": True}}
+        return field
 
     def _as_sent(self, name: str, field: Any) -> Any:
         """Of the names under which a field is read, choose the one that `Record.trimmed` writes."""
@@ -272,7 +287,11 @@ class _PlainForms(GenerateJsonSchema):
             described["default"] = default
         if schema.get("default", ...) is None:
             described.pop("default", None)
-            return or_null(described) | {"default": None}
+            described = or_null(described) | {"default": None}
+        is_public = schema.get("is_public") or "const" in described
+        if schema.get("default", _MISSING) is not _MISSING and not is_public:
+            described.pop("default", None)
+            described[HIDDEN_DEFAULT] = True
         return described
 
     def field_is_required(self, field: Any, total: bool) -> bool:

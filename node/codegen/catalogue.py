@@ -16,6 +16,7 @@ from quorate.gateway.client.signals import Signal, hint_of
 from quorate.gateway.conversion.annotations import Annotation
 from quorate.gateway.conversion.encryption.places import Places
 from quorate.gateway.conversion.json_schemas import (
+    HIDDEN_DEFAULT,
     UNDESCRIBED,
     Schema,
     allows_anything,
@@ -23,14 +24,14 @@ from quorate.gateway.conversion.json_schemas import (
     or_null,
 )
 from quorate.gateway.conversion.values import plain
-from quorate.node.codegen.defaults import public_default, written_defaults
+from quorate.node.codegen.defaults import is_public_field, public_default, written_defaults
+from quorate.node.codegen.unions import mark_tags
 from quorate.node.worker.handler import Handler
 from quorate.node.worker.loading.imports import referred_to_by, values_in, with_imported
 from quorate.node.worker.readings import doubt
 from quorate.node.worker.tasks import options_of
 
 ENCRYPTED = "x-encrypted"
-HIDDEN_DEFAULT = "x-hidden-default"
 OPTIONS = "x-options"
 
 log = logging.getLogger(__name__)
@@ -51,8 +52,15 @@ def catalogue_of(handlers: Mapping[str, Handler[..., Any]]) -> Schema:
         [
             (each, "serialization" if kind == "result" else "validation")
             for (_, kind, _), each in annotations.items()
-        ]
+        ],
+        is_public_field,
     )
+    for pair in dict.fromkeys(mark_tags([schemas, definitions], definitions)):
+        log.warning(
+            "%s and %s cannot always be told apart in their union, so one may arrive as the other:"
+            " give both a `Literal` field, with different values",
+            *pair,
+        )
     parts: dict[str, dict[str, dict[str, Schema]]] = {name: {} for name in handlers}
     for ((name, kind, part), each), schema in zip(annotations.items(), schemas, strict=True):
         _warn_of_undescribed(schema, f"{name}: {kind}.{part}".removesuffix("."))

@@ -1,7 +1,7 @@
-"""Which defaults of a handler's parameters a generated file may contain.
+"""Which defaults of parameters and fields a generated file may contain.
 
 The file may reach a browser. A value does not show whether it came from the environment, so the
-signature's source decides.
+source decides.
 """
 
 from __future__ import annotations
@@ -9,24 +9,24 @@ from __future__ import annotations
 import ast
 import inspect
 from collections.abc import Callable
+from contextlib import suppress
 from decimal import Decimal
 from enum import Enum
-from typing import Any
+from functools import cache
+from typing import Any, get_type_hints
 
+from quorate.gateway.conversion.encryption.places import has_encrypted
 from quorate.gateway.conversion.json_schemas import Schema
 
 _ARITHMETIC = (ast.Constant, ast.UnaryOp, ast.BinOp, ast.unaryop, ast.operator)
+_LITERALS = (*_ARITHMETIC, ast.List, ast.Tuple, ast.Set, ast.Dict, ast.Load, ast.keyword)
+_VALUE_CLASSES = ("Decimal", "date", "datetime", "time", "timedelta", "UUID", "Path", "frozenset")
 _EXACT_MAX = 2**53
 
 
 def written_defaults(function: Callable[..., Any]) -> dict[str, ast.expr | None]:
     """The expressions of the defaults by name, or nothing if the source cannot be read."""
-    try:
-        source = inspect.getsource(function)
-        tree = ast.parse(f"if True:\n{source}" if source[0].isspace() else source)
-    except (OSError, TypeError, SyntaxError):
-        return {}
-    for node in ast.walk(tree):
+    for node in _nodes_of(function):
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
             own = node.args
             last = zip(reversed(own.posonlyargs + own.args), reversed(own.defaults), strict=False)
@@ -47,6 +47,55 @@ def public_default(value: object, written: ast.expr | None, schema: Schema) -> o
     if written and all(isinstance(each, _ARITHMETIC) for each in ast.walk(written)):
         return _number(value)
     return None
+
+
+def is_public_field(owner: type, name: str, value: object) -> bool:
+    """Whether the class spells this default out, and the field is not encrypted."""
+    declared = next((own[name] for own in map(_fields_of, owner.__mro__) if name in own), None)
+    if declared is None:
+        return value is None
+    is_encrypted = "Encrypted" in ast.unparse(declared.annotation)
+    with suppress(NameError, TypeError, AttributeError):  # An alias may stand for it.
+        is_encrypted |= has_encrypted(get_type_hints(owner, include_extras=True).get(name))
+    written: ast.expr | None = declared.value
+    for call in [written] if written else ast.walk(declared.annotation):
+        if isinstance(call, ast.Call) and _called(call) in ("Field", "field"):
+            named = [each.value for each in call.keywords if each.arg == "default"]
+            written = next(iter(call.args + named), written)
+    return written is not None and not (is_encrypted and value) and _is_literal(written, value)
+
+
+def _is_literal(node: ast.AST, value: object) -> bool:
+    if isinstance(node, ast.Attribute):
+        items = value if isinstance(value, list | tuple) else [value]
+        return any(isinstance(each, Enum) and each.name == node.attr for each in items)
+    if isinstance(node, ast.Call) and _called(node) in _VALUE_CLASSES:
+        given: list[ast.AST] = [*node.args, *node.keywords]  # `time()` may be the clock.
+        return bool(given or not value) and all(_is_literal(each, value) for each in given)
+    parts = ast.iter_child_nodes(node)
+    return isinstance(node, _LITERALS) and all(_is_literal(each, value) for each in parts)
+
+
+def _called(call: ast.Call) -> str:
+    return ast.unparse(call.func).rpartition(".")[2]
+
+
+@cache
+def _fields_of(owner: type) -> dict[str, ast.AnnAssign | None]:
+    """The declarations of the class's own fields. None if the source does not show one."""
+    fields: dict[str, ast.AnnAssign | None] = {}
+    with suppress(NameError):
+        fields = dict.fromkeys(inspect.get_annotations(owner))
+    body = next((each.body for each in _nodes_of(owner) if isinstance(each, ast.ClassDef)), [])
+    return fields | {ast.unparse(e.target): e for e in body if isinstance(e, ast.AnnAssign)}
+
+
+def _nodes_of(definition: Callable[..., Any]) -> list[ast.AST]:
+    try:
+        source = inspect.getsource(definition)
+        return list(ast.walk(ast.parse(f"if True:\n{source}" if source[0].isspace() else source)))
+    except (OSError, TypeError, SyntaxError):
+        return []
 
 
 def _number(value: object) -> float | None:

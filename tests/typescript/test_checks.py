@@ -1,10 +1,12 @@
 """What a client and a worker in TypeScript accept, with schemas generated from annotations."""
 
 import json
+import os
 import re
 from dataclasses import dataclass
+from datetime import UTC, date, datetime
 from decimal import Decimal
-from typing import Annotated
+from typing import Annotated, Any, Literal, NamedTuple
 
 import pydantic as p
 import pytest
@@ -12,7 +14,7 @@ import pytest
 from quorate import Encrypted
 from quorate.node.codegen.catalogue import catalogue_of
 from quorate.node.codegen.typescript import typescript_of
-from tests.gateway.conversion.test_union_members import MISTAKEN, PLAIN, Full, Partial
+from tests.gateway.conversion.test_union_members import MISTAKEN, PLAIN, Full, Partial, Whole
 from tests.typescript.test_samples import handler_of
 
 pytestmark = pytest.mark.slow
@@ -53,6 +55,18 @@ class Export(p.BaseModel):
 class Payer:
     age: int
     iban: Encrypted[str]
+
+
+@dataclass
+class Charge:
+    cents: int
+    kind: Literal["charge"] = "charge"
+
+
+@dataclass
+class Refund:
+    cents: int
+    kind: Literal["refund"] = "refund"
 
 
 @pytest.fixture
@@ -164,3 +178,66 @@ def test_a_message_says_what_to_change_and_hides_only_secrets(outcomes):
 
     for wanted, outcome in zip(expected.values(), outcomes(*expected), strict=True):
         assert wanted in str(outcome["sent"])
+
+
+def test_a_class_that_would_pass_for_an_earlier_one_needs_its_tag(outcomes):
+    hint = Charge | Refund
+    bare, tagged = outcomes((hint, "{ cents: 5 }"), (hint, "{ cents: 5, kind: 'refund' }"))
+
+    written = typescript_of(catalogue_of({"move": handler_of(hint)}))
+    assert 'Tagged<ChargeInput, "kind"> | quorate.Tagged<RefundInput, "kind">;' in written
+    assert bare["sent"] == {"cents": 5}
+    assert "value.kind is missing" in bare["warnings"][0]
+    assert tagged["warnings"] == []
+
+
+def test_classes_that_cannot_be_told_apart_are_named(caplog):
+    catalogue_of({"move": handler_of(list[Full | Partial | Whole | Charge | Refund])})
+
+    (message,) = caplog.messages
+    assert message.startswith("Full and Whole cannot always be told apart")
+
+
+def test_a_default_of_a_field_that_may_be_a_secret_is_left_out(outcomes, monkeypatch):
+    monkeypatch.setenv("PAYMENT_KEY", "hunter2")
+
+    class Account(p.BaseModel):
+        key: str = os.environ["PAYMENT_KEY"]
+        keys: list[str] = p.Field(default=[os.environ["PAYMENT_KEY"]])
+        is_live: bool = "PAYMENT_KEY" in os.environ
+        currency: str = "eur"
+
+    class Login(NamedTuple):
+        key: str = os.environ["PAYMENT_KEY"]
+
+    @dataclass
+    class Bank:
+        account: Account
+        login: Login
+        key: str = os.environ["PAYMENT_KEY"]
+        pin: Encrypted[str] = "hunter2"
+
+    (outcome,) = outcomes((Account, "{}"))
+
+    assert "hunter2" not in json.dumps(catalogue_of({"bank": handler_of(Bank)}))
+    assert outcome["handled"] == outcome["read"] == {"currency": "eur"}
+    assert "arguments.value.key is undefined" in outcome["warnings"][0]
+
+
+def test_a_time_at_midnight_does_not_become_a_day(outcomes):
+    hint = list[date | datetime]
+    (outcome,) = outcomes((hint, "[new Date(0), '1970-01-01']"))
+
+    arrived = handler_of(hint).annotations["value"].read(outcome["sent"])
+
+    assert arrived == [datetime(1970, 1, 1, tzinfo=UTC), date(1970, 1, 1)]
+
+
+def test_an_instance_that_is_sent_empty_causes_one_warning(outcomes):
+    money = "new (class { #cents = 5; get cents() { return this.#cents; } })()"
+
+    lost, typed, empty = outcomes((Any, money), (Charge, money), (Any, "{}"))
+
+    (warning,) = lost["warnings"]
+    assert "arguments.value is sent as {}" in warning
+    assert typed["warnings"] == empty["warnings"] == []

@@ -25,19 +25,25 @@ export interface Surplus {
 }
 
 const WARNINGS_MAX = 20; // For each class.
-const warned = new WeakMap<Schema, Set<string>>();
+const warned = new WeakMap<object, Set<string>>();
 
 /** They are still sent, because the reader may have a newer class, or a validator for them. */
 export function warnOf({ part, schema, keys }: Surplus): void {
-	const known = warned.get(schema) ?? new Set();
 	for (const key of keys) {
-		if (known.has(key) || known.size >= WARNINGS_MAX) continue;
-		warned.set(schema, known.add(key));
-		console.warn(
-			`quorate: ${part.placeOf(key)} is not declared, so the cluster stores it, but Python ` +
+		warnOnce(
+			schema,
+			key,
+			`${part.placeOf(key)} is not declared, so the cluster stores it, but Python ` +
 				"drops it. Declare it, or leave it out",
 		);
 	}
+}
+
+export function warnOnce(owner: object, key: string, message: string): void {
+	const known = warned.get(owner) ?? new Set();
+	if (known.has(key) || known.size >= WARNINGS_MAX) return;
+	warned.set(owner, known.add(key));
+	console.warn(`quorate: ${message}`);
 }
 
 export function gettersOf(given: object): string[] {

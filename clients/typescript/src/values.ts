@@ -6,7 +6,7 @@ import { type Bounds, brokenBound } from "./bounds.js";
 import { isWhole, type Places, placesAt } from "./encryption.js";
 import { InvalidValue } from "./errors.js";
 import { isMembers, type Members, type Plain, put } from "./msgpack.js";
-import { gettersOf, type Located, Rival, type Surplus, warnOf } from "./undeclared.js";
+import { gettersOf, type Located, Rival, type Surplus, warnOf, warnOnce } from "./undeclared.js";
 
 /** The part of JSON Schema that `quorate codegen` writes into a TypeScript file. */
 export interface Schema {
@@ -21,6 +21,8 @@ export interface Schema {
 	minItems?: number;
 	properties?: Record<string, Schema>;
 	required?: string[];
+	/** The fields whose defaults the generated file leaves out. */
+	hiddenDefaults?: string[];
 	additionalProperties?: Schema | boolean;
 	propertyNames?: Schema;
 	bounds?: Bounds;
@@ -248,6 +250,7 @@ class Part {
 		if (this.value === null && options.length < all.length) return null;
 		if (options.length <= 1) return this.as(options[0] ?? { type: "null" });
 		this.#remember();
+		if (this.setting.isSent) this.#warnIfUntagged(options);
 		const [fits, misfits]: [Fit[], Misfit[]] = [[], []];
 		for (const option of options) {
 			const fit = this.#try(option);
@@ -264,6 +267,23 @@ class Part {
 			throw this.#invalid("lacks the fields that tell the types of its union apart");
 		}
 		return this.#accept(best);
+	}
+
+	#warnIfUntagged(options: Schema[]): void {
+		const { value, setting } = this;
+		if (!isMembers(value)) return;
+		const tags = options.flatMap((option) => {
+			const fields = setting.definitions[option.$ref ?? ""]?.properties ?? {};
+			const tag = Object.keys(fields).find(
+				(key) => fields[key]?.enum?.length === 1 && value[key] === undefined,
+			);
+			if (tag === undefined) return [];
+			const fit = this.#try(option);
+			return fit instanceof Misfit || fit.unknown > 0 ? [] : [tag];
+		});
+		if (tags.length < 2) return;
+		const text = "is missing, so Python takes the first class of the union that fits. Send it";
+		warnOnce(options[0] as Schema, "", `${this.place}.${tags[0]} ${text}`);
 	}
 
 	#refuseIfInDoubt(best: Fit, options: Schema[]): void {
@@ -348,7 +368,10 @@ class Part {
 		const declared = Object.keys(properties).filter((key) => !(key in Object.prototype));
 		const keys = new Set([...Object.keys(given), ...declared]);
 		const lacking = required.filter((key) => !keys.has(key) || given[key] === undefined);
-		const needed = lacking.find((key) => properties[key]?.default === undefined);
+		const hidden = schema.hiddenDefaults?.filter((key) => given[key] === undefined) ?? [];
+		const needed = lacking.find(
+			(key) => properties[key]?.default === undefined && !hidden.includes(key),
+		);
 		if (needed !== undefined) throw this.#missing(needed);
 		// Python ignores an unknown field, so a misspelt one would get its default.
 		const omitted = isSent ? declared.find((key) => !(key in given)) : undefined;
@@ -377,12 +400,22 @@ class Part {
 		if (!other && unknown.length + getters.length > 0) {
 			this.walk.surplus.push({ part: this, schema, keys: unknown, getters, lacking: lacking[0] });
 		}
+		if (!schema.properties && keys.size === 0 && gettersOf(given).length > 0) {
+			const text = "is sent as {}, without its getters. Give its class a toJSON method";
+			warnOnce(Object.getPrototypeOf(given), "", `${this.place} ${text}`);
+		}
+		for (const key of hidden) {
+			if (isSent || !(isForHandler || lacking.includes(key))) continue;
+			const text = "is undefined: the generated file leaves out defaults that may be secrets";
+			warnOnce(schema, key, `${this.place}.${key} ${text}`);
+		}
 		// An older result may lack a field that has a default.
 		for (const key of lacking) {
+			this.walk.defaults++;
+			if (hidden.includes(key)) continue;
 			const fit = this.#defaultOf(key, properties[key] as Schema);
 			if (fit instanceof Misfit) throw fit;
 			put(members, key, fit.value);
-			this.walk.defaults++;
 		}
 		// A default of None is left out, so that a handler can tell "unchanged" from "cleared".
 		for (const key of isForHandler ? declared : []) {

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
+from datetime import date, datetime
 from functools import cached_property
 from types import NoneType, UnionType
 from typing import Any, Union, get_args
@@ -81,10 +82,12 @@ class Choice(Composite):
     def _by_its_writer(self, data: Any, options: list[Shape]) -> Any:
         """Choose the option whose value has exactly this plain form."""
         found = {}
+        readings: dict[type, Any] = {}
         for shape in options:
             prepared = shape.prepared(data)  # If a part is ambiguous, so is the whole.
             with suppress(ValueError, TypeError, OverflowError):
                 value = self._shape_of.converter(shape)(prepared)
+                readings[type(value)] = value
                 if len(options) == 1 or plain(value) == data:
                     found[type(value), repr(value)] = prepared, value
         records = [shape for shape in options if isinstance(shape, Record) and shape.knows(data)]
@@ -94,6 +97,9 @@ class Choice(Composite):
         has_tuple = any(hasattr(shape.hint, "_fields") for shape in self.options)
         if (len(records) > 1 and (is_untried or not found)) or (is_untried and has_tuple):
             raise ValueError("several classes of the union have these fields")
+        if not found and date in readings and datetime in readings and ":" in str(data):
+            # Pydantic takes midnight for a day, and other languages spell it in other ways.
+            found[datetime, repr(readings[datetime])] = data, readings[datetime]
         if not found:  # Perhaps another version of the program has written it.
             return options[0].prepared(data) if len(options) == 1 else data
         prepared, value = next(iter(found.values()))

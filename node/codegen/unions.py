@@ -1,0 +1,52 @@
+"""Finds classes of a union that one object fits alike, so that Python takes the first."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from itertools import combinations
+from typing import Any
+
+from quorate.gateway.conversion.json_schemas import Schema
+
+TAGS = "x-tags"
+
+
+def mark_tags(schema: Any, definitions: Mapping[str, Schema]) -> Iterator[tuple[str, str]]:
+    """Mark each class that only its tag tells from another. Yield pairs that have none."""
+    if isinstance(schema, list | dict):
+        for part in schema.values() if isinstance(schema, dict) else schema:
+            yield from mark_tags(part, definitions)
+    if not isinstance(schema, dict) or not isinstance(schema.get("anyOf"), list):
+        return
+    classes = [
+        (option, own)
+        for option in schema["anyOf"]
+        if "properties" in (own := definitions.get(_name(option), {}))
+    ]
+    for (first, one), (later, other) in combinations(classes, 2):
+        ours, theirs = one["properties"], other["properties"]
+        needed = {key for each in (first, one, later, other) for key in each.get("required", ())}
+        if not all(k in ours and k in theirs and _overlap(ours[k], theirs[k]) for k in needed):
+            continue
+        shared = [key for key in theirs if key in ours and _choices(theirs[key])]
+        if tags := [key for key in shared if not _overlap(ours[key], theirs[key])]:
+            for option in (first, later):  # For `tsc`, a missing tag would fit an unmarked one.
+                option[TAGS] = sorted({*option.get(TAGS, ()), tags[0]})
+        else:
+            yield _name(first), _name(later)
+
+
+def _name(option: Schema) -> str:
+    return str(option.get("$ref", "")).rpartition("/")[2]
+
+
+def _choices(schema: Schema) -> list[Any]:
+    return [schema["const"]] if "const" in schema else list(schema.get("enum", ()))
+
+
+def _overlap(one: Schema, other: Schema) -> bool:
+    if _choices(one) and _choices(other):
+        return any(each in _choices(other) for each in _choices(one))
+    shared = one.keys() & other.keys() & {"type", "format", "$ref", "items"}
+    kinds = {str(each.get("type")) for each in (one, other)}
+    return kinds == {"integer", "number"} or all(one[key] == other[key] for key in shared)
