@@ -12,6 +12,7 @@ from playwright.sync_api import expect
 
 from examples.support.agent import chat, refund
 from examples.support.web import app
+from tests.browser.test_approvals import answer
 from tests.browser.visits import HOSTILE, take_picture
 
 pytestmark = pytest.mark.skipif(
@@ -56,10 +57,7 @@ def test_the_page_and_the_dashboard_approve_refunds(page, visit, quorate_cluster
     row = timeline.locator(".steps tr", has_text="support 1/model 2")
     expect(row).to_contain_text(re.compile(r"scripted: \d+ tokens in, \d+ out"))
     take_picture(timeline, "agent-timeline")
-    timeline.get_by_role("button", name="Send approve-refund").click()
-    expect(timeline.get_by_label("Name")).to_have_value(re.compile("approve-refund-"))
-    timeline.get_by_label("Data, as JSON").fill("true")
-    timeline.keyboard.press("Enter")
+    answer(timeline, "Approve")
 
     expect(tab.locator(".answer").last).to_contain_text("for order 8.")
     say(tab, HOSTILE)
