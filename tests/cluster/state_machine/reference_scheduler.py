@@ -111,6 +111,7 @@ class Cluster:
     suspects: list[Task] = field(default_factory=list)  # They are leased by rules of their own.
     gathering: list = field(default_factory=list)  # Items, each with the tenant that it waits for.
     ending: list = field(default_factory=list)  # Partly reported batches: queue, type and size.
+    last_notification: str | None = None  # Its id, while it is unfinished.
 
 
 def candidates(cluster):
@@ -121,9 +122,17 @@ def candidates(cluster):
     passed = [
         task
         for task in fronts
-        if not task.lacks_room and passes(cluster, task, fronts, per_tenant=True)
+        if in_turn_of(cluster, task) and passes(cluster, task, fronts, per_tenant=True)
     ]
     return fronts, firsts(cluster, passed, lambda task: (task.kind, task.is_bare))
+
+
+def in_turn_of(cluster, task):
+    """A task without room gives its turn to the last notification, if that waits behind it."""
+    if not task.lacks_room:
+        return task
+    alike = (e for e in in_line(cluster) if (e.kind, e.tenant) == (task.kind, task.tenant))
+    return next((each for each in alike if each.id == cluster.last_notification), None)
 
 
 def next_lease(cluster):
@@ -139,7 +148,7 @@ def next_lease(cluster):
     ]
     if not startable:
         return None
-    task = first_of(cluster, startable)
+    task = in_turn_of(cluster, first_of(cluster, startable))
     # 7. The least loaded worker.
     free = free_workers(cluster, task)
     return task, min(free, key=lambda worker: (worker.id in task.avoids, worker.load))

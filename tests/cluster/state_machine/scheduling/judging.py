@@ -93,6 +93,7 @@ def cluster_of(state):
             cluster.gathering.append((task_of(state, task, limits, ids), tenant))
         elif task.status == "processing" and (item := batch_of(task)) and item.is_ending:
             cluster.ending.append((task.spec.queue, task.spec.type, item.size))
+    cluster.last_notification = getattr(notification_room.unfinished_newest(state), "id", None)
     cluster.paused_queues = [queue.name for queue in tables.queues if queue.is_paused]
     has_weights = any(queue.settings.weight != 1 for queue in tables.queues)
     asking = [w for w in tables.workers.values() if w.is_round_robin and w.status == "active"]
