@@ -1,4 +1,4 @@
-// The current user's token and permissions.
+// The current user's token.
 //
 // The token is in `sessionStorage`, and each request sends it in a header. A cookie would be less
 // safe, because pages of other sites or ports could make the browser send it. The browser deletes
@@ -10,9 +10,6 @@ const RENEWAL_SHARE = 0.75; // A token is renewed after this part of its life.
 const AGAIN_MS = 5_000; // After a renewal has failed.
 const PATIENCE_MS = 10_000;
 const LAST_MS = 2_000; // A token may expire on its way.
-
-/** What `GET /access` has answered; `roles` is null until then. */
-export const access = { needs_token: false, name: null, roles: null, warning: null };
 
 export function stored(key) {
 	try {
@@ -84,13 +81,3 @@ export function use(given) {
 	else sessionStorage.removeItem(KEY);
 	location.reload();
 }
-
-/** Whether the user has this role. Nodes without tokens let everybody do everything. */
-export const may = (role) => (access.roles ? access.roles.includes(role) : !token());
-
-/** Whether the user has only the role `monitor`, to which the nodes send no content. */
-export const isMonitor = () => String(access.roles) === "monitor";
-
-/** The filters by members of `meta` that the operator allows, if the user is a monitor. */
-export const metaFilters = () =>
-	isMonitor() ? access.monitor_meta.map((name) => `meta.${name}`) : [];

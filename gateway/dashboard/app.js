@@ -1,11 +1,12 @@
 // The layout shared by all pages. The URL selects a page, and `Live` keeps that page up to date.
 
-import { access, isMonitor, token, use } from "./access.js";
+import { token, use } from "./access.js";
 import { get, staleness } from "./api.js";
 import { tell } from "./ask.js";
 import { finish, isReturning } from "./code_flow.js";
 import { h, paint } from "./dom.js";
 import { duration, local } from "./format.js";
+import { access, isMonitor } from "./grants.js";
 import { icon } from "./icons.js";
 import { help, listen } from "./keys.js";
 import { Live } from "./live.js";

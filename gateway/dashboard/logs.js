@@ -1,8 +1,8 @@
 // The logs of all nodes as bars on one scale.
 
-import { isMonitor } from "./access.js";
 import { h } from "./dom.js";
 import { counted, number } from "./format.js";
+import { isMonitor } from "./grants.js";
 import { link } from "./parts.js";
 
 const STEPS = 5; // How many steps the scale has.

@@ -1,7 +1,7 @@
 // The menu: which pages there are, in which order, and the keys that lead to them.
 
-import { isMonitor } from "./access.js";
 import { h } from "./dom.js";
+import { isMonitor } from "./grants.js";
 import { icon } from "./icons.js";
 import { tabs } from "./parts.js";
 import { to } from "./route.js";

@@ -1,8 +1,8 @@
 // Elements that several pages share.
 
-import { may } from "./access.js";
 import { h, json } from "./dom.js";
 import { shortId, WORDS } from "./format.js";
+import { may } from "./grants.js";
 import { icon } from "./icons.js";
 import { to } from "./route.js";
 import { share } from "./scales.js";

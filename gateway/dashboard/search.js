@@ -1,8 +1,8 @@
 // The search field. It opens what has this id or name, or else searches the text of all tasks.
 
-import { isMonitor, metaFilters } from "./access.js";
 import { read, readAll } from "./api.js";
 import { h } from "./dom.js";
+import { isMonitor, metaFilters } from "./grants.js";
 import { icon } from "./icons.js";
 import { go } from "./route.js";
 

@@ -2,8 +2,8 @@
 // A verdict is `{ colour, text, path }`; the colours are "good", "warn" and "bad".
 // What users have asked for is no warning: a paused queue, a limit, the order of a key, a retry.
 
-import { may } from "./access.js";
 import { brief, counted, duration, number, since } from "./format.js";
+import { may } from "./grants.js";
 
 export const LONG_SECONDS = 60; // Warn if a task waits longer than this.
 const RECENT_STEPS = 61; // Of ten seconds each; the last is in progress.

@@ -1,10 +1,10 @@
 // Failed tasks, grouped by type and error, with the number and the time of the failures.
 
-import { isMonitor } from "../access.js";
 import { LIMIT_MAX, read } from "../api.js";
 import { spark } from "../chart.js";
 import { h } from "../dom.js";
 import { age, brief, counted, number } from "../format.js";
+import { isMonitor } from "../grants.js";
 import { changeAll } from "../many.js";
 import {
 	actionButton,

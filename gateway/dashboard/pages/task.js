@@ -1,9 +1,9 @@
 // One task: why it does not run, its data, its result, its steps, and every attempt.
 
-import { isMonitor, may } from "../access.js";
 import { get, part, read, readAll } from "../api.js";
 import { h } from "../dom.js";
 import { brief, counted, duration, since, time } from "../format.js";
+import { isMonitor, may } from "../grants.js";
 import {
 	actionButton,
 	block,

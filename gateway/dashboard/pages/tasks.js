@@ -1,9 +1,9 @@
 // A list of tasks, newest first, with filters. A page has at most 50 rows, however many tasks exist.
 
-import { isMonitor, may, metaFilters } from "../access.js";
 import { read } from "../api.js";
 import { h } from "../dom.js";
 import { ago, compact } from "../format.js";
+import { isMonitor, may, metaFilters } from "../grants.js";
 import { changeAll, changeEach } from "../many.js";
 import {
 	actionButton,

@@ -1,9 +1,9 @@
 // Blocked workflows: for each type, how many wait at which step, and for how long.
 
-import { isMonitor } from "../access.js";
 import { read } from "../api.js";
 import { h } from "../dom.js";
 import { age, brief, counted, number, rough, since, time } from "../format.js";
+import { isMonitor } from "../grants.js";
 import { changeAll } from "../many.js";
 import { empty, link, none, p, removable, rowButton, rowLink, table, titled } from "../parts.js";
 import { given } from "../route.js";
