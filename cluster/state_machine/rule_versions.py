@@ -217,6 +217,9 @@ RESUBMIT_FROM: Final = 7
 # A task gets a warning if a request to cancel it spares a compensation.
 SPARED_FROM: Final = 7
 
+# The audit record of a message has the task that got it as its target.
+MESSAGE_TARGETS_FROM: Final = 7
+
 # A workflow is treated as a tree:
 # - A bulk action reaches a child through its ancestor, and skips compensations (`ancestors.py`).
 # - A deletion takes the descendants with it (`deleting.py`).

@@ -45,14 +45,18 @@ class ReadTrail(Query[TrailPage]):
     target: str | None = None
     from_ms: int | None = None
     before_ms: int | None = None
+    mentions: tuple[str, ...] = ()  # Details with one of these texts count as on the target.
 
     def matches(self, record: Record) -> bool:
         """Whether *record* passes the filters."""
         return (
             self.action in (None, record.action)
             and record.action not in self.without
-            and (self.by is None or (record.by is not None and matches((self.by,), record.by)))
-            and self.target in (None, record.target)
+            and (self.by is None or (record.by is not None and _is_named(self.by, record.by)))
+            and (
+                self.target in (None, record.target)
+                or any(each in record.details for each in self.mentions)
+            )
             and (self.from_ms is None or record.date_ms >= self.from_ms)
             and (self.before_ms is None or record.date_ms < self.before_ms)
         )
@@ -68,6 +72,11 @@ def read_trail(state: State, query: ReadTrail) -> TrailPage:
     records = tuple(islice(matching, query.limit))
     following = records[-1].number if next(matching, None) else None
     return TrailPage(records, following, trail.retention_ms, tuple(sorted(trail.dropped.items())))
+
+
+def _is_named(pattern: str, name: str) -> bool:
+    """Only a person's name has a slash. Nobody knows how their provider capitalizes it."""
+    return matches((pattern.lower(),), name.lower()) if "/" in name else matches((pattern,), name)
 
 
 def _next_ms(state: State) -> int | None:

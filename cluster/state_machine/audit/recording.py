@@ -12,8 +12,9 @@ from typing import Any, ClassVar
 from quorate.cluster.state_machine.audit.trail import Record, Trail
 from quorate.cluster.state_machine.commands import Command, Noted, R_co, Refused, innermost
 from quorate.cluster.state_machine.descriptions import all_fields
+from quorate.cluster.state_machine.messages.sending import Sent
 from quorate.cluster.state_machine.registry import REGISTRY, SUBMISSION, UPKEEP, handles
-from quorate.cluster.state_machine.rule_versions import AUDIT_FROM
+from quorate.cluster.state_machine.rule_versions import AUDIT_FROM, MESSAGE_TARGETS_FROM
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.scope import all_queues
 from quorate.cluster.state_machine.state import State
@@ -78,7 +79,7 @@ def apply_audited(state: State, outer: Audited[Any]) -> Any:
     reply = REGISTRY.commands[type(outer.command)].handler(state, outer.command)
     if has_changed(reply, has_events=len(state.events) > events):
         is_done = not isinstance(outer.command, Announce)
-        for subject in subjects:
+        for subject in with_recipient(state, subjects, reply):
             _record(state, state.now.wall_ms, outer.action, outer.by, subject, is_done=is_done)
     return reply
 
@@ -94,6 +95,15 @@ def changing_subjects(state: State, outer: Audited[Any]) -> tuple[Subject, ...]:
         for type_, details in outer.subjects
         if type_ and state.of(OptionsByType).get(type_) != stated.get(type_)
     )
+
+
+def with_recipient(
+    state: State, subjects: tuple[Subject, ...], reply: object
+) -> tuple[Subject, ...]:
+    """The gateway cannot know which task will get a message."""
+    if isinstance(reply, Sent) and state.machine_version >= MESSAGE_TARGETS_FROM:
+        return tuple((reply.task_id, details) for _, details in subjects)
+    return subjects
 
 
 def has_changed(reply: object, *, has_events: bool) -> bool:

@@ -34,6 +34,11 @@ def _unchanged_types_recorded(stack: ExitStack) -> None:
     replace(stack, recording, "changing_subjects", lambda _: lambda _state, outer: outer.subjects)
 
 
+@planted("messages-recorded-without-task", removes=rules.RECORDED, profile=PROFILE)
+def _messages_recorded_without_task(stack: ExitStack) -> None:
+    replace(stack, recording, "with_recipient", lambda _: lambda _state, subjects, _reply: subjects)
+
+
 @planted("floods-displace-records", removes=rules.KEPT, profile=PROFILE)
 def _floods_displace_records(stack: ExitStack) -> None:
     def oldest(room: trail.Room) -> trail.Record:

@@ -9,9 +9,10 @@ from quorate.cluster.state_machine.audit.part import ReadTrail
 from quorate.cluster.state_machine.audit.recording import Announce, Audited, SetAuditRetention
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, SetLimit
-from quorate.cluster.state_machine.new_task import TypeOptions
+from quorate.cluster.state_machine.messages.sending import Send
+from quorate.cluster.state_machine.new_task import NewTask, TypeOptions, Unique, UniqueAmong
 from quorate.cluster.state_machine.records.settings import LimitSettings
-from quorate.cluster.state_machine.rule_versions import AUDIT_FROM
+from quorate.cluster.state_machine.rule_versions import AUDIT_FROM, MESSAGES_FROM
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 
 NAMES = ("audited-a", "audited-b")  # Of limits and types that no other client uses.
@@ -27,6 +28,8 @@ class Auditor(Client):
             if self.knows(AUDIT_FROM):
                 await self._send(self._draw())
                 await self.read(ReadTrail(5))
+            if self.knows(MESSAGES_FROM) and self.dice.random() < 0.2:
+                await self.write(_message)
 
     async def _send(self, command: Command[Any]) -> None:
         await self.write_until_known(lambda _tag: command)
@@ -45,3 +48,9 @@ class Auditor(Client):
         )
         command, by, targets = dice.choice(draws)
         return Audited(command, command.op, by, tuple((each, "{}") for each in targets))
+
+
+def _message(tag: str) -> Command[Any]:
+    unique = Unique(b"audited", UniqueAmong.UNFINISHED, in_queue=False)
+    new = NewTask.of(tag.replace("/", "-"), "echo", b"", "text/plain", unique=unique)
+    return Audited(Send((new,), "note", b""), "send", "ann", (("note", "{}"),))

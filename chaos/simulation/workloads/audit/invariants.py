@@ -14,11 +14,12 @@ from quorate.chaos.simulation.invariants.entries import Answered, Finding
 from quorate.cluster.state_machine import event_dates
 from quorate.cluster.state_machine.audit.recording import Audited, SetAuditRetention
 from quorate.cluster.state_machine.audit.trail import RETENTION_MS, ROOM_BYTES, Record, Trail
-from quorate.cluster.state_machine.commands import Command
+from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, SetLimit
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.rule_versions import AUDIT_FROM
+from quorate.cluster.state_machine.messages.sending import Send, Sent
+from quorate.cluster.state_machine.rule_versions import AUDIT_FROM, MESSAGE_TARGETS_FROM
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 
 RECORDED = "an action has a record if it changes something, and only then"
@@ -42,9 +43,10 @@ class AuditPromises:
         if events and self._machine.version >= AUDIT_FROM:
             yield from self._dates(events[-1])
         expected = [
-            (command.action, command.by, target)
-            for command, _ in answered
+            (command.action, command.by, self._target(target, reply))
+            for command, reply in answered
             if isinstance(command, Audited)
+            if not (isinstance(command.command, Send) and isinstance(reply, Refused))
             for target, _ in command.subjects
             if self._changes(command.command, target)
         ]
@@ -54,6 +56,10 @@ class AuditPromises:
         if found != expected:
             yield RECORDED, f"expected {expected[:3]}, found {found[:3]}"
         yield from self._removals(before, new)
+
+    def _target(self, given: str | None, reply: object) -> str | None:
+        is_new = self._machine.version >= MESSAGE_TARGETS_FROM
+        return reply.task_id if is_new and isinstance(reply, Sent) else given
 
     def _changes(self, command: Command[Any], target: str | None) -> bool:
         match command:

@@ -13,7 +13,8 @@ from quorate.cluster.state_machine.audit.recording import (
 from quorate.cluster.state_machine.commands import RaiseVersion, SetCalendar, Signed
 from quorate.cluster.state_machine.flow_control.commands import SetLimit
 from quorate.cluster.state_machine.handlers import COMMANDS
-from quorate.cluster.state_machine.new_task import TypeOptions
+from quorate.cluster.state_machine.messages.sending import Send
+from quorate.cluster.state_machine.new_task import NewTask, TypeOptions, Unique, UniqueAmong
 from quorate.cluster.state_machine.records.settings import LimitSettings
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.tasks.commands import Cancel, Retry
@@ -175,3 +176,23 @@ def test_the_log_shows_the_inner_command():
 
     assert describe(note(by=None)) == {"op": "announce", "action": "backup"}
     assert describe(audited(Cancel("a"))).items() >= {"op": "cancel", "by": "ann"}.items()
+
+
+@pytest.mark.parametrize(("rules", "target"), [(6, "say"), (7, "first")])
+def test_a_message_is_recorded_for_the_task_that_gets_it(driver, rules, target):
+    driver.do(RaiseVersion(rules))
+    unique = Unique(b"chat", UniqueAmong.UNFINISHED, in_queue=False)
+
+    for task_id in ("first", "second"):
+        new = NewTask.of(task_id, "chat", b"", "text/plain", unique=unique)
+        driver.do(Audited(Send((new,), "say", b""), "send", "ann", (("say", "{}"),)))
+
+    assert [each.target for each in records(driver)] == [target, target]
+
+
+def test_details_can_name_a_target_and_only_people_match_in_any_case(driver):
+    driver.do(Audited(Announce(), "cancel_tasks", "sso/Ann", (("acme", '{"queue":"mail"}'),)))
+    driver.do(note(by="Ann"))
+
+    assert len(records(driver, target="mail", mentions=('"queue":"mail"',))) == 1
+    assert [each.by for each in records(driver, by="*ann")] == ["sso/Ann"]
