@@ -7,6 +7,7 @@ as any program gets a token that changes: from a file.
 from __future__ import annotations
 
 import asyncio
+import base64
 import json
 import os
 import shutil
@@ -101,9 +102,16 @@ async def ask(urls: Sequence[str], path: str, body: Mapping[str, str] | None = N
             if answer.ok:
                 return value
             if answer.status < 500:
+                if claims := value.get("claims"):
+                    echo(*claim_lines(claims), err=True)
                 raise refusal(answer.status, value)
             reasons.append(f"{without_password(url)}: {value.get('detail')}")
     raise NoQuorum("; ".join(reasons))
+
+
+def claim_lines(claims: Mapping[str, str]) -> list[str]:
+    """The claims of the user's token, as a node has described them."""
+    return ["The token has these claims:", *(f"  {name} = {each}" for name, each in claims.items())]
 
 
 @cache
@@ -128,9 +136,9 @@ def _renew_if_due(folder: Path) -> None:
             return
         body = {"refresh_token": str(saved.refresh_token)}
         try:
-            _store(
-                folder, saved, asyncio.run(ask(saved.urls, f"/login/{saved.issuer}/renew", body))
-            )
+            renewed = asyncio.run(ask(saved.urls, f"/login/{saved.issuer}/renew", body))
+            _check_same_person((folder / "token").read_text(encoding="utf-8"), renewed["token"])
+            _store(folder, saved, renewed)
         except QuorateError as error:
             if isinstance(error, RequestRefused) and error.status in _FINAL:
                 _write(folder / "login", json.dumps(saved._replace(refresh_token=None)))
@@ -139,6 +147,14 @@ def _renew_if_due(folder: Path) -> None:
                 later = saved._replace(renew_at_ms=wall_ms() + AGAIN_MS)
                 _write(folder / "login", json.dumps(later))
                 echo(f"cannot renew the login now: {error}", err=True)
+
+
+def _check_same_person(*tokens: str) -> None:
+    """OpenID Connect Core 1.0, §12.2. The node has checked each token, but keeps none."""
+    before, now = (json.loads(base64.urlsafe_b64decode(f"{t.split('.')[1]}==")) for t in tokens)
+    if before.get("sub") != now.get("sub"):
+        detail = "the provider has sent the token of another person: its claim sub has changed"
+        raise refusal(401, {"code": "unauthorized", "detail": detail})
 
 
 def _is_due(saved: _Saved | None) -> bool:

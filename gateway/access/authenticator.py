@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
@@ -59,6 +60,7 @@ class Authenticator:
         self._file = None if path is None else WatchedFiles(OPTION, (path,), lambda: _read(path))
         self._changes = TokenChanges()
         self._expired: set[Token] = set()
+        self._downloads: set[int] = set()  # The `id` of each request, which has no hash.
         self.signed = SignedTokens(self._changes.tell)
         if (file := self._file) is not None:
             self.signed.use(file.value.issuers)
@@ -135,28 +137,40 @@ class Authenticator:
         try:
             return Permit(lambda: self._caller(request, roles), self._changes)
         except KeyUnknown as unknown:
-            await unknown.provider.look_again()
+            await self.signed.look_again(unknown)
         return Permit(lambda: self._caller(request, roles), self._changes)
+
+    @contextmanager
+    def downloading(self, request: web.Request) -> Iterator[None]:
+        """Let *request* go on if its signed token expires. It still ends if it loses its rights.
+
+        Such a token lives for minutes, and a download cannot change to the next one.
+        """
+        self._downloads.add(id(request))
+        try:
+            yield
+        finally:
+            self._downloads.remove(id(request))
 
     def _caller(self, request: web.Request, roles: Roles) -> Caller:
         scheme, _, written = request.headers.get("Authorization", "").strip().partition(" ")
         caller = None
         if scheme.lower() == _BEARER:
-            caller = self._find(written.strip())
+            caller = self._find(written.strip(), request)
         elif scheme == PEER_SCHEME:
             caller = self.peers.caller(request.method, request.raw_path, written)
         if caller is None:
             raise _unauthorized(request.headers)
         return caller.acting_as(roles)
 
-    def _find(self, written: str) -> Caller | None:
+    def _find(self, written: str, request: web.Request) -> Caller | None:
         assert self._file is not None, "without a file there are no tokens"
         caller = self.signed.accepted.get(written)
         if caller is not None and wall_ms() < caller.expires_ms:
             return caller
         token = self._file.value.static.find(written)
         if token is None:
-            return self.signed.check(written)
+            return self.signed.check(written, may_have_expired=id(request) in self._downloads)
         if token.has_expired(wall_ms()):
             when = timestamps.written(token.expires_ms)
             raise invalid_token(f"the token {token.name} expired at {when}", f"expired at {when}")

@@ -30,6 +30,8 @@ class Caller(NamedTuple):
     grants: tuple[Grant, ...] = ()  # All of the token's, if it has several.
     acting_in: Roles = ()  # With several grants, the roles for which `queues` are valid.
     expires_ms: int = 0  # Only for a signed token, which its owner replaces in time.
+    plain_name: str = ""  # Likewise: `name` before it was escaped and shortened.
+    claims: str = ""  # Likewise: a JSON object.
 
     @property
     def is_limited(self) -> bool:

@@ -47,6 +47,7 @@ FIELDS: Mapping[type, tuple[str, ...]] = {
     types.RunningTask: ("type",),
     types.Schedule: ("name", "cron", "timezone", "owners"),
     types.SchedulePage: ("next",),
+    types.SignedToken: ("issuer", "claims"),
     types.Step: ("code_version", "limits"),
     types.StepPage: ("next", "after", "type"),
     types.Stop: ("by",),

@@ -24,11 +24,13 @@ RULES_MAX = 1_000
 NAME_CHARACTERS_MAX = 128  # As for a static token.
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,31}")
 _DIGEST_CHARACTERS = 32
-_OF_LOGIN = ("client_secret_file", "login_parameters")
+_UNESCAPED = "@:/|+="
+_OF_LOGIN = ("client_secret_file", "login_parameters", "other_clients")
 _FIELDS = (
     "name", "url", "audience", "name_claim", "keys_url", "ca_file", "token_file", "client_id",
-    *_OF_LOGIN, "rule",
+    "internal_url", "proxy", *_OF_LOGIN, "rule",
 )  # fmt: skip
+_PROXY = re.compile(r"https?://([^\s/?#@]+@)?([\w.-]+|\[[\da-fA-F:]+\])(:\d{1,5})?/?", re.ASCII)
 _SCOPE = "openid profile email"
 # The parameters of a login that the code flow sets itself.
 _OF_FLOW = re.compile(r"client_id|response_(type|mode)|redirect_uri|state|nonce|code_challenge.*")
@@ -48,6 +50,8 @@ class Source(NamedTuple):
     keys_url: str | None
     ca_file: Path | None
     token_file: Path | None  # Kubernetes gives its keys only to those who send a token.
+    internal_url: str | None  # What the nodes use in place of `url`.
+    proxy: str | None
 
 
 class Login(NamedTuple):
@@ -56,6 +60,7 @@ class Login(NamedTuple):
     client_id: str
     secret_file: Path | None
     parameters: Mapping[str, str]  # Of the authorization request, such as `scope`.
+    other_clients: tuple[str, ...]  # Their tokens for the audience `client_id` count too.
 
 
 class Issuer(NamedTuple):
@@ -63,15 +68,15 @@ class Issuer(NamedTuple):
 
     name: str
     source: Source
-    audiences: tuple[str, ...]
+    audience: str | None
     name_claim: str
     rules: tuple[Rule, ...]
     login: Login | None
 
-    def grants_for(self, claims: Claims) -> tuple[Grant, ...]:
-        """The grants of all rules that match."""
-        matching = (rule.grant for rule in self.rules if _matches(rule.when, claims))
-        return tuple(dict.fromkeys(matching))
+    def rules_for(self, claims: Claims) -> dict[int, Rule]:
+        """The rules that match, by their numbers, which count from 1."""
+        usable = verified(claims)
+        return {n: rule for n, rule in enumerate(self.rules, 1) if _matches(rule.when, usable)}
 
     def name_of(self, person: str) -> str:
         """The caller's name for a value of `name_claim`, such as `sso/ann@example.com`.
@@ -79,11 +84,25 @@ class Issuer(NamedTuple):
         Neither a static token nor an issuer has `/` in its name, so no two callers get the same.
         The name is printable ASCII. A long one ends with `*` and a digest.
         """
-        name = f"{self.name}/{quote(person, safe='@:/|+=', errors='surrogatepass')}"
-        if len(name) <= NAME_CHARACTERS_MAX:
-            return name
-        digest = sha256(name.encode()).hexdigest()[:_DIGEST_CHARACTERS]
-        return f"{name[: NAME_CHARACTERS_MAX - _DIGEST_CHARACTERS - 1]}*{digest}"
+        return _shortened(f"{self.name}/{quote(person, safe=_UNESCAPED, errors='surrogatepass')}")
+
+
+def as_stored(pattern: str) -> str:
+    """Write a name or a pattern that somebody has typed as `Issuer.name_of` writes names."""
+    escaped = quote(pattern, safe=f"{_UNESCAPED}*%", errors="surrogatepass")
+    return escaped if "*" in escaped else _shortened(escaped)
+
+
+def verified(claims: Claims) -> Claims:
+    """The claims without an email address that anybody may have typed."""
+    if claims.get("email_verified") not in (False, "false"):
+        return claims
+    return {name: value for name, value in claims.items() if name != "email"}
+
+
+def as_list(value: object) -> list[Any]:
+    """In claims and rules, one value stands for a list with that value."""
+    return value if isinstance(value, list) else [value]
 
 
 def read(listed: object, folder: Path) -> tuple[Issuer, ...]:
@@ -96,8 +115,8 @@ def read(listed: object, folder: Path) -> tuple[Issuer, ...]:
     for place, given in tables(listed, "issuer", ISSUERS_MAX):
         with within(f"issuer {place}"):
             new = _issuer(given, folder)
-            if any(new.name == each.name or new.source.url == each.source.url for each in issuers):
-                raise ConfigurationError("an earlier issuer has the same name or url")
+            if any(new.name == each.name for each in issuers):
+                raise ConfigurationError(f"an earlier issuer has the same name, {new.name}")
             issuers.append(new)
     return tuple(issuers)
 
@@ -124,6 +143,13 @@ def checked_url(field: str, given: object, *, allows_loopback: bool = True) -> s
     )
 
 
+def _shortened(name: str) -> str:
+    if len(name) <= NAME_CHARACTERS_MAX:
+        return name
+    digest = sha256(name.encode()).hexdigest()[:_DIGEST_CHARACTERS]
+    return f"{name[: NAME_CHARACTERS_MAX - _DIGEST_CHARACTERS - 1]}*{digest}"
+
+
 def _is_loopback(host: str) -> bool:
     return host == "localhost" or ip_address(host).is_loopback
 
@@ -135,14 +161,8 @@ def _issuer(given: Mapping[str, Any], folder: Path) -> Issuer:
         raise ConfigurationError(
             f"name: must be 1 to 32 letters, digits, '.', '_' or '-', not {name!r:.64}"
         )
-    source = Source(
-        checked_url("url", given["url"]),
-        checked_url("keys_url", given["keys_url"]) if "keys_url" in given else None,
-        _file(given, "ca_file", folder),
-        _file(given, "token_file", folder),
-    )
-    audiences = tuple(filter(None, (_text(given, "audience"), _text(given, "client_id"))))
-    if not audiences:
+    source, audience = _source(given, folder), _text(given, "audience")
+    if audience is None and "client_id" not in given:
         raise ConfigurationError("audience is missing; for people who log in, give client_id")
     rules = []
     for place, each in tables(given.get("rule", []), "issuer.rule", RULES_MAX):
@@ -150,8 +170,29 @@ def _issuer(given: Mapping[str, Any], folder: Path) -> Issuer:
             check_fields(each, ("when", *grants.FIELDS), ("when",))
             _check_claims("when", each["when"])
             rules.append(Rule(each["when"], grant_of(name, each)))
+    if isinstance(given.get("name_claim"), list):
+        raise ConfigurationError(
+            "name_claim: must be one claim; for tokens that lack it, add a second [[issuer]] with"
+            " the same url"
+        )
     name_claim = _text(given, "name_claim") or "sub"
-    return Issuer(name, source, audiences, name_claim, tuple(rules), _login(given, folder))
+    return Issuer(name, source, audience, name_claim, tuple(rules), _login(given, folder))
+
+
+def _source(given: Mapping[str, Any], folder: Path) -> Source:
+    fields = ("url", "keys_url", "internal_url")
+    urls = {field: checked_url(field, given[field]) for field in fields if field in given}
+    proxy = _text(given, "proxy")
+    if proxy is not None:
+        if not _PROXY.fullmatch(proxy):  # It is not quoted, because it may have a password.
+            raise ConfigurationError("proxy: must be a URL such as http://proxy.example.com:3128")
+        for field, url in urls.items():
+            if urlsplit(url).scheme != "https":
+                raise ConfigurationError(f"{field}: with a proxy, it must begin with https://")
+    ca_file, token_file = _file(given, "ca_file", folder), _file(given, "token_file", folder)
+    return Source(
+        urls["url"], urls.get("keys_url"), ca_file, token_file, urls.get("internal_url"), proxy
+    )
 
 
 def _login(given: Mapping[str, Any], folder: Path) -> Login | None:
@@ -171,7 +212,12 @@ def _login(given: Mapping[str, Any], folder: Path) -> Login | None:
         if "openid" not in parameters.get("scope", _SCOPE).split():
             raise ConfigurationError("scope: must contain openid")
     secret_file = _file(given, "client_secret_file", folder)
-    return Login(client_id, secret_file, {"scope": _SCOPE, **parameters})
+    others = as_list(given.get("other_clients", []))
+    if not all(isinstance(each, str) and each and "*" not in each for each in others):
+        raise ConfigurationError(
+            f'other_clients: must list exact client ids, as in ["wiki"], not {others!r:.64}'
+        )
+    return Login(client_id, secret_file, {"scope": _SCOPE, **parameters}, tuple(others))
 
 
 def _text(given: Mapping[str, Any], field: str) -> str | None:
@@ -197,7 +243,7 @@ def _check_claims(place: str, when: object) -> None:
     if not isinstance(when, dict) or not when:
         raise ConfigurationError(f'{place}: must name a claim, as in {{ groups = "billing" }}')
     for name, wanted in when.items():
-        values = _as_list(wanted)
+        values = as_list(wanted)
         if isinstance(wanted, dict):
             _check_claims(f"{place}.{name:.64}", wanted)
         elif not values or not all(isinstance(each, str | int) for each in values):
@@ -216,10 +262,6 @@ def _matches(wanted: object, found: object) -> bool:
         )
     return any(
         type(one) is type(other) and one == other
-        for one in _as_list(wanted)
-        for other in _as_list(found)
+        for one in as_list(wanted)
+        for other in as_list(found)
     )
-
-
-def _as_list(value: object) -> list[Any]:
-    return value if isinstance(value, list) else [value]

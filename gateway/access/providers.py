@@ -14,17 +14,21 @@ import math
 from collections.abc import Callable, Mapping
 from http import HTTPStatus
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import quote_plus, urlencode, urlsplit
 
 import aiohttp
 
 from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.access.callers import REALM
-from quorate.gateway.access.issuers import Issuer, Login, checked_url
+from quorate.gateway.access.issuers import Issuer, Login, Source, as_list, checked_url
 from quorate.gateway.client.credentials import CA_FILE, Credentials
 from quorate.gateway.client.send_once import SentOnce, why_not
 from quorate.gateway.schema.problems import Problem
+from quorate.gateway.wire.saved_text import as_utf8
+
+if TYPE_CHECKING:
+    from quorate.gateway import types
 
 Object = dict[str, Any]
 
@@ -34,6 +38,7 @@ PAUSE_SECONDS = 10.0  # From the start of one fetch to that of the next.
 FRESH_SECONDS = 300.0  # After this time, a node notices that a key was withdrawn.
 LOGINS_MAX = 16  # At a time. Anybody may try to log in.
 ANSWER_BYTES_MAX = 1 << 20
+_BASIC, _POST = "client_secret_basic", "client_secret_post"
 
 _log = logging.getLogger(__name__)
 
@@ -43,10 +48,12 @@ class _Failed(Exception):
 
 
 class Endpoints(NamedTuple):
-    """Where people log in, and where their codes are redeemed."""
+    """Where people log in, and where and how their codes are redeemed."""
 
     authorization: str
     token: str
+    method: str  # How a client sends its secret.
+    sends_iss: bool  # Whether the provider promises to name itself with each code (RFC 9207).
 
 
 class Provider:
@@ -63,6 +70,7 @@ class Provider:
         self._endpoints: Endpoints | None = None
         self._began_at = -math.inf
         self._logins = 0
+        self._quiet_until: dict[bool, float] = {}  # By whether the client is at fault.
 
     def fetch_if_old(self) -> None:
         """Begin to fetch the keys, if that is due."""
@@ -77,15 +85,20 @@ class Provider:
             if late:
                 self.is_reachable = False
 
-    async def authorization_url(self, login: Login) -> str:
+    async def login_page(self, login: Login) -> types.Issuer:
         """The address of the provider's login page, without what differs for each login.
 
         Raises:
             Problem: 503.
         """
-        url = (await self._known_endpoints()).authorization
+        endpoints = await self._known_endpoints()
+        url = endpoints.authorization
         query = {**login.parameters, "response_type": "code", "client_id": login.client_id}
-        return f"{url}{'&' if '?' in url else '?'}{urlencode(query)}"
+        return {
+            "url": self.issuer.source.url,
+            "authorization_url": f"{url}{'&' if '?' in url else '?'}{urlencode(query)}",
+            "sends_iss": endpoints.sends_iss,
+        }
 
     async def redeem(self, login: Login, form: Mapping[str, str]) -> Object:
         """Send a code or a refresh token to the token endpoint, and return its answer.
@@ -93,21 +106,20 @@ class Provider:
         Raises:
             Problem: 401 if the provider refuses it, 429, or 503.
         """
-        url = (await self._known_endpoints()).token
+        endpoints = await self._known_endpoints()
         if self._logins >= LOGINS_MAX:
             raise Problem("overloaded", f"{LOGINS_MAX} logins are in progress, which is the limit")
         self._logins += 1
         try:
-            form = {**form, "client_id": login.client_id}
-            status, answer = await self._request(url, _client_headers(login), form)
+            headers, fields = _client_credentials(login, endpoints.method)
+            status, answer = await self._request(endpoints.token, headers, {**form, **fields})
         except _Failed as error:
             _log.warning("a login with the issuer %s has failed: %s", self.issuer.name, error)
             raise self.unavailable("cannot log in") from None
         finally:
             self._logins -= 1
         if status != HTTPStatus.OK:
-            why = answer.get("error_description") or answer.get("error", f"HTTP {status}")
-            raise refused_login(f"the issuer {self.issuer.name} says {why!r:.300}")
+            raise self._refusal(login, endpoints.method, status, answer)
         return answer
 
     def unavailable(self, what: str) -> Problem:
@@ -118,6 +130,25 @@ class Provider:
             f"{what}: {reason}; the node's log says why",
             headers={"WWW-Authenticate": f'Bearer error_description="cannot be checked: {reason}"'},
         )
+
+    def _refusal(self, login: Login, method: str, status: int, answer: Object) -> Problem:
+        """Anybody can cause a refusal, so the log gets each kind only once in a while."""
+        parts = filter(None, map(answer.get, ("error", "error_description")))
+        said = ": ".join(map(str, parts)) or f"HTTP {status}"
+        why = f"the issuer {self.issuer.name} says {said!r:.400}"
+        is_of_client = status == HTTPStatus.UNAUTHORIZED or any(
+            word in said for word in ("invalid_client", "unauthorized_client", "client_secret")
+        )
+        if is_of_client:
+            proof = f"the secret in client_secret_file, as {method}"
+            if login.secret_file is None:
+                proof = "no secret, because the issuer has no client_secret_file"
+            why += f"; the node has sent the client_id {login.client_id!r} and {proof}"
+        now = asyncio.get_running_loop().time()
+        if now >= self._quiet_until.get(is_of_client, now):
+            self._quiet_until[is_of_client] = now + PAUSE_SECONDS
+            _log.warning("a login or renewal has failed: %s", why)
+        return refused_login(why)
 
     async def _known_endpoints(self) -> Endpoints:
         if self._endpoints is None:
@@ -136,7 +167,7 @@ class Provider:
         source, name = self.issuer.source, self.issuer.name
         try:
             if source.keys_url is None:
-                await self._fetch_keys(_own_keys_url(source.url, await self._discover()))
+                await self._fetch_keys(_own_keys_url(source, await self._discover()))
             else:
                 await self._fetch_keys(source.keys_url)
                 if self.issuer.login is not None:
@@ -150,16 +181,21 @@ class Provider:
 
     async def _discover(self) -> Object:
         """Read the provider's description (OpenID Connect Discovery 1.0, §4)."""
-        url = self.issuer.source.url
-        found = await self._get(f"{url.rstrip('/')}/.well-known/openid-configuration")
-        if found.get("issuer") != url:
-            raise _Failed(f"its url must be exactly {found.get('issuer')!r:.200}")
-        if self.issuer.login is not None:
-            is_local = urlsplit(url).scheme == "http"
-            self._endpoints = Endpoints._make(
-                checked_url(field, found.get(field), allows_loopback=is_local)
-                for field in ("authorization_endpoint", "token_endpoint")
+        source = self.issuer.source
+        url = f"{(source.internal_url or source.url).rstrip('/')}/.well-known/openid-configuration"
+        found = await self._get(url)
+        named = found.get("issuer")
+        if named is None:
+            raise _Failed(f"{url} has no description of a provider, so the url may be wrong")
+        if named != source.url and source.internal_url is not None:
+            raise _Failed(
+                f"at its internal_url it calls itself {named!r:.200}, but its url is"
+                f" {source.url!r}: correct the url, or give the provider a fixed public address"
             )
+        if named != source.url:
+            raise _Failed(f"its url must be exactly {named!r:.200}, not {source.url!r}")
+        if self.issuer.login is not None:
+            self._endpoints = _endpoints_in(source, found)
         return found
 
     async def _fetch_keys(self, url: str) -> None:
@@ -176,7 +212,8 @@ class Provider:
         headers = {} if path is None else {"Authorization": f"Bearer {_secret_in(path)}"}
         status, answer = await self._request(url, headers)
         if status != HTTPStatus.OK:
-            raise _Failed(f"{url} answered with HTTP {status}")
+            note = ", and nodes follow no redirects" if 300 <= status < 400 else ""
+            raise _Failed(f"{url} answered with HTTP {status}{note}")
         return answer
 
     async def _request(
@@ -195,6 +232,7 @@ class Provider:
                     headers=headers,
                     data=form,
                     ssl=tls,
+                    proxy=self.issuer.source.proxy,
                     allow_redirects=False,
                 ) as answer,
             ):
@@ -203,8 +241,7 @@ class Provider:
                     if len(content) > ANSWER_BYTES_MAX:
                         raise _Failed(f"{url} sends more than {ANSWER_BYTES_MAX:,} bytes")
         except (aiohttp.ClientError, OSError, ValueError, ConfigurationError) as error:
-            reason = why_not(error, seconds=REQUEST_SECONDS).replace(CA_FILE, "ca_file")
-            raise _Failed(f"{url}: {reason}") from None
+            raise _Failed(f"{url}: {_why_unreached(self.issuer.source, error)}") from None
         if answer.status >= HTTPStatus.TOO_MANY_REQUESTS:
             raise _Failed(f"{url} answered with HTTP {answer.status}")
         try:
@@ -220,25 +257,74 @@ def refused_login(why: str) -> Problem:
     return Problem("unauthorized", f"the login was refused: {why}", headers=headers)
 
 
-def _own_keys_url(url: str, description: Object) -> str:
-    keys_url = checked_url("jwks_uri", description.get("jwks_uri"))
-    if urlsplit(keys_url)[:2] != urlsplit(url)[:2]:
+def _endpoints_in(source: Source, description: Object) -> Endpoints:
+    field, is_local = "authorization_endpoint", urlsplit(source.url).scheme == "http"
+    methods = as_list(description.get("token_endpoint_auth_methods_supported"))
+    return Endpoints(
+        checked_url(field, description.get(field), allows_loopback=is_local),
+        _for_nodes(source, description, "token_endpoint"),
+        _POST if _POST in methods and _BASIC not in methods else _BASIC,
+        description.get("authorization_response_iss_parameter_supported") is True,
+    )
+
+
+def _for_nodes(source: Source, description: Object, field: str) -> str:
+    """An address of the description. If it is on the host of `url`, `internal_url` applies."""
+    public, internal = source.url, source.internal_url or source.url
+    url = description.get(field)
+    for start_of in (lambda each: f"{each.rstrip('/')}/", _root_of):
+        if isinstance(url, str) and url.startswith(start_of(public)):
+            url = start_of(internal) + url.removeprefix(start_of(public))
+            break
+    return checked_url(field, url, allows_loopback=urlsplit(internal).scheme == "http")
+
+
+def _root_of(url: str) -> str:
+    parts = urlsplit(url)
+    return f"{parts.scheme}://{parts.netloc}/"
+
+
+def _why_unreached(source: Source, error: Exception) -> str:
+    """It never quotes the proxy's URL, which may have a password."""
+    if isinstance(error, aiohttp.InvalidURL):
+        return "this URL or that of the proxy is invalid"
+    reason = why_not(error, seconds=REQUEST_SECONDS).replace(CA_FILE, "ca_file")
+    if isinstance(error, aiohttp.ClientHttpProxyError):
+        return f"the proxy answered with HTTP {error.status}"
+    if isinstance(error, aiohttp.ClientSSLError) or not isinstance(error, OSError):
+        return reason
+    if source.proxy is not None:
+        return f"the connection through its proxy has failed: {reason}"
+    if source.internal_url is not None:
+        return f"{reason} (it has an internal_url)"
+    return (
+        f"{reason} (if nodes need a proxy or another address for it, set proxy or internal_url;"
+        " they ignore HTTPS_PROXY)"
+    )
+
+
+def _own_keys_url(source: Source, description: Object) -> str:
+    keys_url = _for_nodes(source, description, "jwks_uri")
+    if _root_of(keys_url) != _root_of(source.internal_url or source.url):
         raise _Failed(
             f"it keeps its keys on another host: if you trust {keys_url:.200}, set it as keys_url"
         )
     return keys_url
 
 
-def _client_headers(login: Login) -> dict[str, str]:
-    """RFC 6749, §2.3.1."""
+def _client_credentials(login: Login, method: str) -> tuple[dict[str, str], dict[str, str]]:
+    """Headers and fields (RFC 6749, §2.3.1). Okta refuses a client that names itself in both."""
     if login.secret_file is None:
-        return {}
-    pair = f"{quote_plus(login.client_id)}:{quote_plus(_secret_in(login.secret_file))}"
-    return {"Authorization": f"Basic {base64.b64encode(pair.encode()).decode()}"}
+        return {}, {"client_id": login.client_id}
+    secret = _secret_in(login.secret_file)
+    if method == _POST:
+        return {}, {"client_id": login.client_id, "client_secret": secret}
+    pair = f"{quote_plus(login.client_id)}:{quote_plus(secret)}"
+    return {"Authorization": f"Basic {base64.b64encode(pair.encode()).decode()}"}, {}
 
 
 def _secret_in(path: Path) -> str:
     try:
-        return path.read_text(encoding="utf-8-sig", errors="replace").strip()
+        return as_utf8(path.read_bytes()).decode(errors="replace").strip()
     except OSError as error:
         raise _Failed(f"{path} cannot be read: {error.strerror}") from None

@@ -32,7 +32,11 @@ class SharedSettings(NamedTuple):
         """
         is_reader = Role.READ in caller.roles
         patterns = tuple(each for each in self.audit_reads_by if is_reader or each != "*")
-        return caller.sees_content and matches(patterns, caller.name)
+        if not caller.sees_content or not caller.plain_name:
+            return caller.sees_content and matches(patterns, caller.name)
+        # An operator does not know how the provider capitalizes an address.
+        folded = tuple(each.casefold() for each in patterns)
+        return any(matches(folded, name.casefold()) for name in (caller.name, caller.plain_name))
 
 
 DEFAULT_SHARED = SharedSettings()

@@ -1,47 +1,46 @@
 """Checks the tokens that OpenID Connect issuers have signed, and remembers the valid ones.
 
-The node checks each by itself, and the cluster stores nothing about them. A refusal never quotes
-the token.
+The node checks each by itself, and the cluster stores nothing about them. A refusal may quote
+claims, but never the token itself.
 """
 
 from __future__ import annotations
 
 import asyncio
+import json
+import logging
 from collections.abc import Callable, Mapping, Sequence
 from importlib.util import find_spec
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from quorate.cluster.errors import ConfigurationError, how_to_install
-from quorate.gateway.access.callers import Caller, caller_with, invalid_token
-from quorate.gateway.access.issuers import Claims, Issuer, Login
+from quorate.gateway.access.callers import Caller
+from quorate.gateway.access.claims import TokenRefused, caller_from, shown, written
+from quorate.gateway.access.issuers import Issuer, Login
 from quorate.gateway.access.providers import Object, Provider, refused_login
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.wire import timestamps
+from quorate.gateway.wire.headers import TOKEN_BYTES_MAX
 from quorate.gateway.wire.ids import wall_ms
 
 if TYPE_CHECKING:
     from quorate.gateway import types
 
 ACCEPTED_MAX = 10_000  # An older token is checked again.
-SKEW_SECONDS = 60  # How far the issuer's clock may be ahead.
 # Only those with public keys. With a shared secret, whoever can check a token can also make one.
 ALGORITHMS = (
     "RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA",
 )  # fmt: skip
-_YEAR_9999_SECONDS = 253_370_764_800
+
+_log = logging.getLogger(__name__)
 
 
 class KeyUnknown(Problem):
     """The issuer may have a new key. If it has not, this is the answer."""
 
-    def __init__(self, provider: Provider) -> None:
-        problem = (
-            _refused(f"is not signed with a key of the issuer {provider.issuer.name}")
-            if provider.is_reachable
-            else provider.unavailable("the token's key is not known")
-        )
+    def __init__(self, provider: Provider, problem: Problem) -> None:
         super().__init__(problem.code, problem.detail, headers=problem.headers)
-        self.provider = provider
+        self.url = provider.issuer.source.url
 
 
 class SignedTokens:
@@ -51,7 +50,7 @@ class SignedTokens:
         """*on_change* is called when an accepted token may have become invalid."""
         self.accepted: dict[str, Caller] = {}  # Some may have expired.
         self._on_change = on_change
-        self._providers: dict[str, Provider] = {}  # By the claim `iss`.
+        self._providers: dict[str, Provider] = {}  # By name, in the order of the file.
         self._expiries_ms: set[int] = set()  # Also of tokens that `accepted` has no room for.
 
     @property
@@ -61,13 +60,18 @@ class SignedTokens:
 
     def use(self, issuers: Sequence[Issuer]) -> None:
         """Replace the issuers. Keys stay known if their source stays, since it may be down."""
-        before, self._providers = self._providers, {}
+        before = {each.issuer.name: each for each in self.providers}
+        known = {each.issuer.source: each for each in self.providers}
+        self._providers = {}
         for issuer in issuers:
-            url = issuer.source.url
-            is_same = url in before and before[url].issuer.source == issuer.source
-            provider = before.pop(url) if is_same else Provider(issuer, self._check_all_again)
+            name = issuer.name
+            if name in before and before[name].issuer.source == issuer.source:
+                provider = before.pop(name)
+            else:
+                provider = Provider(issuer, self._check_all_again)
+                provider.keys = known[issuer.source].keys if issuer.source in known else []
             provider.issuer = issuer
-            self._providers[url] = provider
+            self._providers[name] = provider
         for gone in before.values():
             if gone.fetching is not None:
                 gone.fetching.cancel()
@@ -89,7 +93,7 @@ class SignedTokens:
             task.cancel()
         await asyncio.gather(*fetching, return_exceptions=True)
 
-    def check(self, token: str) -> Caller | None:
+    def check(self, token: str, *, may_have_expired: bool = False) -> Caller | None:
         """The caller with this token; None if it is no signed token, or there are no issuers.
 
         Raises:
@@ -100,16 +104,39 @@ class SignedTokens:
             return None
         header, claims = parts
         url = claims.get("iss")
-        provider = self._providers.get(url) if isinstance(url, str) else None
-        if provider is None:
-            raise _refused("is from an issuer that the tokens file does not name")
-        _check_signature(token, header, provider)
-        caller = _caller(provider.issuer, claims)
+        providers = [each for each in self.providers if each.issuer.source.url == url]
+        if not providers:
+            raise TokenRefused(
+                "is from an issuer that the tokens file does not name",
+                f"its claim iss is {shown(url)}, and the issuer's url must be exactly that",
+            )
+        caller = _first_caller(providers, token, header, claims)
+        if caller.expires_ms <= (now_ms := wall_ms()):
+            if may_have_expired:
+                return caller
+            raise TokenRefused(
+                f"expired at {timestamps.written(caller.expires_ms)}",
+                f"the node's clock says {timestamps.written(now_ms)}",
+            )
         if len(self.accepted) >= ACCEPTED_MAX:
             del self.accepted[next(iter(self.accepted))]
         self.accepted[token] = caller
         self._expiries_ms.add(caller.expires_ms)
         return caller
+
+    async def look_again(self, unknown: KeyUnknown) -> None:
+        """Fetch the keys that may help, as `Provider.look_again` does."""
+        concerned = (each for each in self.providers if each.issuer.source.url == unknown.url)
+        await asyncio.gather(*(each.look_again() for each in concerned))
+
+    def described(self, caller: Caller) -> types.SignedToken | None:
+        """The claims of the caller's token and the rules that they match, if it is a signed one."""
+        provider = self._providers.get(caller.name.partition("/")[0])
+        if provider is None or not caller.claims:
+            return None
+        issuer, claims = provider.issuer, json.loads(caller.claims)
+        rules = list(issuer.rules_for(claims))
+        return {"issuer": issuer.name, "rules": rules, "claims": written(claims)}
 
     def login_of(self, name: str) -> tuple[Provider, Login]:
         """The issuer with this name, if people can log in with it.
@@ -117,9 +144,9 @@ class SignedTokens:
         Raises:
             Problem: 404.
         """
-        for provider in self.providers:
-            if provider.issuer.name == name and provider.issuer.login is not None:
-                return provider, provider.issuer.login
+        provider = self._providers.get(name)
+        if provider is not None and provider.issuer.login is not None:
+            return provider, provider.issuer.login
         raise Problem("not_found", "the tokens file has no such issuer with a client_id")
 
     async def log_in(self, name: str, form: Mapping[str, str], nonce: str | None) -> types.LoggedIn:
@@ -130,27 +157,51 @@ class SignedTokens:
         """
         provider, login = self.login_of(name)
         answer = await provider.redeem(login, form)
-        token, refresh_token = answer.get("id_token"), answer.get("refresh_token")
-        parts = _parts(token) if isinstance(token, str) else None
-        if not isinstance(token, str) or parts is None:
-            raise refused_login(f"the issuer {name} has sent no signed ID token")
-        if parts[1].get("iss") != provider.issuer.source.url:
-            raise refused_login("the ID token is from another issuer")
-        if nonce is not None and parts[1].get("nonce") != nonce:
-            raise refused_login("the ID token has another nonce, so it is for another login")
+        if "id_token" not in answer and "refresh_token" in form:
+            # Okta's guide asks for the scope here. It is sent only on demand, because a provider
+            # refuses a scope that it has not granted (RFC 6749, §6).
+            newest = str(answer.get("refresh_token") or form["refresh_token"])
+            again = {**form, "refresh_token": newest, "scope": login.parameters["scope"]}
+            answer |= await provider.redeem(login, again)
+        token, refresh_token = str(answer.get("id_token")), answer.get("refresh_token")
         try:
-            caller = self.check(token)
-        except KeyUnknown:
-            await provider.look_again()
-            caller = self.check(token)
-        if caller is None:
-            raise refused_login(f"the issuer {name} was just removed")
+            caller = await self._logged_in(provider.issuer, token, nonce)
+        except Problem as problem:
+            _log.warning("a login with the issuer %s has failed: %s", name, problem.detail)
+            raise
         return {
             "name": caller.name,
             "token": token,
             "expires_in": max(0, caller.expires_ms - wall_ms()) / 1000,
             "refresh_token": refresh_token if isinstance(refresh_token, str) else None,
         }
+
+    async def _logged_in(self, issuer: Issuer, token: str, nonce: str | None) -> Caller:
+        parts = _parts(token)
+        if parts is None:
+            raise refused_login(f"the issuer {issuer.name} has sent no signed ID token")
+        _, claims = parts
+        if claims.get("iss") != issuer.source.url:
+            raise refused_login(
+                f"the ID token is from another issuer: its claim iss is {shown(claims.get('iss'))},"
+                f" but the url of {issuer.name} is {shown(issuer.source.url)}"
+            )
+        if nonce is not None and claims.get("nonce") != nonce:
+            raise refused_login("the ID token has another nonce, so it is for another login")
+        if len(token) > TOKEN_BYTES_MAX:
+            largest = max(claims, key=lambda name: len(json.dumps(claims[name])))
+            raise refused_login(
+                f"the ID token has {len(token):,} bytes, and the limit is {TOKEN_BYTES_MAX:,}:"
+                f" let the provider send less in the claim {shown(largest)}"
+            )
+        try:
+            caller = self.check(token)
+        except KeyUnknown as unknown:
+            await self.look_again(unknown)
+            caller = self.check(token)
+        if caller is None:
+            raise refused_login(f"the issuer {issuer.name} was just removed")
+        return caller
 
     def _check_all_again(self) -> None:
         self.accepted.clear()
@@ -180,12 +231,11 @@ def _check_signature(token: str, header: Object, provider: Provider) -> None:
     algorithm, key_id = header.get("alg"), header.get("kid")
     if algorithm not in ALGORITHMS:
         is_unsigned = str(algorithm).lower() == "none"
-        raise _refused("is not signed" if is_unsigned else "is not signed with a public key")
-    # Only an issuer with one key may leave out the id (OpenID Connect Core 1.0, §10.1).
-    is_only = key_id is None and len(provider.keys) == 1
-    keys = [key for key in provider.keys if is_only or key.get("kid") == key_id]
-    if not keys:
-        raise KeyUnknown(provider)
+        raise TokenRefused(
+            "is not signed" if is_unsigned else "is not signed with a public key",
+            f"its alg is {shown(algorithm)}; let the provider use one such as RS256",
+        )
+    keys = [key for key in provider.keys if key_id in (None, key.get("kid"))]
     reason = "is signed with an algorithm that does not fit its key"
     for key in (each for each in keys if each.get("alg", algorithm) == algorithm):
         try:
@@ -196,46 +246,25 @@ def _check_signature(token: str, header: Object, provider: Provider) -> None:
             continue
         else:
             return
-    raise _refused(reason)
+    # Some providers give their keys no ids, or give a new key the id of the old one.
+    if not provider.is_reachable and (not keys or key_id is None):
+        raise KeyUnknown(provider, provider.unavailable("the token's key is not known"))
+    if keys:
+        raise KeyUnknown(provider, TokenRefused(reason))
+    reason = f"is not signed with a key of the issuer {provider.issuer.name}"
+    place = "keys_url" if provider.issuer.source.keys_url else "the provider's jwks_uri"
+    raise KeyUnknown(provider, TokenRefused(reason, f"{place} has no key {shown(key_id)}"))
 
 
-def _caller(issuer: Issuer, claims: Claims) -> Caller:
-    audience = claims.get("aud")
-    audiences = audience if isinstance(audience, list) else [audience]
-    if not any(each in issuer.audiences for each in audiences):
-        raise _refused("is meant for another audience")
-    expires_ms = _expiry_ms(claims)
-    if claims.get("email_verified") in (False, "false"):  # Anybody may have typed the address.
-        claims = {name: value for name, value in claims.items() if name != "email"}
-    person = claims.get(issuer.name_claim)
-    if not isinstance(person, str) or not person:
-        detail = f"the token has no claim {issuer.name_claim}, or the issuer has not verified it"
-        raise invalid_token(detail, "lacks the claim with the name")
-    name, grants = issuer.name_of(person), issuer.grants_for(claims)
-    if not grants:
-        raise Problem(
-            "forbidden",
-            f"no rule of the tokens file gives {name} a role",
-            headers={"WWW-Authenticate": 'Bearer error_description="matches no rule for a role"'},
-        )
-    return caller_with(name, grants)._replace(expires_ms=expires_ms)
-
-
-def _expiry_ms(claims: Claims) -> int:
-    expires, begins, now_ms = claims.get("exp"), claims.get("nbf", 0), wall_ms()
-    if not _is_time(expires):
-        raise _refused("has no valid time of expiry")
-    if not _is_time(begins) or begins - SKEW_SECONDS > now_ms / 1000:
-        raise _refused("is not valid yet")
-    expires_ms = int(claims["exp"]) * 1000
-    if expires_ms <= now_ms:
-        raise _refused(f"expired at {timestamps.written(expires_ms)}")
-    return expires_ms
-
-
-def _is_time(value: Any) -> bool:
-    return type(value) in (int, float) and 0 <= value < _YEAR_9999_SECONDS
-
-
-def _refused(reason: str) -> Problem:
-    return invalid_token(f"the token {reason}", reason)
+def _first_caller(
+    providers: Sequence[Provider], token: str, header: Object, claims: Object
+) -> Caller:
+    """The first entry that accepts the token counts. Otherwise the refusal has all reasons."""
+    refusals = []
+    for provider in providers:
+        _check_signature(token, header, provider)
+        try:
+            return caller_from(provider.issuer, claims)
+        except TokenRefused as refusal:
+            refusals.append(refusal)
+    raise TokenRefused.of_all(refusals)

@@ -75,6 +75,8 @@ async def save_backup(
                 return await _Download(session, url, credentials).save(output, cluster)
             except aiohttp.ConnectionTimeoutError as error:
                 reason = why_not(error, seconds=CONNECT_SECONDS)
+            except aiohttp.ClientPayloadError:
+                reason = "the download was cut off, as when a node stops or a token is revoked"
             except (aiohttp.ClientError, TimeoutError) as error:
                 reason = why_not(error, seconds=SILENCE_SECONDS)
             except (_NotSent, OtherCluster, StorageDamaged) as error:

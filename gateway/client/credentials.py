@@ -16,6 +16,7 @@ from typing import Literal, Self
 from urllib.parse import urlsplit
 
 from quorate.cluster.errors import ConfigurationError
+from quorate.gateway.wire.headers import TOKEN_BYTES_MAX
 
 TOKEN = "QUORATE_TOKEN"  # noqa: S105 - The name of a variable.
 TOKEN_FILE = "QUORATE_TOKEN_FILE"  # noqa: S105 - The name of a variable.
@@ -24,7 +25,6 @@ CLIENT_CERT = "QUORATE_CLIENT_CERT"
 CLIENT_KEY = "QUORATE_CLIENT_KEY"
 
 _CONTEXTS_MAX = 16
-TOKEN_BYTES_MAX = 16 << 10
 
 _last_good: dict[tuple[str | None, ...], ssl.SSLContext] = {}  # By the names of their files.
 _last_tokens: dict[str, str] = {}  # Likewise.
@@ -65,6 +65,10 @@ class Credentials:
             raise ConfigurationError(
                 f"the token (or {TOKEN}) has an invalid character: it must be printable ASCII"
                 " without spaces, and without the word Bearer"
+            )
+        if token and len(token) > TOKEN_BYTES_MAX:
+            raise ConfigurationError(
+                f"the token (or {TOKEN}) has {len(token):,} bytes; the limit is {TOKEN_BYTES_MAX:,}"
             )
         credentials = cls(
             token or None,
@@ -136,11 +140,11 @@ def _is_token(text: str) -> bool:
 def _token_in(path: str) -> str:
     try:
         with Path(path).open("rb") as file:
-            content = file.read(TOKEN_BYTES_MAX + 1)
+            content = file.read(2 * TOKEN_BYTES_MAX)
     except OSError as error:
         raise _unusable(TOKEN_FILE, path, error) from None
     token = content.decode("utf-8-sig", "replace").strip()
-    if not token or not _is_token(token) or len(content) > TOKEN_BYTES_MAX:
+    if not token or not _is_token(token) or len(token) > TOKEN_BYTES_MAX:
         raise ConfigurationError(
             f"the file {path} (of {TOKEN_FILE}) must contain one token and nothing else, in at most"
             f" {TOKEN_BYTES_MAX:,} bytes"

@@ -8,6 +8,7 @@ request was never sent.
 from __future__ import annotations
 
 import re
+from urllib.parse import unquote
 
 import aiohttp
 from aiohttp.connector import Connection
@@ -18,7 +19,9 @@ from quorate.gateway.client.credentials import CA_FILE, TOKEN
 _UNAUTHORIZED = 401
 _FORBIDDEN = 403
 _UNAVAILABLE = 503
-_REASON = re.compile(r'error_description="([\w :.+-]{1,200})"')
+_REASON = re.compile(r'error_description="([\w :.+-]{1,200})"(?:, error_cause="([^"]*)")?')
+_TOO_LARGE = frozenset({400, 431, 494})  # What servers answer to a long header.
+_USUAL_HEADER_BYTES = 8_000
 # OpenSSL's codes for a missing issuer or a self-signed certificate (`X509_V_ERR_…` in x509_vfy.h).
 _UNKNOWN_ISSUER = frozenset({2, 18, 19, 20, 21})
 
@@ -81,11 +84,26 @@ def why_untrusted(error: aiohttp.ClientConnectorCertificateError) -> str:
     return reason
 
 
+def _why_too_large(status: int, token: str) -> str | None:
+    """The reason, if a response with this status is probably due to the size of *token*."""
+    if status not in _TOO_LARGE or len(token) <= _USUAL_HEADER_BYTES:
+        return None
+    return (
+        f"it answered with HTTP {status} to a token of {len(token):,} bytes: let the reverse proxy"
+        " take longer headers (in nginx: large_client_header_buffers 4 32k), and upgrade nodes and"
+        " gateways of version 0.5"
+    )
+
+
 def _why_refused(error: aiohttp.ClientResponseError) -> str:
     if error.headers and (found := _REASON.search(error.headers.get("WWW-Authenticate", ""))):
-        return f"it refused the token, which {found[1]}"
+        cause = "".join(filter(str.isprintable, unquote(found[2] or "")))
+        return f"it refused the token, which {found[1]}{cause and ': '}{cause}"
+    sent = error.request_info.headers.get("Authorization", "")
+    if reason := _why_too_large(error.status, sent.removeprefix("Bearer ")):
+        return reason
     if error.status == _UNAUTHORIZED:
-        if error.request_info.headers.get("Authorization", "").startswith("Bearer "):
+        if sent.startswith("Bearer "):
             return (
                 "it refused the token, which is mistyped, expired, revoked, or for another cluster"
             )

@@ -48,7 +48,13 @@ async def download_backup(request: web.Request, service: Service) -> web.StreamR
     if request.method == "HEAD":
         await response.prepare(request)
         return response
-    await service.announce()
+    with service.authenticator.downloading(request):
+        await service.announce()
+        await _send(request, response, service)
+    return response
+
+
+async def _send(request: web.Request, response: web.StreamResponse, service: Service) -> None:
     try:
         async with while_allowed(), service.replica.copy() as copy:
             await response.prepare(request)
@@ -69,7 +75,6 @@ async def download_backup(request: web.Request, service: Service) -> web.StreamR
         _disconnect(request)
     except ConnectionError:
         _disconnect(request)
-    return response
 
 
 def _disconnect(request: web.Request) -> None:

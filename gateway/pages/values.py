@@ -72,7 +72,8 @@ async def _answer(request: web.Request, service: Service, shape: Shape) -> web.S
         await response.prepare(request)
         try:
             if request.method != "HEAD":
-                await _send(request, response, service, query, answered.value)
+                with service.authenticator.downloading(request):
+                    await _send(request, response, service, query, answered.value)
         except (Problem, QuorateError, Undecodable, ConnectionError) as error:
             _log.info("a value of task %s was not sent completely: %s", task_id, error)
             if request.transport is not None:

@@ -47,12 +47,15 @@ async def tunnel(
     """
     if not can_upgrade(request, web.WebSocketResponse(protocols=_offered(request))):
         raise Problem("upgrade_required", f"{PATH} accepts only WebSocket connections")
+    challenge = {}  # It says why a node cannot check the token.
     for upstream in upstreams.in_turn():
         try:
             node = await _connect(request, upstream, session, upstreams.tls)
         except aiohttp.WSServerHandshakeError as refusal:
             if refusal.status == 503:
-                continue  # The node is starting or stopping.
+                if refusal.headers is not None and _CHALLENGE in refusal.headers:
+                    challenge = {_CHALLENGE: refusal.headers[_CHALLENGE]}
+                continue  # The node is starting or stopping, or cannot reach an issuer.
             if is_unauthorized(refusal):
                 raise _unauthorized(refusal) from None
             raise Problem(
@@ -67,7 +70,9 @@ async def tunnel(
             return await _bridge(request, node, upstream)
         finally:
             await node.close()
-    raise Problem("no_quorum", f"none of these nodes could be reached: {upstreams}")
+    raise Problem(
+        "no_quorum", f"none of these nodes could be reached: {upstreams}", headers=challenge
+    )
 
 
 def _unauthorized(refusal: aiohttp.WSServerHandshakeError) -> Problem:

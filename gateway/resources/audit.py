@@ -11,6 +11,7 @@ from quorate.cluster.state_machine.audit.recording import SetAuditRetention
 from quorate.cluster.state_machine.audit.trail import DAY_MS, Record, Trail
 from quorate.cluster.state_machine.rule_versions import AUDIT_FROM
 from quorate.gateway import types
+from quorate.gateway.access.issuers import as_stored
 from quorate.gateway.access.roles import ADMIN, READ
 from quorate.gateway.resources.searches import CREATED_AFTER
 from quorate.gateway.routing.calls import Call
@@ -24,6 +25,7 @@ from quorate.gateway.routing.resource import (
 from quorate.gateway.schema import metrics, queries
 from quorate.gateway.schema.outcomes import read_headers, succeeded
 from quorate.gateway.schema.responses import Reply
+from quorate.gateway.server.auditing import mentions_of
 from quorate.gateway.server.recorded_reads import READ_ACTIONS
 from quorate.gateway.server.service import Service
 from quorate.gateway.validation import field_types
@@ -58,7 +60,7 @@ WITHOUT = Field(
     "Leave out these actions, separated by commas, such as `cancel,signal`.",
 )
 BY = Field("by", _check_text, "Only actions of the token with this name. `*` matches any text.")
-TARGET = Field("target", _check_text, "Only actions on this id or name.")
+TARGET = Field("target", _check_text, "Only actions on this id or name, or whose details name it.")
 AFTER = Field("after", CREATED_AFTER.check, "Only actions at this time or later.")
 BEFORE = Field("before", CREATED_AFTER.check, "Only actions before this time.")
 QUERY = queries.query_of(
@@ -72,13 +74,15 @@ async def get_audit(call: Call, query: Members) -> Reply[types.AuditPage]:
     """List the records of the audit trail, newest first."""
     await call.service.check_rules(AUDIT_FROM, resource.since.name)
     page = PAGING.request_of(query)
+    by, target = query.get(BY, None), query.get(TARGET, None)
     wanted = ReadTrail(
         page.limit,
         page.cursor,
         action=query.get(ACTION, None),
         without=query.get(WITHOUT, ()),
-        by=query.get(BY, None),
-        target=query.get(TARGET, None),
+        by=by and as_stored(by),
+        target=target,
+        mentions=() if target is None else mentions_of(target),
         from_ms=query.get(AFTER, None),
         before_ms=query.get(BEFORE, None),
     )

@@ -46,8 +46,7 @@ async def list_issuers(call: Call) -> Reply[types.Issuers]:
 async def get_issuer(call: Call, name: str) -> Reply[types.Issuer]:
     """Get the address of an issuer's login page."""
     provider, login = call.service.authenticator.signed.login_of(name)
-    page = await provider.authorization_url(login)
-    return Reply({"url": provider.issuer.source.url, "authorization_url": page})
+    return Reply(await provider.login_page(login))
 
 
 @resource.route(

@@ -41,6 +41,7 @@ KEPT_FIELDS = frozenset({
 })  # fmt: skip
 _OF_THE_REQUEST = ("id", "dry_run", "wait")  # These say nothing about the action.
 _TARGETS = ("tenant", "queue", "type", "to", "id")  # The first given, unless the path has one.
+_MENTIONS = ("tenant", "queue", "type", "parent", "origin", "schedule", "worker")
 
 
 class Action(NamedTuple):
@@ -83,6 +84,11 @@ def subject_of(fields: Mapping[str, Any], path_parameter: str | None = None) -> 
     """What the trail keeps of a request."""
     target = next(filter(None, [path_parameter, *map(fields.get, _TARGETS)]), None)
     return target, _json(_kept(fields))
+
+
+def mentions_of(target: str) -> tuple[str, ...]:
+    """The texts with which details can name *target*. A record has only one target of its own."""
+    return tuple(f'"{field}":{_json(target)}' for field in _MENTIONS)
 
 
 def _subjects(action: Action, command: Command[Any]) -> tuple[Subject, ...]:

@@ -29,6 +29,7 @@ from quorate.gateway.server.expectations import deferring, expecting
 from quorate.gateway.server.repeated_requests import ShortcutConnection
 from quorate.gateway.tracing.active import attached
 from quorate.gateway.wire.frames import PACKED_ARRIVING
+from quorate.gateway.wire.headers import HEADER_CHARACTERS_MAX, LINE_BYTES_MAX, TOKEN_BYTES_MAX
 
 # The time limit for the headers of a request. For the first request, it starts when the connection
 # opens. For later requests, it starts with their first byte.
@@ -134,7 +135,11 @@ class _Connection(ShortcutConnection):
         super().handle_error(request, status, exc, message)
         detail = (message or "").partition("\n")[0][:_DETAIL_CHARACTERS_MAX].strip(" :")
         if isinstance(exc, LineTooLong):
-            detail = "the request line or a header is too long"
+            detail = (
+                "the request line or a header is too long: the limits are"
+                f" {HEADER_CHARACTERS_MAX:,} bytes for the line, {LINE_BYTES_MAX:,} for a header,"
+                f" and {TOKEN_BYTES_MAX:,} for a token"
+            )
         code = "bad_request" if status < 500 else "internal"
         answer = Problem(code, detail or "the request is not valid HTTP").response()
         answer.force_close()
@@ -211,6 +216,7 @@ async def serve(
         # Cancel the handler if the client disconnects, so that a long poll stops leasing tasks.
         handler_cancellation=True,
         auto_decompress=False,  # Compressed bodies are refused: they could decompress to any size.
+        max_field_size=LINE_BYTES_MAX,
         keepalive_timeout=IDLE_SECONDS,
         shutdown_timeout=SHUTDOWN_SECONDS,
     )

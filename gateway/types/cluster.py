@@ -163,12 +163,19 @@ class Grant(TypedDict):
     queues: Annotated[list[str] | None, "Where these roles are valid; null for all queues."]
 
 
+class SignedToken(TypedDict):
+    issuer: str
+    rules: Annotated[list[Count], "The issuer's rules that the token matches. The first is 1."]
+    claims: Annotated[dict[str, str], "Each value is written as JSON."]
+
+
 class Access(TypedDict):
     needs_token: bool
     name: str | None
     roles: list[TokenRole]
     queues: list[str] | None
     grants: NotRequired[Annotated[list[Grant], "Only if the token has several."]]
+    signed: NotRequired[Annotated[SignedToken, "Only if an issuer has signed the token."]]
     warning: str | None
     cluster_name: Annotated[str | None, "This node's `--cluster-name`."]
     monitor_meta: Annotated[list[str], "The members of `meta` that the role `monitor` may search."]
@@ -183,6 +190,7 @@ class Issuer(TypedDict):
     authorization_url: Annotated[
         str, "Add `redirect_uri`, `state`, `nonce`, `code_challenge` and `code_challenge_method`."
     ]
+    sends_iss: Annotated[bool, "If true, refuse a code that comes without `iss`."]
 
 
 class LoggedIn(TypedDict):

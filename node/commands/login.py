@@ -13,6 +13,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from hashlib import sha256
 from threading import Thread
+from typing import Any
 from urllib.parse import parse_qsl, quote, urlencode, urlsplit
 
 import click
@@ -66,13 +67,19 @@ def login(*, issuer: str | None, pastes: bool, port: int, url: str) -> int:
     query = {**sent, "state": state, "code_challenge": challenge, "code_challenge_method": "S256"}
     page = f"{found['authorization_url']}&{urlencode(query)}"
     answer = _pasted(page) if pastes or not _has_browser() else asyncio.run(_got(page, port, state))
-    body = {**sent, "code": _code(answer, state, found["url"]), "code_verifier": verifier}
+    body = {**sent, "code": _code(answer, state, found), "code_verifier": verifier}
     logged_in = asyncio.run(logins.ask(urls, path, body))
     try:
         logins.save(urls, name, logged_in)
     except (OSError, RuntimeError) as error:
         raise QuorateError(f"cannot save the login: {error}") from None
     echo(f"logged in as {logged_in['name']}")
+    if logged_in["refresh_token"] is None:
+        echo(
+            f"the login ends in {logged_in['expires_in']:,.0f} seconds, because the provider has"
+            " sent no refresh token; it may want the scope offline_access in login_parameters",
+            err=True,
+        )
     if variable := next(filter(os.environ.get, (TOKEN, TOKEN_FILE)), None):
         echo(f"commands use {variable} instead of the login, until you unset it", err=True)
     return 0
@@ -87,8 +94,11 @@ def logout(*, url: str) -> int:
 
 
 @click.command()
+@click.option(
+    "--claims", is_flag=True, help="Also show your token's claims, and the rules that they match."
+)
 @client_options
-def whoami(*, url: str, patience: float, wants_json: bool) -> int:
+def whoami(*, claims: bool, url: str, patience: float, wants_json: bool) -> int:
     """Show the name under which the nodes know you, and your roles with their queues."""
 
     async def work(client: Client) -> int:
@@ -102,9 +112,20 @@ def whoami(*, url: str, patience: float, wants_json: bool) -> int:
             for grant in access.get("grants", [access]):
                 queues = ", ".join(grant["queues"] or ["all queues"])
                 echo(f"  {', '.join(grant['roles'])} in {queues}")
+            if claims:
+                _show_claims(access.get("signed"))
         return 0
 
     return with_client(url, patience, work)
+
+
+def _show_claims(signed: Mapping[str, Any] | None) -> None:
+    if signed is None:
+        echo("There are no claims: this is a static token, or the node is older than 0.6.")
+        return
+    rules = ", ".join(map(str, signed["rules"]))
+    echo(f"The token matches these rules of the issuer {signed['issuer']}: {rules}")
+    echo(*logins.claim_lines(signed["claims"]))
 
 
 def _chosen(urls: Sequence[str], wanted: str | None) -> str:
@@ -166,16 +187,20 @@ async def _got(page: str, port: int, state: str) -> Mapping[str, str]:
         await runner.cleanup()
 
 
-def _code(answer: Mapping[str, str], state: str, issuer_url: str) -> str:
+def _code(answer: Mapping[str, str], state: str, issuer: Mapping[str, Any]) -> str:
     if "code" not in answer and "error" not in answer:
         raise QuorateError("this address has no `code`: paste all of it")
     if answer.get("state") != state:
         raise QuorateError(_WRONG_STATE)
-    if answer.get("iss", issuer_url) != issuer_url:  # RFC 9207.
-        raise QuorateError("this answer is from another issuer")
+    if answer.get("iss", issuer["url"]) != issuer["url"]:  # RFC 9207, §2.4.
+        raise QuorateError(
+            f"this answer is from another issuer: {answer['iss']!r:.200}, not {issuer['url']!r}"
+        )
     if "error" in answer:
-        why = answer.get("error_description") or answer["error"]
+        why = ": ".join(filter(None, map(answer.get, ("error", "error_description"))))
         raise QuorateError(f"the provider has refused the login: {why:.300}")
+    if "iss" not in answer and issuer.get("sends_iss"):
+        raise QuorateError("this answer has no `iss`, although the provider promises one")
     return answer["code"]
 
 

@@ -16,6 +16,7 @@ import { messageOf } from "./thrown.js";
 import { unlessAborted } from "./waiting.js";
 
 const MSGPACK = "application/msgpack";
+const USUAL_HEADER_BYTES = 8_000;
 const GREETING_SECONDS = 3;
 const BYTES_PER_SECOND_MIN = 256 * 1024;
 
@@ -57,7 +58,8 @@ export async function overHttp(
 			: { body };
 	try {
 		const init = { method, headers, ...content };
-		return decoded(await exchange(url + target, init, attempt.timeoutSeconds + transfer, attempt));
+		const seconds = attempt.timeoutSeconds + transfer;
+		return decoded(await exchange(url + target, init, seconds, attempt), token?.length ?? 0);
 	} catch (error) {
 		signal?.throwIfAborted();
 		if (error instanceof InvalidValue) throw error;
@@ -115,7 +117,10 @@ async function exchange(
 	}
 }
 
-function decoded({ response, content }: { response: Response; content: Bytes }): Answer {
+function decoded(
+	{ response, content }: { response: Response; content: Bytes },
+	tokenBytes: number,
+): Answer {
 	const { status, ok, headers } = response;
 	const type = headers.get("Content-Type") ?? "";
 	const read = () =>
@@ -127,8 +132,16 @@ function decoded({ response, content }: { response: Response; content: Bytes }):
 		throw new TypeError(`it answered with '${type}', so it is not a node`);
 	}
 	const problem = type.startsWith("application/problem+json") ? read() : undefined;
-	const value = typeof problem?.code === "string" ? problem : {}; // Or else it is a proxy's page.
+	const value = typeof problem?.code === "string" ? problem : ofProxy(status, tokenBytes);
 	return { status, value, retryAfterSeconds: retryAfter(headers) };
+}
+
+/** What can be said of a proxy's error page. */
+function ofProxy(status: number, tokenBytes: number): { detail?: string } {
+	if (tokenBytes <= USUAL_HEADER_BYTES || ![400, 431, 494].includes(status)) return {};
+	return {
+		detail: `a reverse proxy answered with HTTP ${status} to a token of ${tokenBytes} bytes: let it take longer headers (in nginx: large_client_header_buffers 4 32k)`,
+	};
 }
 
 /** `Retry-After` is a number of seconds, or a date (RFC 9110, §10.2.3). */

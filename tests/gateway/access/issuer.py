@@ -45,20 +45,23 @@ def encoded(content):
 
 
 class Issuer:
-    def __init__(self):
+    def __init__(self, tls=None):
         self.keys = [new_key()]
         self.paths = []  # Of all requests.
         self.described = {}  # Replaces fields of its description.
         self.life_seconds = 600
         self.person = {}  # Replaces claims of the person who logs in.
         self.refresh_tokens = set()
+        self.credential = None  # The secret that the client must send in the form.
         self.is_answering = threading.Event()
         self.is_answering.set()
         self._logins = {}
         self._server = ThreadingHTTPServer((HOST, 0), _Handler)
         self._server.issuer = self
         self._server.handle_error = lambda *_: None  # The node does not wait for a late answer.
-        self.url = f"http://{HOST}:{self._server.server_port}"
+        if tls is not None:
+            self._server.socket = tls.wrap_socket(self._server.socket, server_side=True)
+        self.url = f"{'https' if tls else 'http'}://{HOST}:{self._server.server_port}"
 
     def __enter__(self):
         threading.Thread(target=self._server.serve_forever, args=[0.01]).start()
@@ -87,6 +90,7 @@ class Issuer:
     def token(self, key=None, header=None, **changes):
         key = key or self.keys[-1]
         header = {"alg": "ES256", "kid": key.kid} | (header or {})
+        header = {name: value for name, value in header.items() if value is not None}
         return jwt.encode(header, self.claims(**changes), key, [header["alg"]])
 
     def answer(self, path, given):
@@ -111,10 +115,14 @@ class Issuer:
         } | self.described
 
     def _tokens(self, given):
+        if given.get("client_secret") != self.credential:
+            return 401, {"error": "invalid_client"}
         login = {}
         if given["grant_type"] == "refresh_token":
             is_valid = given["refresh_token"] in self.refresh_tokens
             self.refresh_tokens.discard(given["refresh_token"])
+            if not is_valid:  # A second use ends the login (RFC 9700, §4.14.2).
+                self.refresh_tokens.clear()
         else:
             login = self._logins.pop(given["code"], {})
             proof = {

@@ -4,92 +4,25 @@ import asyncio
 import hmac
 import json
 import time
-from contextlib import asynccontextmanager
-from hashlib import sha256
 
-import aiohttp
 import pytest
-import pytest_asyncio
 from joserfc.jwk import RSAKey
 
 from quorate.cluster.errors import ConfigurationError
-from quorate.cluster.state_machine.commands import RaiseVersion
-from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.gateway.access import providers, tokens
-from quorate.gateway.access.authenticator import Authenticator
-from quorate.gateway.app import create_app, open_app
 from quorate.gateway.client.client import Client
-from quorate.gateway.client.connection import Connection
-from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.errors import Unauthorized
 from quorate.gateway.proxy.proxy import create_proxy
 from quorate.gateway.server.listener import serve
-from quorate.gateway.server.submit_defaults import SubmitDefaults
-from tests.gateway.access.conftest import Guarded, bearer
+from tests.gateway.access import trusting_node
+from tests.gateway.access.conftest import bearer
 from tests.gateway.access.issuer import Issuer, encoded, new_key
 
+issuer, node, no_pause = trusting_node.issuer, trusting_node.node, trusting_node.no_pause
 with_node = pytest.mark.asyncio(loop_scope="module")
 
 HEAD = '[[issuer]]\nname = "a"\nurl = "https://a.example"\n'
 RULE = f'{HEAD}audience = "a"\n[[issuer.rule]]\nroles = ["read"]\n'
-
-
-class Node:
-    def __init__(self, guarded, web):
-        self.guarded, self.web = guarded, web
-
-    def trust(self, text):
-        self.guarded.path.write_text(text)
-        self.guarded.authenticator.refresh()
-
-    async def ask(self, token, path="/access", method="GET", **body):
-        headers = bearer(token) if token else {}
-        async with self.web.request(method, path, headers=headers, json=body or None) as answer:
-            return answer.status, await answer.json()
-
-    async def status(self, token):
-        return (await self.ask(token))[0]
-
-    async def fetched(self):
-        """Wait for the fetch that is due."""
-        (provider,) = self.guarded.authenticator.signed.providers
-        provider.fetch_if_old()
-        await provider.fetching
-
-    @asynccontextmanager
-    async def connected(self, token):
-        connection = await Connection.open(self.guarded.url, credentials=Credentials(token))
-        try:
-            yield connection
-        finally:
-            await connection.close()
-
-
-@pytest.fixture
-def issuer():
-    with Issuer() as running:
-        yield running
-
-
-@pytest_asyncio.fixture(loop_scope="module")
-async def node(issuer, replica, tmp_path):
-    await replica.propose(RaiseVersion(NEWEST_VERSION))
-    (path := tmp_path / "tokens.toml").write_text(issuer.entry())
-    authenticator = Authenticator(path)
-    app = create_app(defaults=SubmitDefaults(), authenticator=authenticator)
-    runner = await serve(app, "127.0.0.1", 0)
-    open_app(app, replica)
-    url = f"http://127.0.0.1:{runner.addresses[0][1]}"
-    async with aiohttp.ClientSession(url) as web:
-        made = Node(Guarded(url, authenticator, path), web)
-        await made.fetched()
-        yield made
-    await runner.cleanup()
-
-
-@pytest.fixture
-def _no_pause(monkeypatch):
-    monkeypatch.setattr(providers, "PAUSE_SECONDS", 0)
 
 
 def unsigned(issuer):
@@ -176,7 +109,8 @@ async def test_nobody_has_a_role_without_a_rule(node, issuer):
 
     status, problem = await node.ask(token)
 
-    assert (status, problem["detail"]) == (403, "no rule of the tokens file gives sso/ann a role")
+    assert status == 403
+    assert problem["detail"].startswith("no rule of the tokens file gives sso/ann a role: ")
     for url in (node.guarded.url, f"http://127.0.0.1:{proxy.addresses[0][1]}"):
         async with Client(url, token=token, patience_seconds=0) as client:
             with pytest.raises(Unauthorized, match="matches no rule"):
@@ -249,7 +183,7 @@ async def test_an_upload_belongs_to_the_person_and_not_to_the_token(node, issuer
 
 
 @with_node
-@pytest.mark.usefixtures("_no_pause")
+@pytest.mark.usefixtures("no_pause")
 async def test_a_new_key_works_at_once_and_a_withdrawn_one_ends_its_connections(node, issuer):
     old = issuer.token()
     async with node.connected(old) as connection:
@@ -289,7 +223,7 @@ async def test_a_flood_of_unknown_keys_costs_the_provider_one_fetch(node, issuer
 
 
 @with_node
-@pytest.mark.usefixtures("_no_pause")
+@pytest.mark.usefixtures("no_pause")
 @pytest.mark.parametrize("trouble", ["down", "hangs"])
 async def test_known_keys_and_static_tokens_outlast_the_provider(
     node, issuer, trouble, monkeypatch
@@ -306,7 +240,7 @@ async def test_known_keys_and_static_tokens_outlast_the_provider(
 
 
 @with_node
-@pytest.mark.usefixtures("_no_pause")
+@pytest.mark.usefixtures("no_pause")
 async def test_a_node_that_has_started_without_its_provider_recovers(node, issuer, monkeypatch):
     monkeypatch.setattr(providers, "WAIT_SECONDS", 0.05)
     issuer.is_answering.clear()
@@ -367,12 +301,8 @@ async def test_all_that_a_token_has_opened_ends_when_it_expires(node, issuer):
 )
 async def test_a_code_gives_a_token_only_for_its_own_login(node, issuer, changes, person, detail):
     issuer.person = person
-    sent = {"redirect_uri": "http://localhost/", "nonce": "n"}
-    pkce = {"code_challenge": encoded(sha256(b"v" * 43).digest()), "code_challenge_method": "S256"}
-    _, target = issuer.answer("/authorize", sent | pkce | {"state": "", "client_id": "quorate"})
-    body = sent | {"code": target.split("code=")[1][:16], "code_verifier": "v" * 43} | changes
 
-    status, answer = await node.ask(None, "/login/sso", "POST", **body)
+    status, answer = await node.log_in(issuer, **changes)
 
     if detail is None:
         assert await node.status(answer["token"]) == 200
@@ -405,7 +335,13 @@ async def test_only_so_many_logins_wait_for_a_provider_that_hangs(node, issuer, 
         (f'{HEAD}audience = "a"\nca_file = "absent"', "ca_file: the file cannot be read"),
         (f'{HEAD}client_secret = "secret"', "unknown field 'client_secret'"),
         (f'{HEAD}client_id = "a"\nlogin_parameters.state = "a"', "state cannot be changed"),
-        (f'{HEAD}audience = "a"\n' * 2, "issuer 2: an earlier issuer has the same name or url"),
+        (f'{HEAD}audience = "a"\n' * 2, "issuer 2: an earlier issuer has the same name, a"),
+        (f'{HEAD}client_id = "a"\nother_clients = ["*"]', "must list exact client ids"),
+        (f'{HEAD}audience = "a"\nother_clients = ["b"]', "other_clients needs client_id"),
+        (f'{HEAD}audience = "a"\nname_claim = ["email", "sub"]', "add a second"),
+        (f'{HEAD}proxy = "proxy:3128"', "proxy: must be a URL such as http://"),
+        (f'{HEAD}proxy = "http://p"\nkeys_url = "http://localhost"', "keys_url: with a proxy"),
+        (f'{HEAD}internal_url = "http://keycloak"', "internal_url: must be a URL that begins"),
         (RULE, "issuer 1: rule 1: when is missing"),
         (RULE + "when = {}", "when: must name a claim"),
         (RULE + "when.team = {}", "when.team: must name a claim"),

@@ -1,5 +1,6 @@
 """`quorate login`, `logout` and `whoami`. tests/browser has the login with a real browser."""
 
+import json
 import stat
 import subprocess
 from http.client import HTTPConnection
@@ -87,3 +88,39 @@ def test_a_login_is_renewed_until_the_provider_refuses(terminal, issuer):
         said = following.communicate(timeout=60)[0]
 
     assert "refused the token, which expired at" in said
+
+
+def test_a_person_sees_their_claims_whether_a_rule_matches_or_not(terminal, issuer):
+    issuer.person = {"groups": ["/staff", "\x1b[2J"]}
+    status, refused = log_in(terminal)
+    issuer.person = {"groups": ["staff", "docs"]}
+    log_in(terminal)
+
+    said = terminal.run("whoami", "--claims").stdout
+
+    assert (status, '  groups = ["/staff", "\\u001b[2J"]\n' in refused) == (1, True), refused
+    assert "these rules of the issuer sso: 1, 2\n" in said
+    assert '  groups = ["staff", "docs"]\n' in said
+
+
+def test_a_promised_iss_must_come_with_the_code(terminal, issuer, tmp_path):
+    issuer.described = {"authorization_response_iss_parameter_supported": True}
+    with MemoryCluster(tokens_file=tmp_path / "tokens.toml") as cluster:
+        terminal.environment["QUORATE_URL"] = cluster.url
+
+        status, said = log_in(terminal)
+
+        assert (status, "has no `iss`" in said, "/token" in issuer.paths) == (1, True, False)
+        assert log_in(terminal, lambda address: f"{address}&iss={issuer.url}")[0] == 0
+
+
+def test_a_renewal_never_changes_the_person(terminal, issuer, tmp_path):
+    log_in(terminal)
+    (saved,) = tmp_path.glob("quorate/logins/*/login")
+    saved.write_text(json.dumps([*json.loads(saved.read_text())[:-1], 0]))  # Now it is due.
+    issuer.person = {"sub": "bob"}
+
+    done = terminal.run("whoami")
+
+    assert done.stdout.startswith("sso/ann\n")
+    assert "the token of another person" in done.stderr

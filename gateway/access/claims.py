@@ -1,0 +1,173 @@
+"""Turns the claims of a token into a caller, or says which claim stands in the way.
+
+The signature has been checked. A refusal may quote claims, because their owner can read them
+anyway. It never quotes the values of rules, which may name other people.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Sequence
+from typing import Any
+from urllib.parse import quote
+
+from quorate.gateway.access.callers import REALM, Caller, caller_with
+from quorate.gateway.access.issuers import Claims, Issuer, as_list, verified
+from quorate.gateway.schema.problems import Problem
+from quorate.gateway.wire import timestamps
+from quorate.gateway.wire.ids import wall_ms
+
+SKEW_SECONDS = 60  # How far the issuer's clock may be ahead.
+_YEAR_9999_SECONDS = 253_370_764_800
+_VALUE_CHARACTERS_MAX = 300
+_CAUSE_CHARACTERS_MAX = 2_000  # In a header. nginx takes 4 KiB for all headers of a response.
+
+
+class TokenRefused(Problem):
+    """A 401, or a 403 if the token is valid and gives the caller *name* no role.
+
+    *reason* continues the words "the token", and *cause* has the values. Both are also in a
+    header, because a client whose WebSocket is refused sees no body.
+    """
+
+    def __init__(
+        self, reason: str, cause: str = "", claims: Claims | None = None, *, name: str = ""
+    ) -> None:
+        said = f"no rule of the tokens file gives {name} a role" if name else f"the token {reason}"
+        challenge = "Bearer" if name else f'{REALM}, error="invalid_token",'
+        challenge += f' error_description="{reason}"'
+        if cause:
+            said += f": {cause}"
+            challenge += f', error_cause="{quote(cause, safe=" ,:;/")[:_CAUSE_CHARACTERS_MAX]}"'
+        super().__init__(
+            "forbidden" if name else "unauthorized",
+            said,
+            headers={"WWW-Authenticate": challenge},
+            members={} if claims is None else {"claims": written(claims)},
+        )
+        self._reason, self._cause, self._claims, self._name = reason, cause, claims, name
+
+    @classmethod
+    def of_all(cls, refusals: Sequence[TokenRefused]) -> TokenRefused:
+        """One refusal for those of several entries. That of an entry with a name comes first."""
+        first = max(refusals, key=lambda each: bool(each._name))
+        causes = ". Also, ".join(dict.fromkeys(each._cause for each in (first, *refusals)))
+        return cls(first._reason, causes, first._claims, name=first._name)
+
+
+def caller_from(issuer: Issuer, claims: Claims) -> Caller:
+    """The caller with these claims, even if they have expired.
+
+    Raises:
+        TokenRefused: they are not valid for this entry, or no rule matches.
+    """
+    _check_audience(issuer, claims)
+    expires_ms = _expiry_ms(claims)
+    person = verified(claims).get(issuer.name_claim)
+    if not isinstance(person, str) or not person:
+        cause = (
+            f"name_claim of the issuer {issuer.name} must name a claim with a text, but"
+            f" {_said_of(claims, (issuer.name_claim,))}"
+        )
+        raise TokenRefused("lacks the claim with the name", cause, claims)
+    name = issuer.name_of(person)
+    grants = tuple(dict.fromkeys(rule.grant for rule in issuer.rules_for(claims).values()))
+    if not grants:
+        cause = _why_no_rule(issuer, claims)
+        raise TokenRefused("matches no rule for a role", cause, claims, name=name)
+    return caller_with(name, grants)._replace(
+        expires_ms=expires_ms, plain_name=f"{issuer.name}/{person}", claims=json.dumps(claims)
+    )
+
+
+def written(claims: Claims) -> dict[str, str]:
+    """Each claim as JSON in printable characters, which any response and terminal can carry."""
+    return {_json(name)[1:-1]: _json(value) for name, value in claims.items()}
+
+
+def shown(value: object) -> str:
+    """The beginning of a claim's value, for a message."""
+    text = _json(value)
+    return text if len(text) <= _VALUE_CHARACTERS_MAX else f"{text[:_VALUE_CHARACTERS_MAX]} ..."
+
+
+def _json(value: object) -> str:
+    text = json.dumps(value, ensure_ascii=False)
+    return text if text.isprintable() else json.dumps(value)
+
+
+def _check_audience(issuer: Issuer, claims: Claims) -> None:
+    """OpenID Connect Core 1.0, §3.1.3.7.
+
+    Keycloak lists in `aud` every client for which a person has a role. So the `client_id` is also
+    in the tokens that other applications get, and only `azp` tells them apart.
+    """
+    audiences, login = as_list(claims.get("aud")), issuer.login
+    if issuer.audience is not None and issuer.audience in audiences:
+        return
+    if login is None or login.client_id not in audiences:
+        fields = {"audience": issuer.audience, "client_id": login and login.client_id}
+        wanted = " and ".join(f"{name} = {shown(each)}" for name, each in fields.items() if each)
+        cause = f"{_said_of(claims, ('aud',))}, but the issuer {issuer.name} has {wanted}"
+        raise TokenRefused("is meant for another audience", cause, claims)
+    if claims.get("azp") not in (None, login.client_id, *login.other_clients):
+        cause = (
+            f"{_said_of(claims, ('azp',))}; if that application may use Quorate, list it in"
+            f" other_clients of the issuer {issuer.name}"
+        )
+        raise TokenRefused("was issued to another client", cause, claims)
+
+
+def _expiry_ms(claims: Claims) -> int:
+    expires, begins, now_ms = claims.get("exp"), claims.get("nbf", 0), wall_ms()
+    if not _is_time(expires):
+        raise TokenRefused("has no valid time of expiry", _said_of(claims, ("exp",)))
+    if not _is_time(begins):
+        raise TokenRefused("is not valid yet", _said_of(claims, ("nbf",)))
+    if begins - SKEW_SECONDS > now_ms / 1000:
+        start, now = timestamps.written(int(begins) * 1000), timestamps.written(now_ms)
+        raise TokenRefused("is not valid yet", f"it begins at {start}; the node's clock says {now}")
+    return int(claims["exp"]) * 1000
+
+
+def _is_time(value: Any) -> bool:
+    return type(value) in (int, float) and 0 <= value < _YEAR_9999_SECONDS
+
+
+def _why_no_rule(issuer: Issuer, claims: Claims) -> str:
+    paths = dict.fromkeys(path for rule in issuer.rules for path in _paths(rule.when))
+    if not paths:
+        return f"the issuer {issuer.name} has no [[issuer.rule]]"
+    return f"the rules of {issuer.name} need exactly equal values, and {_said_of(claims, *paths)}"
+
+
+def _paths(when: Claims) -> Iterator[tuple[str, ...]]:
+    for name, wanted in when.items():
+        for rest in _paths(wanted) if isinstance(wanted, dict) else [()]:
+            yield name, *rest
+
+
+def _said_of(claims: Claims, *paths: tuple[str, ...]) -> str:
+    """What the token has at these places."""
+    names = (".".join(shown(each) if "." in each else each for each in path) for path in paths)
+    known = {name: _known(claims, name, path) for name, path in zip(names, paths, strict=True)}
+    said = list(filter(None, known.values()))
+    if missing := " or ".join(name for name, each in known.items() if each is None):
+        said.append(f"the token has no claim {missing} (it has {shown(sorted(claims))})")
+    return "; ".join(said)
+
+
+def _known(claims: Claims, name: str, path: tuple[str, ...]) -> str | None:
+    found: Any = verified(claims)
+    for each in path:
+        found = found.get(each) if isinstance(found, dict) else None
+    if found is not None:
+        return f"the claim {name} is {shown(found)}"
+    if name == "email" and claims.get("email"):
+        return "the claim email is ignored, because email_verified is false"
+    if isinstance(elsewhere := claims.get("_claim_names"), dict) and name in elsewhere:
+        return (
+            f"the provider has left out the claim {name}, as Entra ID does above 200 groups:"
+            " use app roles, or let it send only the application's groups"
+        )
+    return None
