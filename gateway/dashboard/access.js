@@ -4,6 +4,8 @@
 // safe, because pages of other sites or ports could make the browser send it. The browser deletes
 // the token when the tab is closed.
 
+import { inTurn } from "./shared_renewal.js";
+
 const KEY = "token";
 const RENEWAL_KEY = "renewal"; // Only after a login with an issuer.
 const RENEWAL_SHARE = 0.75; // A token is renewed after this part of its life.
@@ -26,12 +28,17 @@ const renewal = () => JSON.parse(stored(RENEWAL_KEY));
 /** Whether the token is from a login with an issuer. */
 export const isFromIssuer = () => renewal() !== null;
 
+/** Why the login was not renewed, if that is known. */
+export const renewalFailure = () => renewal()?.failure;
+
+const isDue = (login) => login?.refresh_token && Date.now() >= login.renewAt;
+
 let renewing = null;
 
 /** The header with the token, if there is one. Only an expired token waits for its renewal. */
 export async function authorization() {
 	const due = renewal();
-	if (due?.refresh_token && Date.now() >= due.renewAt) {
+	if (isDue(due)) {
 		renewing ??= renew(due).finally(() => {
 			renewing = null;
 		});
@@ -41,16 +48,31 @@ export async function authorization() {
 }
 
 async function renew(due) {
+	const own = { number: 0, ...due, token: token(), secret: due.secret ?? due.refresh_token };
+	const next = await inTurn(own.secret, (shared) => {
+		const newest = shared?.number >= own.number ? shared : own;
+		return isDue(newest) ? renewed(newest) : newest;
+	});
+	if (isFromIssuer()) store(next);
+}
+
+async function renewed(login) {
 	try {
-		const body = { refresh_token: due.refresh_token };
-		const answer = await askToLogIn(`login/${due.issuer}/renew`, body);
-		if (isFromIssuer()) keep(due.issuer, answer, due.refresh_token);
+		const body = { refresh_token: login.refresh_token };
+		const answer = await askToLogIn(`login/${login.issuer}/renew`, body);
+		// OpenID Connect Core 1.0, §12.2.
+		if (subjectOf(answer.token) === subjectOf(login.token)) return continued(login, answer);
+		const failure = "the provider has sent the token of another person";
+		return { ...login, refresh_token: null, failure };
 	} catch (error) {
 		const isFinal = [401, 403, 404].includes(error.status);
 		const later = isFinal ? { refresh_token: null } : { renewAt: Date.now() + AGAIN_MS };
-		if (isFromIssuer()) sessionStorage.setItem(RENEWAL_KEY, JSON.stringify({ ...due, ...later }));
+		return { ...login, ...later, failure: error.message };
 	}
 }
+
+const subjectOf = (signed) =>
+	JSON.parse(atob(signed.split(".")[1].replaceAll("-", "+").replaceAll("_", "/"))).sub;
 
 /** Send a request that needs no token. An error has the response's `status`, if there is one. */
 export async function askToLogIn(path, body) {
@@ -60,17 +82,36 @@ export async function askToLogIn(path, body) {
 		body: JSON.stringify(body),
 		signal: AbortSignal.timeout(PATIENCE_MS),
 	});
-	const content = await response.json();
-	if (!response.ok) throw Object.assign(new Error(content.detail), { status: response.status });
+	const other = { detail: `a reverse proxy answered with HTTP ${response.status}` };
+	const content = await (response.ok ? response.json() : response.json().catch(() => other));
+	if (!response.ok)
+		throw Object.assign(new Error(content.detail), {
+			status: response.status,
+			claims: content.claims,
+		});
 	return content;
 }
 
-/** Use the token of a login or a renewal from now on. */
-export function keep(issuer, answer, earlier = null) {
+/** Use the token of a login from now on. */
+export const keep = (issuer, answer) => store(continued({ issuer, number: 0 }, answer));
+
+function continued(login, answer) {
 	const [now, life] = [Date.now(), answer.expires_in * 1000];
-	const refresh_token = answer.refresh_token ?? earlier;
-	const due = { issuer, refresh_token, renewAt: now + life * RENEWAL_SHARE, expiresAt: now + life };
-	sessionStorage.setItem(KEY, answer.token);
+	const refresh_token = answer.refresh_token ?? login.refresh_token;
+	const failure = refresh_token ? null : "the provider has sent no refresh token";
+	const times = { renewAt: now + life * RENEWAL_SHARE, expiresAt: now + life };
+	return {
+		...login,
+		...times,
+		number: login.number + 1,
+		token: answer.token,
+		refresh_token,
+		failure,
+	};
+}
+
+function store({ token: signed, ...due }) {
+	sessionStorage.setItem(KEY, signed);
 	sessionStorage.setItem(RENEWAL_KEY, JSON.stringify(due));
 }
 

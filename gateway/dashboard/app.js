@@ -10,7 +10,7 @@ import { access, isMonitor } from "./grants.js";
 import { icon } from "./icons.js";
 import { help, listen } from "./keys.js";
 import { Live } from "./live.js";
-import { login, readIssuers, tellFailure } from "./login.js";
+import { login, person, readIssuers, tellFailure } from "./login.js";
 import { menu } from "./navigation.js";
 import { nodes, readNodes } from "./nodes.js";
 import { audit } from "./pages/audit.js";
@@ -118,7 +118,7 @@ function load(view, route) {
 
 function failed(problem, issuers) {
 	main.ariaBusy = "false";
-	if (problem.status === 401) return paint(main, login(issuers));
+	if (problem.status === 401) return paint(main, login(issuers, problem));
 	if (problem.status === 403)
 		return paint(
 			main,
@@ -191,7 +191,7 @@ function header() {
 			h("span.connection", { title: `${ownName()} serves this page` }, h("span.dot"), ownName()),
 			dark() ? plain("sun", "Light theme", turn) : plain("moon", "Dark theme", turn),
 			plain("question", "Keyboard help", help),
-			access.name && h("span.person", { title: access.name }, access.name),
+			access.name && person(access),
 			token() && button("Log out", () => use(null), { title: access.name }),
 		),
 	);

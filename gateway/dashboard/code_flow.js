@@ -5,6 +5,7 @@
 import { askToLogIn, keep, stored } from "./access.js";
 
 const KEY = "login"; // What the page must remember while the browser is at the provider.
+const USUAL_HEADER_BYTES = 8_000;
 
 /** Whether the provider has just sent the browser back to this page. */
 export const isReturning = () => /[?&](code|error)=/.test(location.search);
@@ -12,11 +13,18 @@ export const isReturning = () => /[?&](code|error)=/.test(location.search);
 /** Go to the login page of the issuer `name`. */
 export async function begin(name) {
 	if (!isSecureContext) throw new Error("this page must be served with HTTPS");
-	const { url, authorization_url } = await askToLogIn(`login/${name}`);
+	const { url, authorization_url, sends_iss } = await askToLogIn(`login/${name}`);
 	const [code_verifier, state] = [randomText(), randomText()];
 	const sent = { redirect_uri: location.origin + location.pathname, nonce: randomText() };
 	const digest = await crypto.subtle.digest("SHA-256", new TextEncoder().encode(code_verifier));
-	const begun = { name, url, state, page: location.hash, body: { ...sent, code_verifier } };
+	const begun = {
+		name,
+		url,
+		sends_iss,
+		state,
+		page: location.hash,
+		body: { ...sent, code_verifier },
+	};
 	sessionStorage.setItem(KEY, JSON.stringify(begun));
 	const query = { ...sent, state, code_challenge: base64(digest), code_challenge_method: "S256" };
 	location.assign(`${authorization_url}&${new URLSearchParams(query)}`);
@@ -30,10 +38,26 @@ export async function finish() {
 	if (!begun || answer.state !== begun.state)
 		throw new Error("the answer has a wrong state, so it belongs to another login");
 	sessionStorage.removeItem(KEY);
-	if ((answer.iss ?? begun.url) !== begun.url) throw new Error("the answer is from another issuer");
+	if ((answer.iss ?? begun.url) !== begun.url)
+		throw new Error(`the answer is from another issuer: ${answer.iss}, not ${begun.url}`);
 	if (answer.error)
 		throw new Error(`the provider says: ${answer.error_description ?? answer.error}`);
-	keep(begun.name, await askToLogIn(`login/${begun.name}`, { ...begun.body, code: answer.code }));
+	if (begun.sends_iss && !answer.iss)
+		throw new Error("the answer has no iss, although the provider promises one");
+	const loggedIn = await askToLogIn(`login/${begun.name}`, { ...begun.body, code: answer.code });
+	await checkPassage(loggedIn.token);
+	keep(begun.name, loggedIn);
+}
+
+/** A reverse proxy may refuse a long header. With HTTP/2, nginx then closes the connection. */
+async function checkPassage(token) {
+	if (token.length <= USUAL_HEADER_BYTES) return;
+	const headers = { Authorization: `Bearer ${token}` };
+	const response = await fetch("access", { headers }).catch(() => null);
+	if (!response || [400, 431, 494].includes(response.status))
+		throw new Error(
+			`your token of ${token.length} bytes does not reach the node: let the reverse proxy take longer headers (in nginx: large_client_header_buffers 4 32k)`,
+		);
 }
 
 const randomText = () => base64(crypto.getRandomValues(new Uint8Array(32)));

@@ -1,7 +1,7 @@
 // The page that asks the user to log in. It replaces a page that the node refuses to send.
 
-import { askToLogIn, isFromIssuer, token, use } from "./access.js";
-import { tell } from "./ask.js";
+import { askToLogIn, isFromIssuer, renewalFailure, token, use } from "./access.js";
+import { open, tell } from "./ask.js";
 import { begin } from "./code_flow.js";
 import { h } from "./dom.js";
 import { button, command, empty, p } from "./parts.js";
@@ -13,18 +13,40 @@ export const readIssuers = () =>
 		() => [],
 	);
 
-export const tellFailure = (error) =>
-	tell(`The login has failed: ${error.message}.`, { isError: true });
+export function tellFailure({ message, claims }) {
+	if (claims) showClaims("The login has failed", `The node says: ${message}.`, claims);
+	else tell(`The login has failed: ${message}.`, { isError: true });
+}
+
+/** The user's name. For a signed token, it is a button that shows the claims. */
+export function person({ name, signed }) {
+	if (!signed) return h("span.person", { title: name }, name);
+	const rules = `Your token matches these rules of the issuer ${signed.issuer}: ${signed.rules.join(", ")}.`;
+	const show = () => showClaims(name, rules, signed.claims);
+	return button(name, show, { class: "person plain", title: "Show the claims of your token" });
+}
+
+function showClaims(title, text, claims) {
+	const lines = Object.entries(claims).map(([name, value]) => `${name} = ${value}`);
+	const box = open("claims", [
+		h("h2", title),
+		p(text),
+		h("pre", { tabindex: "0", "aria-label": "The claims of your token" }, lines.join("\n")),
+		button("Close", () => box.close(), { autofocus: true }),
+	]);
+}
 
 const issuerButton = (name) =>
 	p(button(`Log in with ${name}`, () => begin(name).catch(tellFailure), { class: "main" }));
 
-export const login = (issuers) =>
+export const login = (issuers, problem) =>
 	empty(
 		"Log in",
 		isFromIssuer()
 			? p("Your login has ended. Log in again to go on with this page.")
 			: token() && p("This token is not valid: it is mistyped, has expired, or was revoked."),
+		token()?.includes(".") && p(`The node says: ${problem.message}.`),
+		renewalFailure() && p(`It was not renewed: ${renewalFailure()}.`),
 		...issuers.map(issuerButton),
 		h(
 			"form.login",

@@ -6,6 +6,7 @@ renewals uses the tests' own.
 
 import subprocess
 import sys
+from contextlib import contextmanager
 from urllib.parse import urlsplit
 
 import httpx
@@ -14,7 +15,7 @@ from playwright.sync_api import expect
 
 from quorate import BlockingClient
 from quorate.node.testing.cluster import MemoryCluster
-from tests.browser.visits import HOSTILE, take_picture
+from tests.browser.visits import HOSTILE, Visit, take_picture
 from tests.gateway.access.issuer import RULES, Issuer
 from tests.ports import HOST, next_port
 
@@ -105,8 +106,10 @@ def test_a_person_without_a_rule_is_told_so(tab, url):
     log_in(tab, url, "guest")
 
     expect(tab.get_by_text("gives sso/guest@example.com a role")).to_be_visible()
-    expect(tab.get_by_role("button", name="Log in with sso")).to_be_visible()
+    expect(tab.get_by_role("dialog")).to_contain_text("the token has no claim groups")
     take_picture(tab, "login-refused")
+    tab.get_by_role("button", name="Close").click()
+    expect(tab.get_by_role("button", name="Log in with sso")).to_be_visible()
 
 
 def test_a_login_with_a_wrong_state_is_refused(tab, url):
@@ -163,3 +166,80 @@ def test_neither_a_renewal_nor_a_new_login_loses_the_page(visit, tmp_path):
             expect(tab.get_by_text("sso/ann")).to_be_visible()
             expect(tab.get_by_text("Your login has ended")).to_have_count(0)
             assert tab.url == f"{cluster.url}/#/queues"
+
+
+@contextmanager
+def own_login(browser, folder, **settings):
+    """Press the button of a login with the tests' own provider."""
+    with Issuer() as issuer:
+        vars(issuer).update(settings)
+        (folder / "tokens.toml").write_text(issuer.entry())
+        with (
+            MemoryCluster(tokens_file=folder / "tokens.toml") as cluster,
+            browser.new_context() as window,
+        ):
+            tab = Visit(window.new_page(), cluster.url).open("queues")
+            tab.get_by_role("button", name="Log in with sso").click()
+            yield issuer, tab
+
+
+def token_after(tab, seconds):
+    """Move the tab's clock, and return the token with which it then sends a request."""
+    return tab.evaluate(
+        """async (ms) => {
+            const source = document.querySelector("script[type=module]").src;
+            const { authorization } = await import(new URL("access.js", source));
+            const now = Date.now;
+            Date.now = () => now() + ms;
+            return (await authorization()).Authorization;
+        }""",
+        seconds * 1000,
+    )
+
+
+def test_duplicated_tabs_share_a_refresh_token_that_is_valid_once(browser, tmp_path):
+    with own_login(browser, tmp_path) as (issuer, tab):
+        expect(tab.get_by_text("sso/ann")).to_be_visible()
+        with tab.expect_popup() as opened:  # It gets a copy of the storage, as a duplicate does.
+            tab.evaluate("void open(location.href)")
+        twin = opened.value
+        expect(twin.get_by_text("sso/ann")).to_be_visible()
+
+        seen = [token_after(each, 600) for each in (tab, twin, tab, tab)]
+        tab.close()
+        seen.append(token_after(twin, 1_800))  # It has missed two renewals.
+
+        assert (seen[0], len(set(seen)), len(issuer.refresh_tokens)) == (seen[1], 4, 1)
+        left = twin.evaluate(
+            "caches.open('quorate-logins').then(c => c.matchAll()).then(([r]) => r.text())"
+        )
+        assert not any(each in left for each in (*issuer.refresh_tokens, seen[-1][-20:]))
+
+
+@pytest.mark.integration
+def test_a_renewal_never_changes_the_person(browser, tmp_path):
+    with own_login(browser, tmp_path) as (issuer, tab):
+        expect(tab.get_by_text("sso/ann")).to_be_visible()
+        issuer.person = {"sub": "bob"}
+
+        assert token_after(tab, 0) == token_after(tab, 600)
+        assert issuer.paths.count("/token") == 2
+
+
+@pytest.mark.integration
+def test_a_promised_iss_must_come_with_the_code(browser, tmp_path):
+    promise = {"authorization_response_iss_parameter_supported": True}
+    with own_login(browser, tmp_path, described=promise) as (issuer, tab):
+        expect(tab.get_by_text("the answer has no iss")).to_be_visible()
+        assert "/token" not in issuer.paths
+
+
+@pytest.mark.integration
+def test_a_person_sees_their_claims_as_text(tab, url):
+    log_in(tab, url, "eve")
+
+    tab.get_by_title("Show the claims of your token").click()
+
+    expect(tab.get_by_role("dialog")).to_contain_text("rules of the issuer sso: 1.")
+    expect(tab.get_by_role("dialog")).to_contain_text('email = "<img src=x')
+    take_picture(tab, "claims")
