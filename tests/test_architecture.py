@@ -40,7 +40,7 @@ LAYERS = {
     "submissions": ("type_options", "idempotency", "unique", "debounce", "submitting"),
     "features": (
         "events_part", "event_queries", "operations", "searches", "schedules", "archiving",
-        NEW_FEATURES, "messages", "erasing", "resubmitting",
+        NEW_FEATURES, "messages", "audit", "erasing", "resubmitting",
     ),
     "the machine": (
         "all_parts", "timers", "versions", "general_commands", "handlers", "hashing", "machine",

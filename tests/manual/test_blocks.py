@@ -12,7 +12,7 @@ import yaml
 
 import quorate
 from quorate import task
-from quorate.gateway.access import tokens
+from quorate.gateway.access import claims, tokens
 from quorate.gateway.conversion.reports import UNDECLARED
 from quorate.gateway.resources.catalogue import CALLS
 from quorate.gateway.schema import problems
@@ -38,6 +38,15 @@ def check_issuer(text):
     """The files of a pod are not on this host."""
     (issuer,) = tokens.read(re.sub(r'(?<=_file = )".*"', f'"{__file__}"', text)).issuers
     assert issuer.rules
+
+
+def check_refused_login(text):
+    examples = blocks("docs/operating/single-sign-on.md")
+    (issuer,) = tokens.read(next(each for language, each in examples if language == "toml")).issuers
+    sent = {"aud": "quorate", "exp": 0, "email": "ann@example.com", "groups": ["/billing"]}
+    with pytest.raises(claims.TokenRefused) as raised:
+        claims.caller_from(issuer, sent)
+    assert raised.value.detail == text.strip()
 
 
 def check_helm_values(text):
@@ -139,6 +148,7 @@ CHECKS = {
     ("dockerfile", ""): lambda text: check_first_words(text, "Dockerfile"),
     ("mermaid", "flowchart"): check_flowchart,
     ("mermaid", "sequenceDiagram"): check_sequence,
+    ("text", "no rule of "): check_refused_login,
     ("text", "UserWarning: "): check_warning,
     ("", "quorate/"): check_folders,
     ("", "QuorateError"): check_errors,
