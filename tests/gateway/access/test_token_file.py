@@ -36,7 +36,7 @@ def test_each_use_takes_the_present_token_or_else_the_last(tmp_path, monkeypatch
     [
         (None, {}, "cannot be used: No such file"),
         ('[[token]]\nname = "a"', {}, "must contain one token and nothing else"),
-        ("a" * 20_000, {}, "at most 16,384 bytes"),
+        ("a" * 32_001, {}, "at most 32,000 bytes"),
         ("a", {"QUORATE_TOKEN": "b"}, "cannot be combined with token_file"),
     ],
     ids=["absent", "tokens file", "long", "both"],
