@@ -113,7 +113,8 @@ def _check_audience(issuer: Issuer, claims: Claims) -> None:
     if claims.get("azp") not in (None, login.client_id, *login.other_clients):
         cause = (
             f"{_said_of(claims, ('azp',))}; if that application may use Quorate, list it in"
-            f" other_clients of the issuer {issuer.name}"
+            f" other_clients of the issuer {issuer.name}; for a service account with other claims"
+            " than people have, add a second [[issuer]] with the same url and an audience"
         )
         raise TokenRefused("was issued to another client", cause, claims)
 

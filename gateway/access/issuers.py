@@ -115,8 +115,8 @@ def read(listed: object, folder: Path) -> tuple[Issuer, ...]:
     for place, given in tables(listed, "issuer", ISSUERS_MAX):
         with within(f"issuer {place}"):
             new = _issuer(given, folder)
-            if any(new.name == each.name for each in issuers):
-                raise ConfigurationError(f"an earlier issuer has the same name, {new.name}")
+            for earlier in issuers:
+                _check_distinct(earlier, new)
             issuers.append(new)
     return tuple(issuers)
 
@@ -140,6 +140,24 @@ def checked_url(field: str, given: object, *, allows_loopback: bool = True) -> s
     raise ConfigurationError(
         f"{field}: must be a URL that begins with https:// and has no password; http:// is allowed"
         " only for the loopback address"
+    )
+
+
+def _check_distinct(earlier: Issuer, new: Issuer) -> None:
+    """A token gets the rules of only one entry, so two must not be for the same tokens."""
+    if new.name == earlier.name:
+        raise ConfigurationError(f"an earlier issuer has the same name, {new.name}")
+    if new.source.url != earlier.source.url:
+        return
+    if new.login and earlier.login and new.login.client_id == earlier.login.client_id:
+        same = "client_id"
+    elif new.audience and (new.audience, new.name_claim) == (earlier.audience, earlier.name_claim):
+        same = "audience and name_claim"
+    else:
+        return
+    raise ConfigurationError(
+        f"{earlier.name} has the same url and {same}, but a token gets the rules of only one"
+        " issuer: put all these rules into one"
     )
 
 

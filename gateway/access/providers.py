@@ -114,7 +114,9 @@ class Provider:
             headers, fields = _client_credentials(login, endpoints.method)
             status, answer = await self._request(endpoints.token, headers, {**form, **fields})
         except _Failed as error:
-            _log.warning("a login with the issuer %s has failed: %s", self.issuer.name, error)
+            _log.warning(
+                "a login or renewal with the issuer %s has failed: %s", self.issuer.name, error
+            )
             raise self.unavailable("cannot log in") from None
         finally:
             self._logins -= 1

@@ -167,7 +167,9 @@ class SignedTokens:
         try:
             caller = await self._logged_in(provider.issuer, token, nonce)
         except Problem as problem:
-            _log.warning("a login with the issuer %s has failed: %s", name, problem.detail)
+            _log.warning(
+                "a login or renewal with the issuer %s has failed: %s", name, problem.detail
+            )
             raise
         return {
             "name": caller.name,
@@ -201,6 +203,12 @@ class SignedTokens:
             caller = self.check(token)
         if caller is None:
             raise refused_login(f"the issuer {issuer.name} was just removed")
+        if not caller.name.startswith(issuer.name_of("")):
+            caller_from(issuer, claims)  # If this entry refuses the token, it says why.
+            raise refused_login(
+                f"an earlier issuer than {issuer.name} takes the token, as {caller.name}: give it"
+                " another audience, or move it down"
+            )
         return caller
 
     def _check_all_again(self) -> None:

@@ -166,7 +166,9 @@ def check_origin(request: web.Request, allowed_hosts: Collection[str]) -> None:
     # Handshakes of WebSockets are checked too: browsers let pages open them to any site.
     if _authority(origin).lower() != host.lower() or not host:
         raise Problem(
-            "forbidden_origin", f"pages of {origin!r:.100} may not send requests to {host!r:.100}"
+            "forbidden_origin",
+            f"pages of {origin!r:.100} may not send requests to {host!r:.100}: a reverse proxy"
+            " must forward the header Host, and its name must be in --allowed-hosts",
         )
 
 

@@ -121,6 +121,19 @@ async def test_one_provider_serves_people_and_programs(node, issuer):
     assert 'client_id is "shop". Also, name_claim of the issuer sso' in other["detail"]
 
 
+@pytest.mark.parametrize(
+    ("groups", "said"),
+    [(["staff"], "takes the token, as programs/billing"), ([], "sso/ann a role")],
+)
+async def test_a_login_never_ends_at_another_entry(node, issuer, groups, said):
+    node.trust(PROGRAMS.format(url=issuer.url) + issuer.entry())
+    issuer.person = {"client_id": "billing", "groups": groups}
+
+    _, problem = await node.log_in(issuer)
+
+    assert said in problem["detail"]
+
+
 @pytest.mark.parametrize(("person", "typed"), READERS.items(), ids=range(len(READERS)))
 async def test_reads_are_recorded_and_found_under_the_name_as_typed(node, issuer, person, typed):
     _, task = await node.ask(issuer.token(), "/tasks", "POST", type="a", data=1)

@@ -22,6 +22,7 @@ issuer, node, no_pause = trusting_node.issuer, trusting_node.node, trusting_node
 with_node = pytest.mark.asyncio(loop_scope="module")
 
 HEAD = '[[issuer]]\nname = "a"\nurl = "https://a.example"\n'
+TWICE = HEAD + "{0}\n" + HEAD.replace('"a"', '"b"') + "{0}"
 RULE = f'{HEAD}audience = "a"\n[[issuer.rule]]\nroles = ["read"]\n'
 
 
@@ -342,6 +343,8 @@ async def test_only_so_many_logins_wait_for_a_provider_that_hangs(node, issuer, 
         (f'{HEAD}proxy = "proxy:3128"', "proxy: must be a URL such as http://"),
         (f'{HEAD}proxy = "http://p"\nkeys_url = "http://localhost"', "keys_url: with a proxy"),
         (f'{HEAD}internal_url = "http://keycloak"', "internal_url: must be a URL that begins"),
+        (TWICE.format('client_id = "c"'), "issuer 2: a has the same url and client_id"),
+        (TWICE.format('audience = "c"'), "issuer 2: a has the same url and audience and name_cl"),
         (RULE, "issuer 1: rule 1: when is missing"),
         (RULE + "when = {}", "when: must name a claim"),
         (RULE + "when.team = {}", "when.team: must name a claim"),
