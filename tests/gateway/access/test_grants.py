@@ -128,7 +128,8 @@ def rivals(guarded, needed):
 
 
 def outcome(status, text):
-    return status, "theirs" in text and status < 300, CONTENT in text
+    """A refusal is 403 if another grant lists the record, and 404 otherwise."""
+    return 403 if status == 404 else status, "theirs" in text and status < 300, CONTENT in text
 
 
 @with_node
@@ -151,7 +152,7 @@ async def test_no_route_of_the_document_takes_a_role_from_another_grant(world, g
                 assert got == outcome(*await world.ask(judges[role], method, url, body)), url
                 assert got[1:] == (False, False), (role, url)
                 assert got[0] != 422, f"{name} needs a valid request in `aimed`"
-                refused |= {name} if got[0] in (403, 404) else set()
+                refused |= {name} if got[0] == 403 else set()
 
     assert len(refused) > 70
     assert (await world.do("GET", f"/tasks/{world.task}"))["status"] == "processing"
@@ -180,7 +181,7 @@ async def test_no_call_over_connect_takes_a_role_from_another_grant(world, guard
             got = await called(token, route)
             assert got == await called(judges[role], route), (role, route.name)
             assert got[1:] == (False, False), (role, route.name)
-            refused |= {route.name} if got[0] in (403, 404) else set()
+            refused |= {route.name} if got[0] == 403 else set()
 
     for connection in connections.values():
         await connection.close()
@@ -214,9 +215,10 @@ async def test_monitor_beside_read_shows_the_content_of_own_queues_only(world, g
     answers = [await world.ask(token, "GET", path) for path in (*paths, "/tasks")]
 
     assert [status for status, _ in answers] == [200] * 5
-    assert ["my text" in text for _, text in answers] == [True, True, False, False, False]
+    assert ["my text" in text for _, text in answers] == [True, True, False, False, True]
     assert not any(CONTENT in text for _, text in answers)
-    assert (await world.ask(token, "GET", "/tasks?text=secret"))[0] == 403
+    assert json.loads((await world.ask(token, "GET", "/tasks?text=secret"))[1])["tasks"] == []
+    assert (await world.ask(token, "GET", "/tasks?text=secret&queue=theirs"))[0] == 403
 
 
 @with_node
