@@ -13,7 +13,7 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from quorate.gateway.access.grants import Grant
-from quorate.gateway.access.roles import Role, Roles, with_included
+from quorate.gateway.access.roles import READ, Role, Roles, with_included
 from quorate.gateway.access.tokens import TOKENS_MAX, Token
 from quorate.gateway.schema.problems import Problem
 
@@ -26,7 +26,7 @@ class Caller(NamedTuple):
     name: str
     roles: frozenset[Role]  # The token's roles, plus implied ones: `operate` implies `read`.
     queues: tuple[str, ...] | None = None  # Patterns of the allowed queues. None allows all.
-    sees_content: bool = True  # Whether the token may see what users have put into tasks.
+    sees_content: bool = True  # Whether it may see what users have put into all these queues.
     grants: tuple[Grant, ...] = ()  # All of the token's, if it has several.
     acting_in: Roles = ()  # With several grants, the roles for which `queues` are valid.
     expires_ms: int = 0  # Only for a signed token, which its owner replaces in time.
@@ -50,6 +50,14 @@ class Caller(NamedTuple):
     def has_everywhere(self, role: Role) -> bool:
         """Whether the token has this role in all queues."""
         return role in self.roles and not self.acting_as((role,)).is_limited
+
+    def has_in(self, roles: Roles, queue: str) -> bool:
+        """Whether any grant of the token gives one of *roles* in this queue."""
+        return not self.roles.isdisjoint(roles) and self.acting_as(roles).may_use(queue)
+
+    def may_read(self, queue: str) -> bool:
+        """Whether the token may see the content of this queue in lists."""
+        return self.has_in(READ, queue)
 
     def may_use(self, queue: str) -> bool:
         """Whether the token is valid for this queue."""

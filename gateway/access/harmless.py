@@ -26,7 +26,7 @@ FIELDS: Mapping[type, tuple[str, ...]] = {
     types.DeadLetterPage: ("next",),
     types.DescribedException: ("type",),
     types.Event: ("position", "kind", "queue", "status", "node", "schedule", "by"),
-    types.FailureGroup: ("type",),
+    types.FailureGroup: ("type", "queues"),
     types.Grant: ("queues",),
     types.Health: ("gateway", "leader"),
     types.HistoryMark: ("kind", "node"),
@@ -45,7 +45,7 @@ FIELDS: Mapping[type, tuple[str, ...]] = {
     types.QueueThroughput: ("queue",),
     types.RefusedType: ("type", "by"),
     types.RunningTask: ("type",),
-    types.Schedule: ("name", "cron", "timezone", "owners"),
+    types.Schedule: ("name", "cron", "timezone", "owners", "queue"),
     types.SchedulePage: ("next",),
     types.SignedToken: ("issuer", "claims"),
     types.Step: ("code_version", "limits"),
@@ -64,10 +64,18 @@ FIELDS: Mapping[type, tuple[str, ...]] = {
     types.UnknownLimit: ("name", "queue", "type"),
     types.VersionChange: ("code_version", "previous_version"),
     types.VersionFigures: ("code_version",),
-    types.WaitGroup: ("type",),
+    types.WaitGroup: ("type", "queues"),
     types.Worker: ("name", "queues", "types", "tags", "code_version", "node"),
     types.WorkerPage: ("next",),
 }  # fmt: skip
+
+# Further fields for a monitor that has the role `read` in some queues. They belong to no queue.
+FOR_READERS: Mapping[type, tuple[str, ...]] = {
+    types.Cluster: ("cluster_id", "old_nodes"),
+    types.Member: ("other_cluster",),
+}
+# Such a monitor gets these records whole, if it may read their `queue` or all their `queues`.
+OF_QUEUES = frozenset({types.Task, types.Schedule, types.FailureGroup, types.WaitGroup})
 
 # The parameters of queries.
 PARAMETERS = frozenset({

@@ -1,13 +1,14 @@
 """Keeps content from the role `monitor`: in responses, in searches and in metrics.
 
 A response is rebuilt from its type. A value is copied only if its type declares a number, a truth
-value, a fixed word, an id or a time, or if `harmless.py` lists its field.
+value, a fixed word, an id or a time, or if `harmless.py` lists its field. A monitor that has the
+role `read` in some queues gets the records of those whole.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from functools import cache
+from functools import lru_cache
 from types import NoneType, UnionType
 from typing import (
     Annotated,
@@ -23,8 +24,10 @@ from typing import (
 
 from prometheus_client.core import Metric
 
+from quorate.cluster.state_machine.queue_patterns import matches
 from quorate.gateway.access import harmless
-from quorate.gateway.access.permits import renewed_caller
+from quorate.gateway.access.permits import current_caller, renewed_caller
+from quorate.gateway.access.roles import READ, Role
 from quorate.gateway.access.shared_settings import DEFAULT_SHARED, SharedSettings
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.types.values import Id, Time
@@ -51,14 +54,32 @@ def check_parameters(shape: Shape, query: Iterable[str], shared: SharedSettings)
     Raises:
         Problem: 403.
     """
+    if name := searched_content(shape, query, shared):
+        detail = f"the role monitor cannot search by {name[:64]!r}: that needs the role read"
+        if shared.monitor_meta:
+            detail += f"; it can search by meta.{', meta.'.join(shared.monitor_meta)}"
+        raise Problem("forbidden", detail, members={"roles": ["read"]})
+
+
+def searched_content(shape: Shape, query: Iterable[str], shared: SharedSettings) -> str | None:
+    """The first parameter that the role `monitor` may not use."""
     refused = {field.name for field in shape.fields} - harmless.PARAMETERS
     listed = [f"meta.{name}" for name in shared.monitor_meta]
-    for name in query:
-        if name.partition(".")[0] in refused and name not in listed:
-            detail = f"the role monitor cannot search by {name[:64]!r}: that needs the role read"
-            if listed:
-                detail += f"; it can search by {', '.join(listed)}"
-            raise Problem("forbidden", detail, members={"roles": ["read"]})
+    return next((e for e in query if e.partition(".")[0] in refused and e not in listed), None)
+
+
+def readable_queues() -> tuple[str, ...]:
+    """The patterns of the queues whose content the caller gets, although `hides_content`."""
+    caller = current_caller()
+    if caller is None or caller.sees_content or Role.READ not in caller.roles:
+        return ()
+    return caller.acting_as(READ).queues or ()
+
+
+def has_several_grants() -> bool:
+    """Whether the caller needs to know the queues of a record, to tell what it may do with it."""
+    caller = current_caller()
+    return caller is not None and bool(caller.grants)
 
 
 def has_harmless_labels(family: Metric) -> bool:
@@ -66,24 +87,30 @@ def has_harmless_labels(family: Metric) -> bool:
     return all(harmless.LABELS.issuperset(sample.labels) for sample in family.samples)
 
 
-@cache
-def redactor(type_: Any, shared: SharedSettings = DEFAULT_SHARED) -> Redactor:
-    """The function that copies a value of this type without its content."""
+@lru_cache(maxsize=16_384)
+def redactor(
+    type_: Any, shared: SharedSettings = DEFAULT_SHARED, readable: tuple[str, ...] = ()
+) -> Redactor:
+    """The function that copies a value of this type with only the content of *readable* queues."""
     origin, arguments = get_origin(type_), get_args(type_)
     if type_ in (int, float, bool) or origin is Literal:
         return _keep
     if origin in (Annotated, NotRequired):
         return (
-            _keep if any(each in _FORMATS for each in arguments) else redactor(arguments[0], shared)
+            _keep
+            if any(each in _FORMATS for each in arguments)
+            else redactor(arguments[0], shared, readable)
         )
     if origin in (Union, UnionType):
-        return _of_union({redactor(each, shared) for each in arguments if each is not NoneType})
+        return _of_union(
+            {redactor(each, shared, readable) for each in arguments if each is not NoneType}
+        )
     if origin in (list, Sequence):
-        item = redactor(arguments[0], shared)
+        item = redactor(arguments[0], shared, readable)
         return _keep if item is _keep else lambda items: [item(each) for each in items]
     if origin in (dict, Mapping):
         return lambda _mapping: {}  # Its keys are texts too.
-    return _of_record(type_, shared) if is_typeddict(type_) else _hide
+    return _of_record(type_, shared, readable) if is_typeddict(type_) else _hide
 
 
 def _of_union(choices: set[Redactor]) -> Redactor:
@@ -91,11 +118,12 @@ def _of_union(choices: set[Redactor]) -> Redactor:
     return _keep if only is _keep else lambda value: None if value is None else only(value)
 
 
-def _of_record(type_: type, shared: SharedSettings) -> Redactor:
+def _of_record(type_: type, shared: SharedSettings, readable: tuple[str, ...]) -> Redactor:
     listed, stand_ins = harmless.FIELDS.get(type_, ()), harmless.STAND_INS.get(type_)
+    listed += harmless.FOR_READERS.get(type_, ()) if readable else ()
     add_listed = harmless.ADDITIONS.get(type_)
     fields = {
-        name: _keep if name in listed else redactor(hint, shared)
+        name: _keep if name in listed else redactor(hint, shared, readable)
         for name, hint in get_type_hints(type_, include_extras=True).items()
     }
 
@@ -107,7 +135,14 @@ def _of_record(type_: type, shared: SharedSettings) -> Redactor:
             add_listed(copy, record, shared)
         return copy
 
+    if readable and type_ in harmless.OF_QUEUES:
+        return lambda record: record if _is_within(record, readable) else redact(record)
     return redact
+
+
+def _is_within(record: Mapping[str, Any], patterns: tuple[str, ...]) -> bool:
+    queues = record.get("queues") or [record.get("queue")]
+    return all(queue is not None and matches(patterns, queue) for queue in queues)
 
 
 def _keep(value: object) -> object:

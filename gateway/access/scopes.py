@@ -4,7 +4,7 @@
 - Tasks, schedules, operations and workers of other queues are hidden: lists do not contain them,
   and requests for them get the same answer as for an unknown id. A caller sees a worker only if the
   token is valid for all queues of the worker.
-- Requests that count or change many tasks must name a queue.
+- Requests that change many tasks, or list dead letters, must name a queue.
 - A task is checked with the options that it gets from its type. Its queue, `notify` and `meta` are
   then written into the command, so that the task cannot follow its type elsewhere later. The same
   holds for the queue of the type in `notify`. That needs an up-to-date state. Submissions save this
@@ -15,6 +15,7 @@ Each command and query declares what it touches (`cluster/state_machine/scope.py
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, TypeVar, cast
 
@@ -29,8 +30,10 @@ from quorate.cluster.state_machine.new_task import (
     TaskSpec,
     replaceable_values,
 )
+from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.rule_versions import HIDDEN_OPTIONS_FROM
+from quorate.cluster.state_machine.schedules.queries import GetSchedule
 from quorate.cluster.state_machine.scheduling.queries import GetWorker
 from quorate.cluster.state_machine.scope import (
     AddsTasks,
@@ -56,7 +59,8 @@ from quorate.cluster.state_machine.type_options.records import (
 from quorate.cluster.state_machine.workflows.commands import AddSteps
 from quorate.gateway.access.callers import Caller
 from quorate.gateway.access.listings import Read, visible_counts, visible_page
-from quorate.gateway.access.roles import SUBMIT
+from quorate.gateway.access.permits import current_caller
+from quorate.gateway.access.roles import MONITOR, SUBMIT
 from quorate.gateway.schema.problems import Problem, of_refusal
 from quorate.gateway.schema.queries import Reading
 
@@ -64,6 +68,12 @@ A = TypeVar("A")
 R = TypeVar("R")
 
 _CHECKED_OPTIONS = QUEUE_LEFT_OUT | NOTIFY_LEFT_OUT | META_LEFT_OUT
+_UNKNOWN: Mapping[str, Callable[[str], Query[Any]]] = {
+    "task_unknown": GetStatus,
+    "schedule_unknown": GetSchedule,
+    "worker_unknown": GetWorker,
+    "operation_unknown": GetOperation,
+}
 
 
 def submitter(caller: Caller, command: Command[Any]) -> Caller:
@@ -262,6 +272,22 @@ async def check_worker(replica: Replica, caller: Caller, worker_id: str) -> None
         raise unknown_worker(worker_id)
 
 
+async def check_unlisted(replica: Replica, problem: Problem, name: str) -> None:
+    """Do not let *problem* call a record unknown that another grant of the caller lists.
+
+    Raises:
+        Problem: 403.
+    """
+    caller, query = current_caller(), _UNKNOWN.get(problem.code)
+    if query is None or caller is None or not (caller.grants and caller.is_limited):
+        return
+    record = (await replica.read(query(name), consistency=Consistency.STALE)).value
+    queues = () if record is None else _queues_of(record)
+    if all(queue is not None and caller.has_in(MONITOR, queue) for queue in queues):
+        for queue in queues:
+            caller.check_queue(queue)
+
+
 def unknown_task(task_id: str) -> Problem:
     """The error for a hidden task, which is the same as for one that does not exist."""
     return Problem("task_unknown", f"there is no task {task_id}")
@@ -313,5 +339,8 @@ def shown(caller: Caller, query: Query[A], found: A) -> A | None:
 
 def _sees(caller: Caller, record: Any) -> bool:
     """Whether the token is valid for all queues of a record. A `queue` of None means all."""
-    queues = record.queues if hasattr(record, "queues") else (record.queue,)
-    return all(queue is not None and caller.may_use(queue) for queue in queues)
+    return all(queue is not None and caller.may_use(queue) for queue in _queues_of(record))
+
+
+def _queues_of(record: Any) -> Sequence[str | None]:
+    return record.queues if hasattr(record, "queues") else (record.queue,)

@@ -6,6 +6,7 @@ does not inherit them. `quorate doctor` compares them.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import NamedTuple
 
 from quorate.cluster.state_machine.queue_patterns import matches
@@ -25,15 +26,17 @@ class SharedSettings(NamedTuple):
         """Whether the role `monitor` may see the names of this type's steps."""
         return matches(self.monitor_steps, task_type)
 
-    def records_reads(self, caller: Caller) -> bool:
+    def records_reads(self, caller: Caller, listed: Iterable[str] = ()) -> bool:
         """Whether the audit trail records the content that *caller* reads.
 
         A mere `*` needs the role `read`, which leaves out programs that only submit or work.
+        *listed* has the queues of the tasks in a list, of which a monitor may read some.
         """
         is_reader = Role.READ in caller.roles
         patterns = tuple(each for each in self.audit_reads_by if is_reader or each != "*")
-        if not caller.sees_content or not caller.plain_name:
-            return caller.sees_content and matches(patterns, caller.name)
+        has_content = caller.sees_content or any(map(caller.may_read, listed))
+        if not has_content or not caller.plain_name:
+            return has_content and matches(patterns, caller.name)
         # An operator does not know how the provider capitalizes an address.
         folded = tuple(each.casefold() for each in patterns)
         return any(matches(folded, name.casefold()) for name in (caller.name, caller.plain_name))

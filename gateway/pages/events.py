@@ -22,10 +22,11 @@ from quorate.cluster.replication.event_stream import From, Watch
 from quorate.cluster.state_machine import event_dates
 from quorate.cluster.state_machine.event_queries import GetEventSpan
 from quorate.cluster.state_machine.events import Event, Position
+from quorate.cluster.state_machine.queue_patterns import matches
 from quorate.gateway import types
 from quorate.gateway.access.callers import Caller
 from quorate.gateway.access.permits import current_caller, unchanged, while_allowed
-from quorate.gateway.access.redaction import hides_content, redactor
+from quorate.gateway.access.redaction import hides_content, readable_queues, redactor
 from quorate.gateway.access.roles import MONITOR
 from quorate.gateway.resources.searches import QUEUE
 from quorate.gateway.responses.events import shown_event
@@ -209,7 +210,7 @@ class _EventStream:
         self._response = response
         self._watch = watch
         self._wanted = wanted
-        self._is_redacted = hides_content()
+        self._hides_content, self._readable = hides_content(), readable_queues()
         self._service = service
         self._loop = asyncio.get_running_loop()
         self._reached = watch.start  # All events up to this position were sent or filtered out.
@@ -240,12 +241,15 @@ class _EventStream:
         self._reached = events[-1].position
         prefix, state = self._service.cluster_prefix, self._service.replica.machine.state
         frames = [
-            frame(event, prefix, event_dates.date_ms(state, event), is_redacted=self._is_redacted)
+            frame(event, prefix, event_dates.date_ms(state, event), is_redacted=self._hides(event))
             for event in events
             if self._wanted.has(event)
         ]
         if frames:
             await self._write(b"".join(frames))
+
+    def _hides(self, event: Event) -> bool:
+        return self._hides_content and not (event.queue and matches(self._readable, event.queue))
 
     def _position_frame(self) -> bytes:
         return position_frame(self._reached, self._service.cluster_prefix)

@@ -6,7 +6,7 @@ The dashboard and the command line show the `summary`, so that both use the same
 from __future__ import annotations
 
 from collections import Counter
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 
 from quorate.cluster.errors import QuorateError
@@ -14,7 +14,8 @@ from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.searches.reach import CountReach, Figure
 from quorate.cluster.state_machine.tasks.commands import DeleteTask, RemoveDead
 from quorate.gateway import types
-from quorate.gateway.access.roles import OPERATE, READ
+from quorate.gateway.access.permits import acting_as, renewed_caller
+from quorate.gateway.access.roles import OPERATE, READ, SUBMIT
 from quorate.gateway.resources.search_steps import end_of_search, next_step
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import OWN_QUEUES, Resource
@@ -62,7 +63,12 @@ IDS = Field(
 )
 async def get_preview(call: Call, query: Members) -> Reply[types.Matching]:
     """Count what an action on the tasks with these ids would reach."""
-    return Reply(await preview(call.service, CountReach(query[ACTION], ids=query[IDS])))
+    caller, count = renewed_caller(), CountReach(query[ACTION], ids=query[IDS])
+    roles = OPERATE + SUBMIT if count.action is OperationKind.CANCEL else OPERATE
+    # A token that can do this nowhere learns what it would reach in the queues that it reads.
+    with nullcontext() if caller is None or caller.roles.isdisjoint(roles) else acting_as(roles):
+        visible = await call.service.retryable_queues()
+        return Reply(await preview(call.service, replace(count, visible=visible)))
 
 
 async def deleted(call: Call, command: DeleteTask | RemoveDead) -> Reply[types.Deleted]:

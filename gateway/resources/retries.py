@@ -11,6 +11,7 @@ from quorate.cluster.state_machine.rule_versions import (
     STEPS_FROM,
     THIRD_REPLAY_FROM,
 )
+from quorate.cluster.state_machine.searches.queries import GetStatus
 from quorate.cluster.state_machine.step_values import ANEW_MAX
 from quorate.cluster.state_machine.tasks.commands import Retry
 from quorate.cluster.state_machine.workflows.queries import (
@@ -19,7 +20,7 @@ from quorate.cluster.state_machine.workflows.queries import (
     GetStrangers,
 )
 from quorate.gateway import types
-from quorate.gateway.access.permits import renewed_caller
+from quorate.gateway.access.permits import acting_as, renewed_caller
 from quorate.gateway.access.roles import OPERATE, READ
 from quorate.gateway.resources import previews, retry_previews
 from quorate.gateway.resources.tasks import TASK_ID, moved
@@ -152,6 +153,15 @@ async def _check_descendants(call: Call, task_id: str, ids: tuple[str, ...]) -> 
 )
 async def get_retry_preview(call: Call, task_id: str, query: Members) -> Reply[types.RetryPreview]:
     """List what a retry would do with the uncompleted children, and count the steps it repeats."""
+    if (caller := renewed_caller()) is not None and caller.grants:
+        task = (await call.service.read(GetStatus(task_id), queries.FRESH)).value
+        if task is not None and caller.has_in(OPERATE, task.queue):
+            with acting_as(OPERATE):
+                return await _preview(call, task_id, query)
+    return await _preview(call, task_id, query)
+
+
+async def _preview(call: Call, task_id: str, query: Members) -> Reply[types.RetryPreview]:
     anew = tuple(query.get(PREVIEWED_ANEW, ()))
     command = Retry(task_id, from_step=query.get(FROM_STEP, None), anew=anew)
     found = known(await retry_previews.read(call.service, command), "task", task_id, {})

@@ -31,6 +31,7 @@ from quorate.cluster.state_machine.schedules.queries import (
 from quorate.cluster.state_machine.schedules.records import CatchUp, Definition, Overlap, Timing
 from quorate.cluster.state_machine.schedules.sizes import definition_bytes
 from quorate.gateway import time_slices, types
+from quorate.gateway.access.redaction import has_several_grants
 from quorate.gateway.access.roles import MONITOR, OPERATE
 from quorate.gateway.resources import owners
 from quorate.gateway.responses.options import given_options
@@ -480,9 +481,10 @@ def _in_known_encoding(command: PutSchedule, existing: ScheduleView) -> PutSched
 
 
 async def _shown(view: ScheduleView) -> types.Schedule:
-    if _is_unplanned(view):
-        return await run_on_thread(_schedule, view)
-    return _schedule(view)
+    shown = await run_on_thread(_schedule, view) if _is_unplanned(view) else _schedule(view)
+    if has_several_grants():
+        shown["queue"] = view.queue
+    return shown
 
 
 async def _all_shown(views: Sequence[ScheduleView]) -> list[types.Schedule]:

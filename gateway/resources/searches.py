@@ -37,6 +37,7 @@ from quorate.cluster.state_machine.searches.failures import (
 from quorate.cluster.state_machine.searches.queries import CountTasks, DeadPage, ListTasks, TaskPage
 from quorate.cluster.state_machine.searches.reach import CountReach
 from quorate.gateway import time_slices, types
+from quorate.gateway.access.redaction import has_several_grants, readable_queues
 from quorate.gateway.access.roles import MONITOR, OPERATE
 from quorate.gateway.resources import workers
 from quorate.gateway.resources.operations import started
@@ -294,14 +295,14 @@ async def list_failures(call: Call, members: Members) -> Reply[types.Failures]:
     limit, reading = queries.limit_of(members), queries.reading_of(members)
     until_ms = (wall_ms() // FAILURE_STEP_MS + 1) * FAILURE_STEP_MS
     query = ListFailures(_filter_of(members)._replace(status=TaskStatus.FAILED), until_ms=until_ms)
-    query = replace(query, of_children=members.get(FAILED_CHILDREN, False))
+    query = replace(query, of_children=members.get(FAILED_CHILDREN, False), apart=readable_queues())
     until = end_of_search()
     answered = await call.service.read(query, reading)
-    groups: dict[tuple[str, str], FailureGroup] = {}
+    groups: dict[tuple[str, str, bool], FailureGroup] = {}
     others = 0
     while True:
         for group in answered.value.groups:
-            key = group.type, group.pattern
+            key = group.type, group.pattern, group.is_apart
             if key in groups:
                 groups[key] = joined(groups[key], group)
             elif len(groups) < limit:
@@ -325,7 +326,7 @@ async def list_failures(call: Call, members: Members) -> Reply[types.Failures]:
 
 def _shown_group(view: FailureGroup) -> types.FailureGroup:
     """Failed tasks of one type whose errors have the same pattern."""
-    return {
+    shown: types.FailureGroup = {
         "type": view.type,
         "error": view.error,
         "count": view.failures,
@@ -334,6 +335,9 @@ def _shown_group(view: FailureGroup) -> types.FailureGroup:
         "last_task_id": view.task_id,
         "steps": list(view.steps),
     }
+    if has_several_grants():
+        shown["queues"] = list(view.queues)
+    return shown
 
 
 async def page(

@@ -8,6 +8,7 @@ from quorate.cluster.results import Consistency
 from quorate.cluster.state_machine.searches.waits import ListWaits, WaitGroup, add
 from quorate.gateway import types
 from quorate.gateway.access.permits import renewed_caller
+from quorate.gateway.access.redaction import has_several_grants, readable_queues
 from quorate.gateway.access.roles import MONITOR
 from quorate.gateway.resources.search_steps import end_of_search, next_step
 from quorate.gateway.resources.searches import QUEUE, TYPE
@@ -35,7 +36,7 @@ async def list_waits(call: Call, members: Members) -> Reply[types.Waits]:
     The node examines all blocked tasks. With `consistency=stale`, it reuses a count that took long
     for up to 30 seconds.
     """
-    query = ListWaits(members.get(QUEUE, None), members.get(TYPE, None))
+    query = ListWaits(members.get(QUEUE, None), members.get(TYPE, None), apart=readable_queues())
     limit, reading = queries.limit_of(members), queries.reading_of(members)
     return await call.service.counted_waits.get(
         (query, limit, reading, renewed_caller()),
@@ -49,12 +50,12 @@ async def _count(
 ) -> Reply[types.Waits]:
     until, counted_ms = end_of_search(), wall_ms()
     first = answered = await service.read(query, reading)
-    groups: dict[tuple[str, ...], WaitGroup] = {}
+    groups: dict[tuple[object, ...], WaitGroup] = {}
     blocked = 0
     while True:
         for group in answered.value.groups:
             blocked += group.tasks
-            if len(groups) < GROUPS_MAX or group[:3] in groups:
+            if len(groups) < GROUPS_MAX or group.key in groups:
                 add(groups, group)
         if answered.value.next is None:
             break
@@ -71,7 +72,7 @@ async def _count(
 
 
 def _shown(group: WaitGroup) -> types.WaitGroup:
-    return {
+    shown: types.WaitGroup = {
         "type": group.type,
         "kind": group.kind,
         "step": group.pattern if group.step is None else group.step,
@@ -82,3 +83,6 @@ def _shown(group: WaitGroup) -> types.WaitGroup:
         "first_task_id": group.task_id,
         "until": timestamps.written(group.until_ms),
     }
+    if has_several_grants():
+        shown["queues"] = sorted(group.queues)
+    return shown

@@ -5,7 +5,8 @@ from __future__ import annotations
 from functools import lru_cache
 
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, Extras, Notify, TaskSpec
-from quorate.gateway.access.permits import may_name
+from quorate.gateway.access.permits import current_caller, may_name
+from quorate.gateway.access.roles import MONITOR
 from quorate.gateway.validation.task_options import OPTIONS, STORED, StoredOptions
 
 _RETURNED = tuple(option for option in OPTIONS.values() if option.is_returned)
@@ -52,5 +53,10 @@ def given_options(task: StoredOptions) -> dict[str, object]:
 
 def _visible_notify(notify: Notify) -> object:
     """The option `notify`, without a queue that the caller may not know of."""
-    is_hidden = notify.queue and not may_name(notify.queue)
+    is_hidden = notify.queue and not (may_name(notify.queue) or _is_listed(notify.queue))
     return OPTIONS["notify"].show(notify._replace(queue=None) if is_hidden else notify)
+
+
+def _is_listed(queue: str) -> bool:
+    caller = current_caller()
+    return caller is not None and caller.has_in(MONITOR, queue)

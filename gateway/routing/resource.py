@@ -24,8 +24,15 @@ from quorate.gateway.access.permits import (
     check_all_queues,
     renewed_caller,
 )
-from quorate.gateway.access.redaction import check_parameters, hides_content, redactor
-from quorate.gateway.access.roles import Role, Roles
+from quorate.gateway.access.redaction import (
+    check_parameters,
+    hides_content,
+    readable_queues,
+    redactor,
+    searched_content,
+)
+from quorate.gateway.access.roles import WORK, Role, Roles
+from quorate.gateway.access.scopes import check_unlisted
 from quorate.gateway.routing.calls import BodyParser, Call, Handler, HttpCall
 from quorate.gateway.schema.problems import PROBLEM_TYPES, FieldError, Problem, invalid, parse
 from quorate.gateway.schema.queries import IGNORED_QUERY, NO_QUERY, QueryParser
@@ -227,11 +234,16 @@ class Route:
             except Problem as problem:
                 meant = resolve and await resolve(call.service, str(arguments[0]), problem, method)
                 if not meant:
+                    await self._check_unlisted(call, problem, arguments)
                     raise
             return await function(call, meant, *arguments[1:])
 
         wrapper = self._redacting if Role.MONITOR in self.roles else self.wrapper
         return answer if wrapper is None else wrapper(answer)
+
+    async def _check_unlisted(self, call: Call, problem: Problem, given: Sequence[object]) -> None:
+        if self.path_names and self.roles != WORK:  # A worker acts on the 404.
+            await check_unlisted(call.service.replica, problem, str(given[0]))
 
     def _redacting(self, handler: Handler) -> Handler:
         """Let *handler* answer the role `monitor` without content."""
@@ -248,18 +260,24 @@ class Route:
                 if (shown := await self._with_content(handler, call)) is not None:
                     return shown
                 check_parameters(self.query.shape, call.query, call.service.shared)
+            readable = readable_queues() if was_hidden else ()
             reply = await handler(call)
             if not (was_hidden or is_hidden()):  # The token may have changed meanwhile.
                 return reply
             check_parameters(self.query.shape, call.query, call.service.shared)
-            redact = redactor(response, call.service.shared)
+            readable = readable if is_hidden() and readable == readable_queues() else ()
+            redact = redactor(response, call.service.shared, readable)
             return Reply(await run_on_thread(redact, reply.value), reply.status, reply.headers)
 
         return answer
 
     async def _with_content(self, handler: Handler, call: Call) -> Reply[Any] | None:
-        """Answer with the caller's grants besides `monitor`, if they cover what the call names."""
-        if not self.path_names and "queue" not in call.query:
+        """Answer with the caller's grants besides `monitor`, if they cover what the call names.
+
+        A search for content covers only their queues.
+        """
+        is_search = searched_content(self.query.shape, call.query, call.service.shared)
+        if not (self.path_names or is_search):
             return None
         try:
             with acting_as(tuple(role for role in self.roles if role is not Role.MONITOR)):
@@ -438,7 +456,11 @@ def stream(
             elif hides_content():
                 check_parameters(query, request.query, service.shared)
             with performing(Action(function.__name__, None, {})) if is_audited else nullcontext():
-                return await function(request, service)
+                try:
+                    return await function(request, service)
+                except Problem as problem:
+                    await check_unlisted(service.replica, problem, request.match_info.get("id", ""))
+                    raise
 
         return Stream(
             path, answer, _summary_of(function), media, roles, query, problems, is_audited

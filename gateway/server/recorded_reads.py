@@ -54,6 +54,13 @@ def of_query(query: Query[Any], answer: Any) -> Read | None:
     return None
 
 
+def queues_in(query: Query[Any], answer: Any) -> set[str]:
+    """The queues of the whole tasks in *answer*."""
+    if isinstance(query, ListTasks | ListDead):
+        return {task.queue for task in answer.tasks}
+    return {answer.queue} if isinstance(query, GetTask) and answer is not None else set()
+
+
 def _of_list(filters: Mapping[str, object]) -> Read:
     """Times are left out, because the dashboard moves them with each poll."""
     named = {name: filters[name] for name in filters if not name.endswith(("_ms", "_id"))}

@@ -331,14 +331,14 @@ class Service:
             writing.add_done_callback(_warn_if_failed)
             await asyncio.wait([writing], timeout=REPAIR_DELAY_SECONDS)
 
-    async def record_read(self, read: Read | None) -> None:
+    async def record_read(self, read: Read | None, listed: Iterable[str] = ()) -> None:
         """Call this before sending content that has not come from `read`.
 
         Raises:
             Problem: the caller's reads must be recorded, and that is not possible now.
         """
         caller = current_caller()
-        if read is not None and caller is not None and self.shared.records_reads(caller):
+        if read is not None and caller is not None and self.shared.records_reads(caller, listed):
             await self.check_rules(AUDIT_FROM, "--audit-reads-by")
             await self.reads.record(caller.name, read, timeout_seconds=self.timeout_seconds)
 
@@ -368,7 +368,8 @@ class Service:
             caller = renewed_caller()
             answered = await self._read(caller, query, reading)
             if self.shared.audit_reads_by:
-                await self.record_read(recorded_reads.of_query(query, answered.value))
+                listed = recorded_reads.queues_in(query, answered.value)
+                await self.record_read(recorded_reads.of_query(query, answered.value), listed)
             if renewed_caller() == caller:  # The token may change while the read waits.
                 return answered
 

@@ -27,6 +27,7 @@ class FailureGroup(TypedDict):
     first_at: Time
     last_at: Time
     last_task_id: Id
+    queues: NotRequired[Annotated[list[str], "Only for a token with several grants."]]
     steps: Annotated[list[Count], "Number of failed tasks in each interval of `step_seconds`."]
 
 
@@ -47,6 +48,7 @@ class WaitGroup(TypedDict):
     first_at: Annotated[Time, "Since when the task `first_task_id` waits, which is the longest."]
     last_at: Time
     first_task_id: Id
+    queues: NotRequired[Annotated[list[str], "Only for a token with several grants."]]
     until: Annotated[Time | None, "The earliest `blocked_until` of these tasks."]
 
 

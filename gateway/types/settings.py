@@ -1,6 +1,6 @@
 """Queues, limits and schedules."""
 
-from typing import Annotated, Any, Literal, TypedDict
+from typing import Annotated, Any, Literal, NotRequired, TypedDict
 
 from quorate.cluster.constants import PAUSED_TENANTS_MAX
 from quorate.gateway.types.tasks import StatusOrGone
@@ -148,6 +148,7 @@ class Schedule(TypedDict):
         Count, "Number of scheduled runs skipped because of an earlier task or a refused type."
     ]
     owners: Owners
+    queue: NotRequired[Annotated[str, "Of its next task. Only for a token with several grants."]]
 
 
 class SchedulePage(TypedDict):

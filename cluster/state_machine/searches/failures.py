@@ -12,7 +12,8 @@ from typing import ClassVar, NamedTuple
 
 from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.archive.search import Search
-from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query
+from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query, Sees
+from quorate.cluster.state_machine.queue_patterns import matches
 from quorate.cluster.state_machine.records.error_patterns import (
     PATTERN_CHARACTERS_MAX,
     PATTERN_WORK,
@@ -30,6 +31,7 @@ from quorate.cluster.state_machine.records.text_search import (
 from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.scope import (
     Hides,
+    Scope,
     UsesQueue,
 )
 from quorate.cluster.state_machine.state import State
@@ -54,6 +56,8 @@ class FailureGroup(NamedTuple):
     task_id: str  # The task that failed last.
     # The number of failures in each of the `FAILURE_STEPS` time buckets, oldest first.
     steps: tuple[int, ...]
+    queues: tuple[str, ...] = ()
+    is_apart: bool = False  # Whether these queues are among `ListFailures.apart`.
 
 
 class Failures(NamedTuple):
@@ -74,9 +78,15 @@ class ListFailures(Query[Failures]):
     until_ms: int = 0
     # Instead of dead letters: the children of workflows that are unfinished or dead letters.
     of_children: bool = False
+    sees: Sees | None = None
+    apart: tuple[str, ...] = ()  # Patterns of queues whose tasks share no group with the others.
 
 
-@answers(ListFailures, scope=lambda query: (UsesQueue(query.filter.queue),), hides=Hides.NOTHING)
+def _scope(query: ListFailures) -> Scope:
+    return () if query.filter.queue is None else (UsesQueue(query.filter.queue),)
+
+
+@answers(ListFailures, scope=_scope, hides=Hides.RECORDS)
 def list_failures(state: State, query: ListFailures) -> Failures:
     """Group a batch of dead letters, newest first.
 
@@ -85,13 +95,13 @@ def list_failures(state: State, query: ListFailures) -> Failures:
     newest = state.newest_number if query.of_children else state.newest_arrival
     bound = newest + 1 if query.cursor is None else query.cursor
     wanted = query.filter.in_wall_time(state.calendar_offset_ms)
-    groups: dict[tuple[str, str], list[Task]] = {}
+    groups: dict[tuple[str, str, bool], list[Task]] = {}
     following = None
     examined = passed = 0  # The work for the tasks that match the simple filters, and for these.
     looks = (
-        _children(state, wanted, bound)
+        _children(state, wanted, bound, query.sees)
         if query.of_children
-        else Search(state, wanted).dead(bound, -1)
+        else Search(state, wanted, sees=query.sees).dead(bound, -1)
     )
     for look in looks:
         if max(examined, passed) >= EXAMINED_MAX:
@@ -99,7 +109,7 @@ def list_failures(state: State, query: ListFailures) -> Failures:
             break
         bound, task = look.cursor, look.task
         passed += look.examined + look.surcharge
-        if task is None:
+        if task is None or not (query.sees is None or query.sees(task.spec.queue)):
             continue
         examined += PATTERN_WORK + surcharge_of_pattern(task)
         pattern = pattern_of(_run_of(task).error)
@@ -110,9 +120,11 @@ def list_failures(state: State, query: ListFailures) -> Failures:
             examined += work + surcharge
             if not (is_found or is_in_error(task, wanted.text)):
                 continue
-        groups.setdefault((task.spec.type, pattern), []).append(task)
+        is_apart = bool(query.apart) and matches(query.apart, task.spec.queue)
+        groups.setdefault((task.spec.type, pattern, is_apart), []).append(task)
     found = [
-        _group(state, pattern, failed, query.until_ms) for (_, pattern), failed in groups.items()
+        _group(state, pattern, failed, query.until_ms)._replace(is_apart=is_apart)
+        for (_, pattern, is_apart), failed in groups.items()
     ]
     return Failures(tuple(found), following)
 
@@ -125,12 +137,13 @@ def joined(one: FailureGroup, other: FailureGroup) -> FailureGroup:
         failures=later.failures + earlier.failures,
         first_ms=min(earlier.first_ms, later.first_ms),
         steps=tuple(map(add, later.steps, earlier.steps)),
+        queues=tuple(sorted(dict.fromkeys(one.queues + other.queues))),
     )
 
 
-def _children(state: State, wanted: TaskFilter, bound: int) -> Iterator[Look]:
+def _children(state: State, wanted: TaskFilter, bound: int, sees: Sees | None) -> Iterator[Look]:
     """Exactly these children are kept without an end: see `kept_children.py`."""
-    search = Search(state, wanted._replace(error=None), among=lambda of: of.is_child)
+    search = Search(state, wanted._replace(error=None), sees=sees, among=lambda of: of.is_child)
     for look in search.newest_first(bound):
         is_kept = look.task is not None and _run_of(look.task).is_kept
         yield look if is_kept else look._replace(task=None)
@@ -160,6 +173,7 @@ def _group(state: State, pattern: str, tasks: list[Task], until_ms: int) -> Fail
         last_ms=dates[0],
         task_id=tasks[0].id,
         steps=tuple(steps),
+        queues=tuple(sorted({task.spec.queue: None for task in tasks})),
     )
 
 

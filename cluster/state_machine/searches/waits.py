@@ -16,6 +16,7 @@ from typing import Final, Literal, NamedTuple
 from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.model import BLOCKED
 from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query, Sees
+from quorate.cluster.state_machine.queue_patterns import matches
 from quorate.cluster.state_machine.records.error_patterns import pattern_of
 from quorate.cluster.state_machine.records.steps import SUPERSEDED, Steps
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
@@ -47,7 +48,8 @@ _KINDS: Final[Mapping[StepKind, WaitKind]] = MappingProxyType(
     }
 )
 
-_Key = tuple[str, StepKind, str]  # A type, and the kind and the name of a step, without its number.
+# A type, the kind and the name of a step without its number, and a queue.
+_Key = tuple[str, StepKind, str, str]
 _Found = tuple[int, str, int | None]  # Since when a task waits, its id, and until when.
 
 
@@ -63,6 +65,13 @@ class WaitGroup(NamedTuple):
     last_ms: int
     task_id: str
     until_ms: int | None  # When the next of these waits ends by itself.
+    queues: tuple[str, ...] = ()
+    is_apart: bool = False  # Whether these queues are among `ListWaits.apart`.
+
+    @property
+    def key(self) -> tuple[object, ...]:
+        """What its tasks have in common."""
+        return self.type, self.kind, self.pattern, self.is_apart
 
 
 class Waits(NamedTuple):
@@ -80,6 +89,7 @@ class ListWaits(Query[Waits]):
     type: str | None = None
     cursor: int | None = None  # The `next` cursor of the previous answer.
     sees: Sees | None = None
+    apart: tuple[str, ...] = ()  # As in `ListFailures`.
 
 
 def _scope(query: ListWaits) -> Scope:
@@ -101,26 +111,28 @@ def list_waits(state: State, query: ListWaits) -> Waits:
         if examined >= EXAMINED_MAX:
             following = look.cursor
             break
-    groups: dict[tuple[str, ...], WaitGroup] = {}
+    groups: dict[tuple[object, ...], WaitGroup] = {}
     for key, found in _by_step(state, tasks).items():
-        add(groups, _group_of(state, key, found))
+        add(groups, _group_of(state, key, found, query.apart))
     return Waits(tuple(groups.values()), following)
 
 
-def add(groups: dict[tuple[str, ...], WaitGroup], new: WaitGroup) -> None:
-    """Add *new* to the group with its type, kind and pattern, which are the key."""
-    key = new[:3]
+def add(groups: dict[tuple[object, ...], WaitGroup], new: WaitGroup) -> None:
+    """Add *new* to the group with its key."""
+    key = new.key
     old = groups.get(key)
     if old is not None:
         longer = new if new.first_ms <= old.first_ms else old
         new = WaitGroup(
-            *key,
+            *new[:3],
             old.step if old.step == new.step else None,
             old.tasks + new.tasks,
             longer.first_ms,
             max(old.last_ms, new.last_ms),
             longer.task_id,
             min(filter(None, (old.until_ms, new.until_ms)), default=None),
+            tuple(dict.fromkeys(old.queues + new.queues)),
+            new.is_apart,
         )
     groups[key] = new
 
@@ -144,19 +156,30 @@ def _by_step(state: State, tasks: list[Task]) -> dict[_Key, list[_Found]]:
             kind = _SIGNAL
             since_ms = _last_progress_ms(own) or max(task.created.wall_ms, began_ms or 0)
         base = "" if name.startswith(DEPENDENCY_PREFIX) else name.rpartition("#")[0] or name
-        found[task.spec.type, kind, base].append((since_ms, task.id, blocked_until_ms(state, own)))
+        key = task.spec.type, kind, base, task.spec.queue
+        found[key].append((since_ms, task.id, blocked_until_ms(state, own)))
     return found
 
 
-def _group_of(state: State, key: _Key, found: list[_Found]) -> WaitGroup:
-    type_, step_kind, base = key
+def _group_of(state: State, key: _Key, found: list[_Found], apart: tuple[str, ...]) -> WaitGroup:
+    type_, step_kind, base, queue = key
     kind = _KINDS[step_kind] if base else "dependency"
     name = base.removeprefix(SIGNAL_PREFIX)
     (first_ms, task_id, _), last_ms = min(found), max(found)[0]
     until_ms = min([each[2] for each in found if each[2] is not None], default=None)
     first_ms, last_ms = calendar.date_ms(state, first_ms), calendar.date_ms(state, last_ms)
     return WaitGroup(
-        type_, kind, pattern_of(name), name, len(found), first_ms, last_ms, task_id, until_ms
+        type_,
+        kind,
+        pattern_of(name),
+        name,
+        len(found),
+        first_ms,
+        last_ms,
+        task_id,
+        until_ms,
+        (queue,),
+        matches(apart, queue),
     )
 
 
