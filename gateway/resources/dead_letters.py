@@ -13,6 +13,7 @@ from quorate.gateway.access.roles import MONITOR, OPERATE
 from quorate.gateway.resources import retries, searches
 from quorate.gateway.resources.operations import started
 from quorate.gateway.resources.previews import deleted
+from quorate.gateway.resources.retry_previews import confined
 from quorate.gateway.resources.tasks import TASK_ID
 from quorate.gateway.responses.tasks import shown_task
 from quorate.gateway.routing.calls import Call
@@ -113,4 +114,4 @@ async def delete_dead_letter(call: Call, task_id: str) -> Reply[types.Deleted]:
 async def retry_dead_letters(call: Call, body: Members) -> Reply[types.Started]:
     """Retry all dead letters, or those of one queue or type."""
     command = RetryDead(new_id(), queue=body.get(QUEUE, None), type=body.get(TYPE, None))
-    return await started(call, replace(command, visible=await call.service.retryable_queues()))
+    return await started(call, await confined(call.service, command))

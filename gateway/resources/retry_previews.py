@@ -7,8 +7,14 @@ from __future__ import annotations
 
 from collections import Counter
 from dataclasses import replace
+from typing import TypeVar
 
+from quorate.cluster.state_machine.model import FAILED
+from quorate.cluster.state_machine.operations.commands import ActOnTasks, RetryDead
+from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.steps import ERASED, ERASURE_AT_STAKE
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.searches.reach import CountReach
 from quorate.cluster.state_machine.searches.retry_preview import Child, PreviewRetry, RetryPreview
 from quorate.cluster.state_machine.tasks.commands import Retry
 from quorate.gateway import types
@@ -17,7 +23,10 @@ from quorate.gateway.resources.previews import COUNT_SECONDS, counted
 from quorate.gateway.resources.search_steps import end_of_search, next_step
 from quorate.gateway.schema import queries
 from quorate.gateway.schema.problems import FieldError, Problem, invalid
+from quorate.gateway.schema.queries import Reading
 from quorate.gateway.server.service import Service
+
+Bulk = TypeVar("Bulk", ActOnTasks, RetryDead)
 
 LISTED_MAX = 1_000
 
@@ -29,18 +38,24 @@ _ACTIONS = {
 }
 
 
-async def read(service: Service, retry: Retry) -> RetryPreview | None:
-    """The preview for the current caller. It has a `next` if the time was too short."""
+async def read(
+    service: Service, retry: Retry, reading: Reading = queries.FRESH
+) -> RetryPreview | None:
+    """The preview for the current caller. It has a `next` if the time was too short.
+
+    That of a restricted token is always whole, because it decides whether the retry is allowed.
+    """
     caller, until = renewed_caller(), service.now() + COUNT_SECONDS
     query = PreviewRetry(replace(retry, visible=None if caller is None else caller.queues))
-    answered = await service.read(query, queries.FRESH)
+    answered = await service.read(query, reading)
     first = answered.value
     if first is None:
         return None
     children, discarded, place = list[Child](), first.discarded, first.next
-    while place is not None and service.now() < until:
+    end = end_of_search()
+    while place is not None and (query.retry.visible or service.now() < until):
         query = replace(query, place=place)
-        answered = await next_step(service, query, answered.index, end_of_search())
+        answered = await next_step(service, query, answered.index, end)
         if answered.value is None:  # The token has lost the queue.
             return None
         children += answered.value.children
@@ -53,11 +68,43 @@ def check(retry: Retry, found: RetryPreview) -> None:
     anew = frozenset(retry.anew)
     for child in found.children:
         if child.status == "hidden" and (child.action != "stay" or child.id in anew):
-            detail = f"the retry would reach the child of the step {child.step!r}"
+            detail = (
+                f"the retry of {retry.task_id} would reach the child of the step {child.step!r}"
+            )
             raise Problem("forbidden", f"{detail}, which is in a queue that the token may not use")
         if child.id in anew and child.stake >= ERASURE_AT_STAKE:
             what = "was erased" if child.stake == ERASED else "has a descendant that was erased"
             raise invalid([FieldError("anew", f"{child.id} {what}, so it cannot start anew")])
+
+
+async def confined(service: Service, command: Bulk) -> Bulk:
+    """Return a retry by filters that keeps to the queues of the caller's token.
+
+    Raises:
+        Problem: 403 if it would reach a hidden child at which the state machine does not stop.
+    """
+    caller, visible = renewed_caller(), await service.retryable_queues()
+    if caller is None or not caller.is_limited:
+        return command
+    if isinstance(command, RetryDead):
+        query = CountReach(OperationKind.RETRY, TaskFilter(FAILED, command.queue, command.type))
+    else:
+        query = CountReach(command.action, command.filter, may_be_alone=command.may_be_alone)
+    query, until = replace(query, visible=visible), end_of_search()
+    first = answered = await service.read(query, queries.FRESH)
+    checked = set[str]()
+    while True:
+        for retry in [Retry(each) for each in answered.value.unguarded if each not in checked]:
+            checked.add(retry.task_id)
+            if found := await read(service, retry, queries.STALE):
+                check(retry, found)
+        if answered.value.next is None:
+            break
+        query = replace(query, place=answered.value.next)
+        answered = await next_step(service, query, answered.index, until)
+    if visible is None:  # Earlier rules have neither field.
+        return command
+    return replace(command, visible=visible, ended_by=first.value.arrival)
 
 
 def shown(found: RetryPreview, new_keys: list[str]) -> types.RetryPreview:

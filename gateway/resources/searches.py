@@ -43,6 +43,7 @@ from quorate.gateway.resources import workers
 from quorate.gateway.resources.operations import started
 from quorate.gateway.resources.previews import preview
 from quorate.gateway.resources.retries import ALONE
+from quorate.gateway.resources.retry_previews import confined
 from quorate.gateway.resources.search_steps import end_of_search, next_step
 from quorate.gateway.resources.tasks import FORCE
 from quorate.gateway.responses.steps import check_signal_name
@@ -494,7 +495,7 @@ async def retry_tasks(call: Call, action: _Action) -> Reply[types.TaskActionStar
     """
     if action.command.action is OperationKind.RETRY_CHILDREN:
         await call.service.check_rules(CHILD_RETRIES_FROM, "retrying children")
-    command = replace(action.command, visible=await call.service.retryable_queues())
+    command = await confined(call.service, action.command)
     return await _act(call, action._replace(command=command))
 
 

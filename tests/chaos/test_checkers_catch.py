@@ -160,6 +160,7 @@ UNSEEN = {
     "suspects-in-company": _UNTOLD,
     "stale-terms-unanswered": _SLOW,
     "truncate-without-conflict": _RARE,
+    "unchecked-tasks-retried": "no client retries dead letters in these runs",
     "unstarted-is-an-attempt": "no row tells whether a run started",
     "votes-of-another-term": _NOT_YET,
     "wiped-disk-votes": _NOT_YET,

@@ -83,6 +83,11 @@ def _draining_workers_served(stack: ExitStack) -> None:
     wrap_command(stack, Drain, drain)
 
 
+@planted("unchecked-tasks-retried", removes="a bulk retry ends at its check", profile=PROFILE)
+def _unchecked_tasks_retried(stack: ExitStack) -> None:
+    wrap(stack, bulk_operations, "_end_of", lambda _original, state, _command: state.newest_arrival)
+
+
 @planted("purge-takes-what-runs", removes="a purge leaves running tasks alone", profile=PROFILE)
 def _purge_takes_what_runs(stack: ExitStack) -> None:
     replace(stack, bulk_operations, "WAITING", lambda waiting: (*waiting, TaskStatus.PROCESSING))

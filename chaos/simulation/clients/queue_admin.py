@@ -12,9 +12,11 @@ from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQ
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.rule_versions import CHILD_RETRIES_FROM
 from quorate.cluster.state_machine.scheduling.commands import Drain, PauseQueue, ResumeQueue
 from quorate.cluster.state_machine.scheduling.queries import ListWorkers
 from quorate.cluster.state_machine.searches.queries import ListDead, ListTasks
+from quorate.cluster.state_machine.searches.reach import CountReach
 from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, RemoveDead, Retry
 
 ACTIONS = (OperationKind.RETRY, OperationKind.CANCEL, OperationKind.DELETE)
@@ -31,7 +33,7 @@ class Steward(Client):
 
     async def run(self) -> None:
         acts: tuple[Callable[[], Awaitable[None]], ...] = (
-            *(self._pause, self._purge, self._drain, self._act_on_tasks),
+            *(self._pause, self._purge, self._drain, self._act_on_tasks, self._retry_checked),
             *(self._retry_dead, self._remove_dead, self._touch_a_task) * 2,
         )
         while True:
@@ -57,6 +59,14 @@ class Steward(Client):
     async def _retry_dead(self) -> None:
         operation, queue = self._operation(), self.dice.choice((None, *QUEUES))
         await self.write_until_known(lambda _tag: RetryDead(operation, queue))
+
+    async def _retry_checked(self) -> None:
+        """Retry the dead letters of a while ago, as a node does after checking them for a token."""
+        reach = await self._answer(CountReach(OperationKind.RETRY))
+        if reach is not None and self.knows(CHILD_RETRIES_FROM):
+            await self.rest(self.plan.pause_seconds)
+            command = RetryDead(self._operation(), ended_by=reach.arrival)
+            await self.write_until_known(lambda _tag: command)
 
     async def _act_on_tasks(self) -> None:
         operation, action = self._operation(), self.dice.choice(ACTIONS)

@@ -43,7 +43,7 @@ from quorate.cluster.state_machine.scheduling.commands import (
 )
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import CANCEL
-from quorate.cluster.state_machine.tasks.commands import DeleteTask, Removed
+from quorate.cluster.state_machine.tasks.commands import DeleteTask, Removed, Retry
 
 WAITING = (
     *(TaskStatus.SCHEDULED, TaskStatus.BLOCKED),
@@ -95,6 +95,8 @@ class _Begun(NamedTuple):
     def selects(self, task: _LastSeen, queue: str | None) -> bool:
         """Whether the operation selects this *task* of this *queue*."""
         command, status = self.command, task.status
+        if self.has_checked_before(task):
+            return False
         if isinstance(command, ActOnTasks):
             if command.action is OperationKind.RETRY and task.spec.is_child:
                 return False
@@ -114,6 +116,11 @@ class _Begun(NamedTuple):
         if isinstance(command, PurgeQueue):
             return status in WAITING and not task.has_steps
         return status == TaskStatus.FAILED and not task.spec.is_child
+
+    def has_checked_before(self, task: _LastSeen) -> bool:
+        """Whether *task* has ended after the sender of the operation has checked its matches."""
+        bound = None if isinstance(self.command, PurgeQueue) else self.command.ended_by
+        return bound is not None and task.arrival > bound
 
     @property
     def removes(self) -> bool:
@@ -136,6 +143,7 @@ class _LastSeen:
     meta: tuple[tuple[str, str], ...] = ()
     has_steps: bool = False
     is_cancelling: bool = False  # Whether it has steps, and was ever asked to cancel.
+    arrival: int = 0  # `State.newest_arrival` after the entry in which it last failed.
 
 
 class Promises:
@@ -180,6 +188,7 @@ class Promises:
         self._losses.hear(answered)
         for event in events:
             yield from self._happened(event, entry)
+            yield from self._retried(event, answered)
             yield from self._losses.happened(event)
             self._move(index, event)
         yield from self._losses.after()
@@ -257,6 +266,8 @@ class Promises:
             place = self._places[event.task_id]
             is_put_back = place.status not in WAITING and event.status in WAITING
             place.status = event.status
+            if event.kind == "failed":
+                place.arrival = self._machine.state.newest_arrival
             place.has_steps |= shows_steps(event)
             place.is_cancelling |= (event.kind, event.error) == ("step", CANCEL)
             if is_put_back or event.kind not in _NO_CHANGE:
@@ -264,6 +275,14 @@ class Promises:
                 place.moved_ms = self._machine.wall_time_ms
 
     # Bulk operations.
+
+    def _retried(self, event: Event, answered: Answered) -> Iterator[Finding]:
+        place = self._places.get(event.task_id or "") if event.kind == "ready" else None
+        if place is None or place.status != TaskStatus.FAILED or place.spec.is_child:
+            return
+        are_earlier = [each.has_checked_before(place) for each in self._begun.values()]
+        if are_earlier and all(are_earlier) and not any(isinstance(e, Retry) for e, _ in answered):
+            yield "a bulk retry takes no task that has failed since its check", f"{event.task_id}"
 
     def _finished(self, index: int) -> Iterator[Finding]:
         """Check that each finished bulk operation has changed every task that it selected."""

@@ -99,11 +99,16 @@ def retry_dead(state: State, command: RetryDead) -> Started | Refused:
             queue=command.queue,
             type=command.type,
             cursor=0,
-            end=state.newest_arrival,
+            end=_end_of(state, command),
             total=dead.count(queue=command.queue, type_=command.type),
             visible=command.visible,
         ),
     )
+
+
+def _end_of(state: State, command: RetryDead | ActOnTasks) -> int:
+    newest = state.newest_arrival
+    return newest if command.ended_by is None else min(command.ended_by, newest)
 
 
 def _of_action(command: ActOnTasks) -> Scope:
@@ -148,7 +153,7 @@ def act_on_tasks(state: State, command: ActOnTasks) -> Started | Refused:
             queue=wanted.queue,
             type=wanted.type,
             cursor=0 if action.is_oldest_first else state.newest_number + 1,
-            end=state.newest_arrival,
+            end=_end_of(state, command),
             # The tasks are not counted in advance, because that would take as long as the action.
             total=0,
             filter=wanted,

@@ -53,6 +53,7 @@ class RetryDead(Command[Started | Refused]):
     type: str | None = None
     namespace: str = DEFAULT_NAMESPACE
     visible: tuple[str, ...] | None = field(default=None, metadata={"since": 7})  # As in `Retry`.
+    ended_by: int | None = field(default=None, metadata={"since": 7})  # As in `ActOnTasks`.
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,6 +73,8 @@ class ActOnTasks(Command[Started | Refused]):
     # For retries, as in `Retry`.
     may_be_alone: bool = field(default=False, metadata={"since": 7})
     visible: tuple[str, ...] | None = field(default=None, metadata={"since": 7})
+    # `State.newest_arrival` when the sender checked the matches. Tasks that ended later stay.
+    ended_by: int | None = field(default=None, metadata={"since": 7})
 
     def described(self) -> dict[str, Any]:
         """The fields for `/cluster/log`, without the text that is searched for."""

@@ -19,7 +19,7 @@ from quorate.cluster.state_machine.operations.records import Operation, Operatio
 from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query, Sees
 from quorate.cluster.state_machine.queue_patterns import Patterns
-from quorate.cluster.state_machine.records.steps import children_of
+from quorate.cluster.state_machine.records.steps import Steps, children_of
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.task_index import Look
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
@@ -28,6 +28,7 @@ from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.rule_versions import TREES_FROM
 from quorate.cluster.state_machine.scope import Hides, Scope, UsesQueue
 from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.step_values import THIRD_REPLAY
 from quorate.cluster.state_machine.tasks import (
     cancellation,
     child_retries,
@@ -62,6 +63,7 @@ class Parent(NamedTuple):
     is_compensating: bool
     compensations: Container[str]  # Like the next, ids of its children.
     retried: Container[str]
+    root: str  # The match that it descends from, or its own id.
 
 
 class Place(NamedTuple):
@@ -78,6 +80,8 @@ class Reach(NamedTuple):
     counted: tuple[int, ...]  # The numbers to add to `CountReach.counted`.
     next: Place | None
     spared: tuple[str, ...] = ()  # The names of the compensations that a cancel lets go on.
+    unguarded: tuple[str, ...] = ()  # The matches whose retry may not stop at a hidden descendant.
+    arrival: int = 0  # For `ActOnTasks.ended_by`.
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,7 +119,14 @@ def count_reach(state: State, query: CountReach) -> Reach:
         if count.is_tired:
             break
     place = Place(cursor, tuple(count.parents)) if count.is_tired else None
-    return Reach(count.figures, tuple(count.counted), place, tuple(count.spared))
+    return Reach(
+        count.figures,
+        tuple(count.counted),
+        place,
+        tuple(count.spared),
+        tuple(count.unguarded),
+        state.newest_arrival,
+    )
 
 
 class _Count:
@@ -125,6 +136,7 @@ class _Count:
         self.figures = Counter[Figure]()
         self.counted: dict[int, None] = {}
         self.spared: dict[str, None] = {}
+        self.unguarded: dict[str, None] = {}
         self.parents = list(query.place.parents)
         self.examined = 0
         self._state, self._query = state, query
@@ -161,11 +173,11 @@ class _Count:
             applies |= self._query.action is OperationKind.RETRY and self._is_retryable(task)
             if applies and self._is_new(task):
                 self.figures["named"] += 1
-                self._turn_to(task, is_uncounted=True, is_compensating=False)
+                self._turn_to(task, task.id, is_compensating=False)
         elif task.spec.is_child and not self._is_own(task, self._wanted):
             self.figures["not_own"] += applies
         elif applies:
-            self._turn_to(task, is_uncounted=True, is_compensating=False)
+            self._turn_to(task, task.id, is_compensating=False)
 
     def descend(self) -> None:
         while self.parents and not self.is_tired:
@@ -198,7 +210,7 @@ class _Count:
         path = retries.check(self._state, self._relatives, task, retry)
         return isinstance(path, child_retries.Path)
 
-    def _turn_to(self, task: Task, *, is_uncounted: bool, is_compensating: bool) -> None:
+    def _turn_to(self, task: Task, root: str, *, is_compensating: bool) -> None:
         own = steps_of(task)
         if own is None or not task.spec.has_steps or self._state.machine_version < TREES_FROM:
             return
@@ -209,8 +221,20 @@ class _Count:
         retried: list[str] = []
         if self._query.action in _RETRIES:
             retried = children_of(step_retries.lost_steps(own, None)) + own.resumable_children()
+            if self._query.sees is not None and not self._stops_at_hidden(task, own):
+                self.unguarded[root] = None
         ids = dict.fromkeys(children_of(undoing)), dict.fromkeys(retried)
-        self.parents.append(Parent(task.id, task.number, is_uncounted, is_compensating, *ids))
+        self.parents.append(
+            Parent(task.id, task.number, task.id == root, is_compensating, *ids, root)
+        )
+
+    def _stops_at_hidden(self, task: Task, own: Steps) -> bool:
+        """Only `workflows/resuming.py` does, but not below a child that it replaces."""
+        if not (own.children or own.resumable):
+            return True
+        resumes = task.spec.plain.replay >= THIRD_REPLAY and own.dormant_at is None
+        replaces = any(each and each.anew for each in map(steps_of, self._relatives.lineage(task)))
+        return resumes and not replaces and self._query.visible is not None
 
     def _count_children(self, parent: Parent) -> None:
         is_cancel = self._query.action is OperationKind.CANCEL
@@ -245,7 +269,7 @@ class _Count:
         self.figures["children"] += 1
         self.figures["compensating"] += is_unfinished and is_compensating
         self.figures["unfinished"] += is_unfinished
-        self._turn_to(child, is_uncounted=False, is_compensating=is_compensating)
+        self._turn_to(child, parent.root, is_compensating=is_compensating)
 
     def _is_new(self, task: Task) -> bool:
         """Whether *task* was not counted yet. From now on it is."""

@@ -60,6 +60,8 @@ def reads(marked):
 async def seen(world, *grants):
     """Each request that is allowed, and each marker and task in its response."""
     token, found = issue(world, *grants), set()
+    held = [(await world.do("GET", f"/tasks/{world.marked.tasks['processing']}"))["lease_token"]]
+    await world.do("POST", f"/workers/{world.marked.worker}/heartbeat", lease_tokens=held)
     wanted = re.compile("|".join(["zq-[a-z_]+-qz", *world.marked.tasks.values()]))
     for url in reads(world.marked):
         status, text = await world.ask(token, "GET", url)

@@ -480,6 +480,31 @@ def test_a_child_that_is_gone_counts_by_the_queue_of_its_successor(driver, queue
     assert (driver.replay_child(queue=queue) != "b") == is_replaced
 
 
+@archived_or_not
+@pytest.mark.parametrize("command", [RetryDead("o"), replace(IN_BULK, action=OperationKind.RETRY)])
+def test_a_bulk_retry_leaves_what_has_failed_since_its_check(driver, command, block_rows):
+    driver.fail_both()
+    checked = driver.machine.answer(CountReach(OperationKind.RETRY, TaskFilter(FAILED)))
+    driver.break_down("late", RAISED)
+    driver.archive(block_rows)
+
+    assert driver.operate(replace(command, ended_by=checked.arrival)).done == 1
+    assert driver.status("a") == "pending"
+
+
+@pytest.mark.parametrize(
+    ("anew", "visible", "unguarded"), [((), OWN, ()), ((), None, ("a",)), (("b",), OWN, ("a",))]
+)
+def test_a_count_names_the_retries_that_may_pass_a_hidden_child(driver, anew, visible, unguarded):
+    driver.fail_three()
+    driver.do(Retry("a", anew=anew))
+    driver.give_up("a")
+
+    count = CountReach(OperationKind.RETRY, ids=("a",), sees=OWN.__contains__, visible=visible)
+
+    assert driver.machine.answer(count).unguarded == unguarded
+
+
 def test_a_child_is_not_retried_by_a_token_that_lacks_its_parent(driver):
     driver.fail_child(queue="other")
 

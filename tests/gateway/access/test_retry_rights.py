@@ -1,0 +1,114 @@
+"""No retry of a restricted token makes a task of another team run again."""
+
+import json
+
+import pytest
+import pytest_asyncio
+
+from quorate.cluster.state_machine.commands import RaiseVersion
+from quorate.cluster.state_machine.resubmitting import exporting
+from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
+from quorate.gateway.resources import retry_previews
+from quorate.gateway.wire.ids import new_id
+from tests.gateway.access.test_grants import TASK, World
+
+pytestmark = pytest.mark.asyncio(loop_scope="module")
+
+by_filters = pytest.mark.parametrize(
+    ("path", "options"),
+    [("/tasks/retry", {}), ("/tasks/retry", {"dry_run": True}), ("/dlq/retry", {})],
+)
+
+
+class Teams(World):
+    async def line(self, replays, last):
+        """Running workflows in `docs.*`, each the parent of the next, and a task in *last*."""
+        self.queues = [f"{each}.{new_id()}" for each in (*["docs"] * len(replays), last)]
+        await self.do("POST", "/tasks", **TASK | {"queue": self.queues[0]})
+        worker = await self.do("POST", "/workers", queues=self.queues, slots=9, steps=True)
+        line = []
+        for at in range(len(self.queues)):
+            leased = await self.do("POST", f"/workers/{worker['worker_id']}/lease", steps=True)
+            (task,) = leased["tasks"]
+            line.append((task["id"], task["lease_token"]))
+            if at < len(replays):
+                step = {"name": "charge", "task": TASK | {"queue": self.queues[at + 1]}}
+                body = {"lease_token": task["lease_token"], "replay": replays[at]}
+                await self.do("POST", f"/tasks/{task['id']}/steps", steps=[step], **body)
+        return line
+
+    async def failed_line(self, replays, last):
+        line = await self.line(replays, last)
+        for task, lease in reversed(line):
+            await self.do("POST", f"/tasks/{task}/fail", lease_token=lease, error="no", retry=False)
+        return line[0][0]
+
+    async def retry(self, path, options, level=0):
+        return await self.ask(self.docs, "POST", path, {"queue": self.queues[level], **options})
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def teams(guarded, web, replica):
+    await replica.propose(RaiseVersion(NEWEST_VERSION))
+    made = Teams(guarded, web)
+    made.docs = guarded.issue("docs", ["operate"], ["docs.*"], grants=[(["read"], [])])
+    return made
+
+
+@by_filters
+@pytest.mark.parametrize("replays", [[1], [2], [2, 3], [3, 2]], ids=str)
+async def test_an_earlier_workflow_replaces_no_hidden_child(teams, path, options, replays):
+    root = await teams.failed_line(replays, "billing")
+
+    status, text = await teams.retry(path, options)
+
+    assert (status, root in text, "billing" in text) == (403, True, False)
+    assert (await teams.do("GET", f"/tasks/{root}"))["status"] == "failed"
+
+
+async def test_nor_does_one_that_is_a_child_itself(teams):
+    await teams.failed_line([3, 2], "billing")
+
+    assert (await teams.retry("/tasks/retry", {"children": True}, level=1))[0] == 403
+
+
+@by_filters
+@pytest.mark.parametrize(("last", "is_refused"), [("billing", True), ("docs", False)])
+async def test_a_workflow_from_a_backup_revives_no_hidden_child(
+    teams, replica, path, options, last, is_refused
+):
+    line = await teams.line([3, 3], last)
+    state, root = replica.machine.state, line[0][0]
+    backup = list(exporting.commands(state, state.task(root), "noon", 500))
+    for task, lease in reversed(line):
+        await teams.do("POST", f"/tasks/{task}/fail", lease_token=lease, error="no", retry=False)
+        await teams.do("POST", f"/tasks/{task}/delete")
+    for part in backup:
+        await replica.propose(part)
+
+    status, _ = await teams.retry(path, options)
+
+    assert status in ((403,) if is_refused else (200, 202))
+
+
+@pytest.mark.parametrize("path", ["/tasks/retry", "/dlq/retry"])
+@pytest.mark.parametrize(("replay", "last"), [(2, "docs"), (3, "billing")])
+async def test_other_workflows_are_retried(teams, path, replay, last):
+    await teams.failed_line([replay], last)
+
+    _, text = await teams.retry(path, {})
+
+    assert (await teams.do("GET", f"/operations/{json.loads(text)['operation']}"))["done"] == 1
+
+
+async def test_a_retry_by_id_examines_more_children_than_a_preview_has_time_for(teams, monkeypatch):
+    monkeypatch.setattr(retry_previews, "COUNT_SECONDS", 0)
+    root = await teams.failed_line([2], "billing")
+
+    assert (await teams.ask(teams.docs, "POST", f"/tasks/{root}/retry"))[0] == 403
+
+
+async def test_a_preview_is_refused_like_its_retry_although_the_child_can_be_read(teams):
+    root = await teams.failed_line([3], "billing")
+
+    assert (await teams.ask(teams.docs, "GET", f"/tasks/{root}/retry-preview"))[0] == 403
