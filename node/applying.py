@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from quorate.cluster.errors import ConfigurationError
+from quorate.gateway.access.roles import Role, queues_with
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.declarations import Declaration
 from quorate.gateway.client.errors import InvalidRequest, RequestRefused
@@ -262,10 +263,11 @@ class _Writer:
 
 async def _check_token(client: Client, steps: list[_Step]) -> None:
     limits = [s.key.name for s in steps if s.key.kind == "limit" and (s.body or s.leaving)]
-    if limits and (token := await client.call("access", {}))["queues"] is not None:
+    token = await client.call("access", {}) if limits else None
+    if token and (queues := queues_with(token, Role.OPERATE)):
         raise ConfigurationError(
             f"changing the limit {limits[0]} needs a token for all queues, but the token"
-            f" {token['name']} is valid only for {', '.join(token['queues'])}"
+            f" {token['name']} is valid only for {', '.join(queues)}"
         )
 
 

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from enum import StrEnum
+from typing import Any
 
 
 class Role(StrEnum):
@@ -38,3 +39,13 @@ _INCLUDED = {Role.OPERATE: (Role.READ, Role.STORE, Role.TOPICS), Role.ADMIN: ALL
 def with_included(roles: Iterable[Role]) -> frozenset[Role]:
     """Return *roles* plus the roles that they imply: for example, `operate` implies `read`."""
     return frozenset(each for role in roles for each in (role, *_INCLUDED.get(role, ())))
+
+
+def queues_with(access: Mapping[str, Any], role: Role) -> tuple[str, ...] | None:
+    """The patterns of the queues in which a token has *role*, from `GET /access`. None means all.
+
+    If it has the role nowhere, these are all its queues, and the node's refusal names the role.
+    """
+    grants = [each for each in access.get("grants", ()) if role in with_included(each["roles"])]
+    lists = [each["queues"] for each in grants or [access]]
+    return None if None in lists else tuple(queue for each in lists for queue in each)

@@ -13,7 +13,9 @@ from itertools import chain, product
 
 from quorate.cluster.constants import DEFAULT_QUEUE
 from quorate.cluster.errors import ConfigurationError
+from quorate.cluster.state_machine.queue_patterns import matches
 from quorate.gateway import types
+from quorate.gateway.access.roles import Role, queues_with
 from quorate.gateway.client.calls import TaskFilters
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.declarations import Queue, name_of
@@ -78,10 +80,15 @@ class Survey:
         access = await self._client.call("access", {})
         if "read" not in access["roles"]:  # The role `monitor` would get tasks without their data.
             raise ConfigurationError(f"the token {access['name']} does not have the role read")
-        if access["queues"] is not None:
+        readable = queues_with(access, Role.READ)  # A further grant may list other queues too.
+        if readable is not None:
             self.leftovers.add_unseen("the token is not valid for all queues")
-        queues = await self._client.queues()
-        schedules: list[Object] = [{**each} for each in await self._client.schedules()]
+        queues = [each for each in await self._client.queues() if matches(readable, each["name"])]
+        schedules: list[Object] = [
+            {**each}
+            for each in await self._client.schedules()
+            if "queue" not in each or matches(readable, each["queue"])
+        ]
         self._count(queues)
         self._check_queue_names(queues, schedules)
         self._check_schedules(schedules)
@@ -92,6 +99,8 @@ class Survey:
                     if queue:
                         filters["queue"] = queue
                     async for task in self._client.tasks(**filters):
+                        if not matches(readable, task["queue"]):
+                            continue
                         if may_be_workflow(task) or "data_bytes" in task:
                             await self._room.acquire()
                             group.create_task(self._read_and_check(task))

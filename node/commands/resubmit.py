@@ -39,6 +39,7 @@ from quorate.cluster.state_machine.step_values import (
 )
 from quorate.cluster.state_machine.uploads.queries import whole
 from quorate.cluster.state_machine.workflows import endings
+from quorate.gateway.access.roles import Role, queues_with
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import Forbidden, TaskEnded
 from quorate.gateway.client.failover import Object
@@ -184,8 +185,7 @@ async def _resubmit(
 ) -> int:
     machine, place = content
     queues, from_index, has_finished, has_failed = choice
-    allowed = (await client.call("access"))["queues"]
-    is_visible = partial(matches, None if allowed is None else tuple(allowed))
+    is_visible = partial(matches, queues_with(await client.call("access"), Role.SUBMIT))
     view = await _view(client)
     twins = Twins(client, machine.state, takes_keys=view.get("rules", 0) >= RESUBMIT_FROM)
     is_own = view.get("cluster_id") == place.configuration.cluster_id  # As after a purge.

@@ -1,5 +1,6 @@
 """A further grant takes nothing away, and two grants show no more than each of them does."""
 
+import asyncio
 import itertools
 import json
 import re
@@ -136,6 +137,23 @@ async def test_a_preview_counts_only_what_the_token_may_change(world, action, co
     _, text = await world.ask(token, "GET", f"/tasks/preview?action={action}&ids={','.join(ids)}")
 
     assert json.loads(text)["matching"] == count
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    "command", ["check quorate.node.worker.builtin_tasks", "delete {failed} {large} --dry-run"]
+)
+async def test_a_command_counts_the_same_with_a_further_grant(world, command_line, command):
+    async def run(*grants):
+        words = (*command.format(**world.marked.tasks).split(), "--url", world.guarded.url)
+        token = issue(world, (["operate"], ["idle"]), *grants)
+        done = await asyncio.to_thread(command_line.run, *words, QUORATE_TOKEN=token)
+        return done.returncode, re.findall(r"\d+ (?:task|workflow|schedule)", done.stdout)
+
+    alone = await run()
+
+    assert alone[1]
+    assert await run(MONITOR if command.startswith("check") else (["read"], [])) == alone
 
 
 async def test_equal_errors_are_grouped_apart_if_only_some_may_be_read(world):
