@@ -6,7 +6,7 @@ import { tell } from "./ask.js";
 import { finish, isReturning } from "./code_flow.js";
 import { h, paint } from "./dom.js";
 import { duration, local } from "./format.js";
-import { access, isMonitor } from "./grants.js";
+import { access, hiddenContent } from "./grants.js";
 import { icon } from "./icons.js";
 import { help, listen } from "./keys.js";
 import { Live } from "./live.js";
@@ -96,6 +96,8 @@ function load(view, route) {
 		tell: header,
 		load: async () => {
 			try {
+				// What a page asks for depends on the grants.
+				if (token() && !access.roles) Object.assign(access, await get("access"));
 				const data = await page.load(route, view.data);
 				if (shown !== view) return true;
 				view.data = data;
@@ -199,8 +201,7 @@ function header() {
 		document.getElementById("banners"),
 		nodes.isLost ? lost() : staleness.seconds > STALE_SECONDS && h("p.banner.warn", stale()),
 		nodes.isHeld && held(),
-		isMonitor() &&
-			h("p.banner.busy", "Your token has the role monitor, so the content of tasks is hidden."),
+		hiddenContent() && h("p.banner.busy", hiddenContent()),
 		access.warning && h("p.banner.warn", `Warning: ${access.warning}.`),
 	);
 	document.body.classList.toggle("lost", nodes.isLost);

@@ -2,6 +2,7 @@
 
 import { read, readAll } from "./api.js";
 import { ago } from "./format.js";
+import { may } from "./grants.js";
 import { readNodes } from "./nodes.js";
 import { readHistory, readStatistics } from "./statistics.js";
 import {
@@ -12,6 +13,7 @@ import {
 	ofCode,
 	ofQueues,
 	ofWorkers,
+	sum,
 	troubles,
 } from "./verdicts.js";
 
@@ -43,7 +45,9 @@ export async function readHealth() {
 		next || queues.some((queue) => queue.depth[state]) ? readTasks(...request) : NO_TASKS;
 	const [active, { total: dead }, failed, retrying] = await Promise.all([
 		readActive(queues, workers),
-		readIfAny("failed", "dlq/failed-tasks", { limit: 1 }),
+		may("read") || may("monitor")
+			? readIfAny("failed", "dlq/failed-tasks", { limit: 1 })
+			: countDead({ queues, next }),
 		readIfAny("failed", "tasks", { status: "failed", limit: 1 }),
 		readIfAny("retrying", "tasks", { status: "retrying", limit: SAMPLE }),
 	]);
@@ -60,6 +64,12 @@ export async function readHealth() {
 		ofCode({ dead, latest: failed.tasks[0], samples, killer }, recent ?? history),
 	]);
 	return { problems, active, listed, history, queues, workers, dead, hasMoreQueues: Boolean(next) };
+}
+
+/** A token for some queues may not list the dead letters of all. */
+async function countDead(page) {
+	const { queues } = page.next ? await readAll("queues") : page;
+	return { total: sum(queues, (queue) => queue.dead_letters) };
 }
 
 const byEnd = (one, other) => (one.started_at < other.started_at ? 1 : -1);

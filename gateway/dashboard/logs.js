@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 import { counted, number } from "./format.js";
-import { isMonitor } from "./grants.js";
+import { may } from "./grants.js";
 import { link } from "./parts.js";
 
 const STEPS = 5; // How many steps the scale has.
@@ -64,7 +64,7 @@ export function logs({ ends, newest, rate, span }, hashes) {
 			h(
 				"small",
 				rate >= 1 && `${counted(Math.round(rate), "new entry", "new entries")} a second · `,
-				!isMonitor() && link(["log"], "Entries"),
+				may("read") && link(["log"], "Entries"),
 			),
 		),
 		h(

@@ -1,9 +1,10 @@
 // Actions on many tasks: count them, ask the user, and report the outcome.
 
-import { change, get, part } from "./api.js";
+import { change, get, part, readAll } from "./api.js";
 import { act, agreed, tell } from "./ask.js";
 import { h } from "./dom.js";
 import { counted } from "./format.js";
+import { may } from "./grants.js";
 
 const POLL_MS = 500;
 const WERE = ["task was", "tasks were"];
@@ -39,18 +40,44 @@ const ACTIONS = {
 };
 
 /** Show how many tasks match `filter`. If the user confirms, run `action` on them. */
-export async function changeAll(action, filter) {
+export async function changeAll(action, wanted) {
 	try {
-		const body = { ...filter, dry_run: true };
-		const { matching, reach } = await change("POST", `tasks/${action}`, body);
+		const needsQueue = !wanted.queue && !may("operate");
+		const queue = needsQueue && (await chooseQueue(action, wanted));
+		if (needsQueue && !queue) return;
+		const filter = queue ? { ...wanted, queue } : wanted;
+		const { matching, reach } = await dryRun(action, filter);
 		if (!matching)
 			return tell(reach ? `This reaches ${reach.summary}.` : "No task matches any more.");
-		if (!(await confirmed(action, matching, reach))) return;
+		if (!(await confirmed(action, matching, reach, queue))) return;
 		const { operation } = await change("POST", `tasks/${action}`, filter);
 		follow(operation, ACTIONS[action].past);
 	} catch (problem) {
 		tell(`Nothing was changed: ${problem.message}.`, { isError: true });
 	}
+}
+
+const dryRun = (action, filter) => change("POST", `tasks/${action}`, { ...filter, dry_run: true });
+
+/** A user who may change only some queues changes one at a time. Ask if several have matches. */
+async function chooseQueue(action, filter) {
+	const options = {};
+	for (const { name, depth } of (await readAll("queues")).queues) {
+		if (!may("operate", name) || depth[filter.status] === 0) continue;
+		try {
+			const { matching, reach } = await dryRun(action, { ...filter, queue: name });
+			if (matching || reach) options[name] = `${name}: ${counted(matching, "task")}`;
+		} catch (problem) {
+			if (problem.status !== 403) throw problem;
+			options[name] = `${name}: refused`; // Choosing it shows the reason.
+		}
+	}
+	const [first, second] = Object.keys(options);
+	if (!first) tell("No task matches in the queues that you may change.");
+	if (!second) return first;
+	const choice = { name: "queue", legend: "You may change these, one at a time", options };
+	const question = `${ACTIONS[action].verb} the tasks of which queue?`;
+	return (await agreed({ question, choice, verb: "Continue" }))?.queue;
 }
 
 /** If the user confirms, run `action` on the tasks with these ids. Resolves to whether it ran. */
@@ -79,10 +106,10 @@ export const preview = (action, ids) =>
 export const withReach = (reach, detail) =>
 	reach ? [h("b.reach", `This reaches ${reach.summary}.`), detail] : detail;
 
-export function confirmed(action, count, reach) {
+export function confirmed(action, count, reach, queue) {
 	const verb = `${ACTIONS[action].verb} ${counted(count, "task")}`;
 	return agreed({
-		question: `${verb}?`,
+		question: queue ? `${verb} in ${queue}?` : `${verb}?`,
 		detail: withReach(reach, ACTIONS[action].detail + ((reach && ACTIONS[action].more) ?? "")),
 		verb,
 		isDangerous: ["cancel", "delete"].includes(action),

@@ -1,13 +1,16 @@
 // The menu: which pages there are, in which order, and the keys that lead to them.
 
 import { h } from "./dom.js";
-import { isMonitor } from "./grants.js";
+import { may, SOME } from "./grants.js";
 import { icon } from "./icons.js";
 import { tabs } from "./parts.js";
 import { to } from "./route.js";
 
-// A page with `under` is a tab of that page, and has no entry in the menu. One with `isContent`
-// is not offered to the role `monitor`.
+const readsAll = () => may("read");
+const readsOr = (role) => () => may("read", SOME) || may(role, SOME);
+
+// A page with `under` is a tab of that page, and has no entry in the menu. One with `isAllowed`
+// is offered only to some users.
 export const PAGES = [
 	{ name: "Overview", path: "", key: "o", sign: "overview" },
 	{ name: "Tasks", path: "tasks", key: "t" },
@@ -19,16 +22,16 @@ export const PAGES = [
 	{ name: "Limits", path: "limits", key: "i" },
 	{ name: "Schedules", path: "schedules", key: "s" },
 	{ name: "Workers", path: "workers", key: "w", begins: "System" },
-	{ name: "Store", path: "store", key: "k", tab: "Keys", isContent: true },
-	{ name: "Topics", path: "topics", key: "m", under: "store", isContent: true },
+	{ name: "Store", path: "store", key: "k", tab: "Keys", isAllowed: readsOr("store") },
+	{ name: "Topics", path: "topics", key: "m", under: "store", isAllowed: readsOr("topics") },
 	{ name: "Cluster", path: "cluster", key: "c", tab: "Nodes" },
 	{ name: "Maintenance", path: "maintenance", key: "h", under: "cluster" },
-	{ name: "Audit trail", path: "audit", key: "a", under: "cluster", isContent: true },
-	{ name: "Raft log", path: "log", key: "l", under: "cluster", isContent: true },
-	{ name: "Experiments", path: "chaos", key: "x", under: "cluster", isContent: true },
+	{ name: "Audit trail", path: "audit", key: "a", under: "cluster", isAllowed: readsAll },
+	{ name: "Raft log", path: "log", key: "l", under: "cluster", isAllowed: readsAll },
+	{ name: "Experiments", path: "chaos", key: "x", under: "cluster", isAllowed: readsOr("admin") },
 ];
 
-const offered = () => PAGES.filter(({ isContent }) => !(isContent && isMonitor()));
+const offered = () => PAGES.filter(({ isAllowed }) => isAllowed?.() ?? true);
 const sectionOf = (here) => PAGES.find(({ path }) => path === here)?.under ?? here;
 
 export const menu = (here) =>

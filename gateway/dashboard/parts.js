@@ -152,9 +152,9 @@ export function button(label, run, options = {}) {
 	return h("button", { type: "button", onclick: run, ...options }, label);
 }
 
-/** A button that changes something. Only users with the required role see it. */
-export const actionButton = (label, run, { role = "operate", ...options } = {}) =>
-	may(role) && button(label, run, options);
+/** A button that changes something. It needs the `role` in its `queue`, or else in all queues. */
+export const actionButton = (label, run, { role = "operate", queue, ...options } = {}) =>
+	may(role, queue) && button(label, run, options);
 
 /** The options of a button whose action cannot be undone. */
 export const DANGER = { class: "danger" };

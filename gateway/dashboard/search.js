@@ -2,7 +2,7 @@
 
 import { read, readAll } from "./api.js";
 import { h } from "./dom.js";
-import { isMonitor, metaFilters } from "./grants.js";
+import { hiddenContent, may, metaFilters, SOME } from "./grants.js";
 import { icon } from "./icons.js";
 import { go } from "./route.js";
 
@@ -22,7 +22,7 @@ export const searchField = () =>
 	);
 
 function hint() {
-	if (!isMonitor()) return "Id, name or text";
+	if (may("read", SOME)) return "Id, name or text";
 	return metaFilters().length ? "Id, name or meta" : "Id or name";
 }
 
@@ -49,8 +49,11 @@ async function destination(text) {
 	if ((await listed("queues")).some(({ name }) => name === text)) return [["queues", text]];
 	if (workers.some(({ types }) => types.includes(text))) return [["types", text]];
 	if ((await listed("tasks", { tenant: text, limit: 1 })).length) return [["tenants", text]];
-	if (!isMonitor()) return [["tasks"], { text }];
+	if (!hiddenContent()) return [["tasks"], { text }];
 	const filters = [...metaFilters(), "type"].map((name) => ({ [name]: text }));
 	const found = await Promise.all(filters.map((each) => listed("tasks", { ...each, limit: 1 })));
-	return [["tasks"], filters.find((_, at) => found[at].length) ?? filters[0]];
+	return [
+		["tasks"],
+		filters.find((_, at) => found[at].length) ?? (may("read", SOME) ? { text } : filters[0]),
+	];
 }

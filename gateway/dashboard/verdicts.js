@@ -3,7 +3,7 @@
 // What users have asked for is no warning: a paused queue, a limit, the order of a key, a retry.
 
 import { brief, counted, duration, number, since } from "./format.js";
-import { may } from "./grants.js";
+import { may, SOME } from "./grants.js";
 
 export const LONG_SECONDS = 60; // Warn if a task waits longer than this.
 const RECENT_STEPS = 61; // Of ten seconds each; the last is in progress.
@@ -21,7 +21,8 @@ const [good, warn, bad] = ["good", "warn", "bad"].map((colour) => (text, more = 
 }));
 
 /** Advice that takes a button, for those who have it. */
-const advice = (text, otherwise = "", role = "operate") => (may(role) ? text : otherwise);
+const advice = (text, otherwise = "", { role = "operate", queue } = {}) =>
+	may(role, queue) ? text : otherwise;
 
 export const sum = (items, of) => items.reduce((total, item) => total + of(item), 0);
 const names = (items) =>
@@ -145,7 +146,7 @@ function ofQuotas([{ cluster }]) {
 	const disk = shareOf(cluster.unfinished_stored_bytes, cluster.unfinished_stored_bytes_max);
 	const [share, what] = disk > memory ? [disk, "disk"] : [memory, "memory"];
 	if (share < FILLING) return null;
-	const remedy = `Add workers${advice(", purge a queue,")} or raise --${what}-bytes-max on all nodes.`;
+	const remedy = `Add workers${advice(", purge a queue,", "", { queue: SOME })} or raise --${what}-bytes-max on all nodes.`;
 	const path = ["queues"];
 	if (share >= FULL)
 		return bad(`The ${what} for unfinished tasks is full, so new tasks are refused. ${remedy}`, {
@@ -168,7 +169,7 @@ function ofDisks(well, leader) {
 	if (slow.length > well.length / 2)
 		return warn(`${text} All tasks wait for ${it}. Check what else uses the ${disk}.`);
 	const remedy = slow.some((node) => node.id === leader)
-		? advice("Transfer leadership to another node, and check", "It leads. Check", "admin")
+		? advice("Transfer leadership to another node, and check", "It leads. Check", { role: "admin" })
 		: "Tasks do not wait for it now. Check";
 	return warn(`${text} ${remedy} what else uses the disk.`);
 }
@@ -204,7 +205,10 @@ function ofWaiting({ id, queue, waiting_for: reason, waiting_detail: told }, que
 		return bad(`N${detail.slice(1)}: start one that has its handler.`, { path });
 	const where = `In the queue ${brief(queue, 40)}`;
 	if (reason === "key" && /^task \S+, which is failed/.test(told))
-		return warn(`${where}, a failed task holds a key${advice(": retry or delete it")}.`, { path });
+		return warn(
+			`${where}, a failed task holds a key${advice(": retry or delete it", "", { queue })}.`,
+			{ path },
+		);
 	if (/^the task needs \d+ units/.test(told))
 		return warn(`${where}, a task can never start: ${detail}.`, { path });
 	const seconds = queues.find(({ name }) => name === queue)?.oldest_seconds;
@@ -283,10 +287,10 @@ export function ofDeployment(types) {
 	});
 }
 
-function ofKiller({ id, type, status, deliveries }) {
+function ofKiller({ id, type, queue, status, deliveries }) {
 	const isOver = status === "failed";
 	const lost = deliveries - (status === "processing");
-	const remedy = isOver ? "Look for" : advice("Cancel it, and look for", "Look for");
+	const remedy = isOver ? "Look for" : advice("Cancel it, and look for", "Look for", { queue });
 	return (isOver ? warn : bad)(
 		`A task of the type ${brief(type, 40)} seems to kill its workers: ${lost} were lost while they ran it. ${remedy} a crash or a lack of memory in its handler.`,
 		{ path: ["tasks", id], isCause: true }, // The root cause of other findings.

@@ -36,9 +36,13 @@ export function approvalPart(one, approval) {
 			h("h2", "The agent wants to call ", h("code", brief(approval.tool, 64))),
 			h(
 				"div.actions",
-				actionButton("Deny", () => answer(one, approval, false), { role: "submit" }),
+				actionButton("Deny", () => answer(one, approval, false), {
+					role: "submit",
+					queue: one.queue,
+				}),
 				actionButton("Approve", () => answer(one, approval, true), {
 					role: "submit",
+					queue: one.queue,
 					class: "main",
 				}),
 			),

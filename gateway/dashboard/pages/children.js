@@ -2,8 +2,9 @@
 
 import { h } from "../dom.js";
 import { brief, number } from "../format.js";
+import { may } from "../grants.js";
 import { changeAll } from "../many.js";
-import { actionButton, card, link, rowButton, status, table } from "../parts.js";
+import { button, card, link, rowButton, status, table } from "../parts.js";
 import { isDependency, loadTask } from "./steps.js";
 import { canRetry, retry } from "./task_actions.js";
 import { waitOf } from "./task_table.js";
@@ -30,6 +31,7 @@ export function childrenPart(tree, children) {
 	const shown = children.filter(({ step, one }) => step.status === "failed" || one.waiting_detail);
 	if (!shown.length) return null;
 	const [failed, open] = ["failed", "open"].map((each) => withStatus(tree, each).length);
+	const mayRetry = (one) => may("operate", tree.one.queue) && may("operate", one.queue);
 	const all = { parent: tree.one.id };
 	const filter = { ...all, status: "failed" };
 	return card(
@@ -37,14 +39,20 @@ export function childrenPart(tree, children) {
 		[
 			failed > 0 && link(["tasks"], `${number(failed)} failed`, filter),
 			open > 0 && link(["tasks"], `${number(open)} unfinished`, all),
-			failed > 1 && actionButton("Retry all failed children", () => changeAll("retry", filter)),
+			failed > 1 &&
+				shown.some(({ one }) => mayRetry(one)) &&
+				button("Retry all failed children", () => changeAll("retry", filter)),
 		],
-		table("Children", COLUMNS, shown.map(rowOf)),
+		table(
+			"Children",
+			COLUMNS,
+			shown.map((each) => rowOf(each, mayRetry(each.one))),
+		),
 	);
 }
 
 /** A child that is gone or hidden has only its id. One that ran alone is ahead of its step. */
-function rowOf({ step, one }) {
+function rowOf({ step, one }, mayRetry) {
 	const name = brief(step.name, 40);
 	const error =
 		one.status !== "completed" && h("span.bad", brief(one.error ?? step.error ?? "", 200));
@@ -57,7 +65,9 @@ function rowOf({ step, one }) {
 			],
 			status(one.status ?? step.status),
 			one.waiting_detail ? waitOf(one) : error || "It was retried alone.",
-			canRetry(one) && rowButton("Retry", `the child ${name}`, () => retry(one)),
+			mayRetry &&
+				canRetry(one) &&
+				rowButton("Retry", `the child ${name}`, () => retry(one), { queue: one.queue }),
 		],
 	};
 }

@@ -4,7 +4,7 @@ import { LIMIT_MAX, read } from "../api.js";
 import { spark } from "../chart.js";
 import { h } from "../dom.js";
 import { age, brief, counted, number } from "../format.js";
-import { isMonitor } from "../grants.js";
+import { mayInGroup, SOME } from "../grants.js";
 import { changeAll } from "../many.js";
 import {
 	actionButton,
@@ -61,12 +61,13 @@ export const failures = {
 				),
 			];
 		}
+		const queue = filter.queue ?? SOME;
 		const all = { ...filter, status: "failed" };
 		return [
 			titled(
 				["Failures", h("small", `${counted(total, "task")} in ${counted(groups.length, "group")}`)],
-				actionButton("Retry all", () => changeAll("retry", all)),
-				actionButton("Delete all", () => changeAll("delete", all), DANGER),
+				actionButton("Retry all", () => changeAll("retry", all), { queue }),
+				actionButton("Delete all", () => changeAll("delete", all), { ...DANGER, queue }),
 			),
 			isFiltered && p(removable(["failures"], filter)),
 			table("Failures", COLUMNS, rowsOf(groups, filter)),
@@ -90,29 +91,29 @@ const childrenCard = ({ failures: groups, others }, filter) =>
 
 const rowsOf = (groups, filter, only) =>
 	groups.map((group) => ({
-		key: isMonitor() ? group.last_task_id : `${group.type}\n${group.error}`,
+		key: mayInGroup("read", group) ? `${group.type}\n${group.error}` : group.last_task_id,
 		cells: cells(group, filter, only),
 	}));
 
-function cells(
-	{ type, error, count, steps, first_at: first, last_at: last, last_task_id: id },
-	filter,
-	only,
-) {
+function cells(group, filter, only) {
+	const { type, error, count, steps, first_at: first, last_at: last, last_task_id: id } = group;
 	// Empty filters are left out of URLs, so a single space stands for "no error".
 	const same = { ...filter, status: "failed", type, error: error || " " };
 	const reason = brief(error, 200) || "no reason given";
 	const name = `${type}: ${brief(error, 60)}`;
 	return [
 		h("span.tag.bad", `${number(count)} ×`),
-		count === 1 || isMonitor() ? rowLink(["tasks", id], reason) : rowLink(["tasks"], reason, same),
+		count === 1 || !mayInGroup("read", group)
+			? rowLink(["tasks", id], reason)
+			: rowLink(["tasks"], reason, same),
 		link(["failures"], type, { ...filter, type }),
 		spark(steps, `${number(steps.reduce((sum, step) => sum + step))} in the last hour`, "bad"),
 		age(first),
 		age(last),
-		[
-			rowButton("Retry", name, () => changeAll("retry", { ...same, ...only })),
-			!only && rowButton("Delete", name, () => changeAll("delete", same), DANGER),
+		mayInGroup("operate", group) && [
+			rowButton("Retry", name, () => changeAll("retry", { ...same, ...only }), { queue: SOME }),
+			!only &&
+				rowButton("Delete", name, () => changeAll("delete", same), { ...DANGER, queue: SOME }),
 		],
 	];
 }

@@ -103,7 +103,7 @@ const running = (listed) =>
 							[inWords(one), " ", one.held && h("span.tag.warn", "held")],
 							number(one.done),
 							one.by ?? none(),
-							rowButton("Stop", inWords(one), () => stop(one)),
+							rowButton("Stop", inWords(one), () => stop(one), { queue: one.queue }),
 						],
 					})),
 				)

@@ -45,7 +45,7 @@ export const queue = {
 			crumbs(link(["queues"], "Queues")),
 			titled(
 				[one.name, one.paused && pausedTag()],
-				actionButton("Limit", () => limit(one)),
+				actionButton("Limit", () => limit(one), { queue: one.name }),
 				buttons(one),
 				flow && rangeChoice(flow.range, route),
 			),

@@ -115,9 +115,13 @@ export function buttons({ name, depth, paused }) {
 	const isEmpty = !waitingIn(depth);
 	return [
 		paused
-			? rowButton("Resume", name, () => resume(name))
-			: rowButton("Pause", name, () => pause(name, depth)),
-		rowButton("Purge", name, () => purge(name, depth), { ...DANGER, disabled: isEmpty }),
+			? rowButton("Resume", name, () => resume(name), { queue: name })
+			: rowButton("Pause", name, () => pause(name, depth), { queue: name }),
+		rowButton("Purge", name, () => purge(name, depth), {
+			...DANGER,
+			queue: name,
+			disabled: isEmpty,
+		}),
 	];
 }
 

@@ -24,7 +24,7 @@ export const schedule = {
 
 	view({ one, runs }) {
 		const { name, paused, note, next, queued, backlog, last, ...others } = one;
-		const { submitted, missed, skipped, owners, ...definition } = others;
+		const { submitted, missed, skipped, owners, queue, ...definition } = others;
 		const why = reasons(one).filter(Boolean);
 		return [
 			crumbs(link(["schedules"], "Schedules")),

@@ -5,8 +5,9 @@ import { act, agreed, ask, tell } from "../ask.js";
 import { inWords } from "../cron.js";
 import { h } from "../dom.js";
 import { brief, counted, duration, moment, number, relative, since } from "../format.js";
+import { mayInGroup, queuesOf } from "../grants.js";
 import {
-	actionButton,
+	button,
 	DANGER,
 	empty,
 	link,
@@ -46,8 +47,8 @@ export const schedules = {
 		return [
 			titled(
 				"Schedules",
-				listed.some(isTogether) && actionButton("Resume all", resumeAll),
-				listed.some(isActive) && actionButton("Pause all", pauseAll),
+				listed.some(isTogether) && button("Resume all", resumeAll),
+				listed.some(isActive) && button("Pause all", pauseAll),
 			),
 			table(
 				"Schedules",
@@ -111,7 +112,7 @@ export const buttons = (one) =>
 		one.paused ? ["Resume", resume] : ["Pause", pause],
 		["Delete", remove, DANGER],
 	].map(([verb, does, options]) =>
-		rowButton(verb, one.name, () => does(one), { key: verb, ...options }),
+		rowButton(verb, one.name, () => does(one), { key: verb, queue: queuesOf(one)[0], ...options }),
 	);
 
 const path = (name, ending) => `schedules/${part(name)}/${ending}`;
@@ -148,8 +149,8 @@ const remove = ({ name }) =>
 		done: `${name} is deleted.`,
 	});
 
-const isActive = (one) => !one.paused;
-const isTogether = (one) => one.note === TOGETHER;
+const isActive = (one) => !one.paused && mayInGroup("operate", one);
+const isTogether = (one) => one.note === TOGETHER && mayInGroup("operate", one);
 
 const pauseAll = () =>
 	changeAll("Pause", isActive, "They submit no tasks until you resume them.", { note: TOGETHER });

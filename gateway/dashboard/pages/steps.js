@@ -404,8 +404,10 @@ function details(step, other, { tree, retryFrom }) {
 		text && h("pre", { tabindex: "0", class: error && "bad" }, text),
 		step.result_bytes &&
 			!tree.one.content_hidden &&
+			!tree.one.content_hidden &&
 			download(tree.one.id, "result", step.result_bytes, name),
 		step.exception && exception(step.exception),
-		retryFrom && rowButton("Retry from this step", name, () => retryFrom(name)),
+		retryFrom &&
+			rowButton("Retry from this step", name, () => retryFrom(name), { queue: tree.one.queue }),
 	];
 }

@@ -76,7 +76,7 @@ const keyRow = (path, one) => ({
 		String(one.version),
 		bytes(one.bytes),
 		one.expires_at ? time(one.expires_at) : "never",
-		rowButton("Delete", one.key, () => remove(path), { ...DANGER, role: "store" }),
+		rowButton("Delete", one.key, () => remove(path), { ...DANGER, role: "store", queue: path[1] }),
 	],
 });
 

@@ -3,10 +3,10 @@
 import { get, part, read, readAll } from "../api.js";
 import { h } from "../dom.js";
 import { brief, counted, duration, since, time } from "../format.js";
-import { isMonitor, may } from "../grants.js";
+import { may, metaFilters } from "../grants.js";
 import {
-	actionButton,
 	block,
+	button,
 	callout,
 	card,
 	crumbs,
@@ -94,7 +94,9 @@ export const task = {
 		_route,
 		draw,
 	) {
-		const mayRetry = canRetry(one) && may("operate");
+		// The retry of a child changes its parent too.
+		const changed = [one.queue, relatives.ancestors.at(-1)?.queue ?? one.queue];
+		const mayRetry = canRetry(one) && changed.every((each) => may("operate", each));
 		const retry = mayRetry && ((name) => retryFrom(one, name, undoingFrom(tree, name)));
 		const anew = stoppedBy(one);
 		const step = one.status === "failed" && anew.length === 0 && failedStep(tree);
@@ -113,7 +115,7 @@ export const task = {
 						retry &&
 							!undoing &&
 							!step.task_id && // That would repeat all later children too.
-							actionButton(
+							button(
 								`Retry from ${brief(step.name, 24)}`,
 								() => (hasRetry ? retry(step.name) : retryStep(one, step.name)),
 								{
@@ -126,7 +128,7 @@ export const task = {
 				callout(
 					"bad",
 					["The retry has stopped at ", link(["tasks", anew[0]], "a child"), " that cannot go on."],
-					mayRetry && actionButton("Start it anew", () => retryAnew(one, anew)),
+					mayRetry && button("Start it anew", () => retryAnew(one, anew)),
 				),
 			undoing &&
 				retry &&
@@ -216,6 +218,11 @@ function values(one) {
 const hasGoneOn = ({ data, result }) =>
 	data?.celery?.envelope && typeof result === "string" && /^(Retry|Ignore)\b/.test(result);
 
+const searchLink = ({ queue }, filter, value) =>
+	may("read", queue) || metaFilters().includes(filter)
+		? link(["tasks"], value, { [filter]: value })
+		: value;
+
 const facts = (one, workers, failing) =>
 	h(
 		"dl.facts.rows",
@@ -240,7 +247,7 @@ const facts = (one, workers, failing) =>
 		one.deliveries > 0 &&
 			fact("Origin of", link(["tasks"], "Tasks that it submitted", { origin: one.id })),
 		one.tenant && fact("Tenant", link(["tenants", one.tenant], one.tenant)),
-		one.key && fact("Key", isMonitor() ? one.key : link(["tasks"], one.key, { key: one.key })),
+		one.key && fact("Key", searchLink(one, "key", one.key)),
 		Object.entries(one.limits ?? {}).map(([name, share]) =>
 			fact("Limit", link(["limits"], share > 1 ? `${share} of ${name}` : name)),
 		),
@@ -260,7 +267,7 @@ const facts = (one, workers, failing) =>
 		one.timeout !== null && fact("Timeout", duration(one.timeout)),
 		one.requires.length > 0 && fact("Requires", one.requires.join(", ")),
 		Object.entries(one.meta).map(([name, value]) =>
-			fact(name, link(["tasks"], value, { [`meta.${name}`]: value })),
+			fact(name, searchLink(one, `meta.${name}`, value)),
 		),
 	);
 
@@ -342,7 +349,7 @@ function why(one, queue, workers) {
 				];
 			return hasLostWorkers(one)
 				? "It failed, because it seems to kill its workers. Look for a crash or a lack of memory in its handler."
-				: `It failed, and is not retried${may("operate") ? " unless you ask for it" : ""}.`;
+				: `It failed, and is not retried${may("operate", one.queue) ? " unless you ask for it" : ""}.`;
 		case "expired":
 			return `It waited for more than ${duration(one.ttl)}, which is its limit, so it will not run.`;
 		default:
@@ -376,7 +383,7 @@ function timeline(one, { events, dropped }, { path, workers }) {
 						event.by && !isRetry(event, events[number - 1]) && ` (by ${event.by})`,
 					],
 			event.attempt ?? "",
-			isMonitor() ? event.index : link(["log", event.index], event.index),
+			may("read") ? link(["log", event.index], event.index) : event.index,
 		],
 	}));
 	return [

@@ -17,24 +17,33 @@ export const actions = (one, { hasRetry, approvals }) => [
 	// The data of a Celery task is only a description of its message.
 	!one.data_bytes &&
 		!one.data?.celery?.envelope &&
-		actionButton("Run again with other data", () => runAgain(one), { role: "submit" }),
-	hasRetry && actionButton("Retry", () => retry(one), { key: "retry", class: "main" }),
+		actionButton("Run again with other data", () => runAgain(one), {
+			role: "submit",
+			queue: one.queue,
+		}),
+	hasRetry &&
+		actionButton("Retry", () => retry(one), { queue: one.queue, key: "retry", class: "main" }),
 ];
 
 function changes(one, name) {
+	const { queue } = one;
 	return (
 		OPEN.includes(one.status) && [
 			one.step_counts &&
 				actionButton(name ? `Send ${brief(name, 24)}` : "Signal", () => signal(one, name), {
 					role: "submit",
+					queue,
 					class: name && "main",
 				}),
 			one.status === "blocked" &&
 				!one.blocked_on[0].startsWith("dependency:") &&
-				actionButton("Wake", () => wake(one), { title: "Replay it, for example with new code" }),
-			!one.cancel_requested && actionButton("Cancel", () => cancel(one)),
+				actionButton("Wake", () => wake(one), {
+					queue,
+					title: "Replay it, for example with new code",
+				}),
+			!one.cancel_requested && actionButton("Cancel", () => cancel(one), { queue }),
 			(one.cancel_requested || isWorkflow(one)) &&
-				actionButton("Cancel by force", () => force(one), DANGER),
+				actionButton("Cancel by force", () => force(one), { ...DANGER, queue }),
 		]
 	);
 }
@@ -231,6 +240,7 @@ export function sendButton(one, name) {
 	}
 	return rowButton("Send", `${brief(name, 60)} to ${task}`, () => signal(one, name), {
 		role: "submit",
+		queue: one.queue,
 	});
 }
 

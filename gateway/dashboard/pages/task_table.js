@@ -13,6 +13,7 @@ import {
 	since,
 	time,
 } from "../format.js";
+import { may } from "../grants.js";
 import { icon } from "../icons.js";
 import { button, link, none, rowLink, status, table, wordFor } from "../parts.js";
 import { awaited, sendButton } from "./task_actions.js";
@@ -28,11 +29,12 @@ const COLUMNS = {
 };
 
 /**
- * With a `selection`, each row has a check box. `chosen` is the set of the selected ids.
+ * With a `selection`, each row that the user may change has a check box. `chosen` has their ids.
  * With `folding`, the children of a task can be shown below it: `below` has those of the open ones.
  */
 export function taskTable(tasks, selection, folding) {
-	const box = (label, meant) =>
+	const box = (label, rows, meant = rows.filter(({ queue }) => may("operate", queue))) =>
+		meant.length > 0 &&
 		h("input", {
 			type: "checkbox",
 			"aria-label": label,

@@ -3,10 +3,9 @@
 import { read } from "../api.js";
 import { h } from "../dom.js";
 import { ago, compact } from "../format.js";
-import { isMonitor, may, metaFilters } from "../grants.js";
+import { may, metaFilters, SOME } from "../grants.js";
 import { changeAll, changeEach } from "../many.js";
 import {
-	actionButton,
 	button,
 	DANGER,
 	empty,
@@ -69,18 +68,16 @@ export const tasks = {
 			chosen.clear(); // The list must be updated.
 			document.dispatchEvent(new Event("changed"));
 		};
+		const mayChange = may("operate", query.queue || SOME);
 		const isFiltered = Object.values(filters(query)).some(Boolean);
 		return [
-			titled(
-				"Tasks",
-				may("operate") && isFiltered && found.length > 0 && !chosen.size && all(query),
-			),
+			titled("Tasks", mayChange && isFiltered && found.length > 0 && !chosen.size && all(query)),
 			statusTabs(filters(query), queues, query.status ?? ""),
 			form(query),
 			found.length
 				? taskTable(
 						found,
-						may("operate") ? { chosen, draw } : null,
+						mayChange ? { chosen, draw } : null,
 						isFolded(query) ? { below, turn } : null,
 					)
 				: nothing(isFiltered, next),
@@ -182,10 +179,10 @@ function all(query) {
 		"div.actions",
 		{ role: "group", "aria-label": "All tasks that match" },
 		h("span.hint", "All that match:"),
-		(!state || (isOver && state !== "completed")) && actionButton("Retry", run("retry")),
-		state === "blocked" && actionButton("Wake", run("wake")),
-		!isOver && actionButton("Cancel", run("cancel")),
-		state !== "processing" && actionButton("Delete", run("delete"), DANGER),
+		(!state || (isOver && state !== "completed")) && button("Retry", run("retry")),
+		state === "blocked" && button("Wake", run("wake")),
+		!isOver && button("Cancel", run("cancel")),
+		state !== "processing" && button("Delete", run("delete"), DANGER),
 	);
 }
 
@@ -203,6 +200,7 @@ function body(query) {
 
 function form(query) {
 	const wanted = filters(query);
+	const maySearch = may("read", query.queue || SOME);
 	const set = (name, value) => refine({ [name]: value });
 	const field = (name, label, options = {}) =>
 		h(
@@ -238,7 +236,7 @@ function form(query) {
 		field("type", "Type"),
 		field("queue", "Queue"),
 		field("tenant", "Tenant"),
-		!isMonitor() && field("text", "Text"),
+		maySearch && field("text", "Text"),
 		metaFilters().map((name) => field(name, name.replace("meta.", ""))),
 		h(
 			"details",
@@ -260,8 +258,8 @@ function form(query) {
 			h(
 				"div",
 				field("code_version", "Version of the code"),
-				!isMonitor() && field("signal", "Waits for the signal"),
-				!isMonitor() && field("", "Meta", { placeholder: "name=value", onchange: addMeta }),
+				maySearch && field("signal", "Waits for the signal"),
+				maySearch && field("", "Meta", { placeholder: "name=value", onchange: addMeta }),
 			),
 		),
 		removable(

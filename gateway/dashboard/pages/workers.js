@@ -5,6 +5,7 @@ import { ask } from "../ask.js";
 import { h } from "../dom.js";
 import { tiles } from "../figures.js";
 import { age, counted, duration, number, since } from "../format.js";
+import { may, SOME } from "../grants.js";
 import {
 	card,
 	command,
@@ -202,7 +203,9 @@ const nameOf = ({ id, name }) => name || id.slice(0, 8);
 // The names of pods and processes differ only at their ends.
 const shortened = (name) => name.replace(/^(.{16}).{2,}(.{12})$/u, "$1…$2");
 const drainButton = (one) =>
-	one.status === "active" && rowButton("Drain", nameOf(one), () => drain(one));
+	one.status === "active" &&
+	one.queues.every((queue) => may("operate", queue)) &&
+	rowButton("Drain", nameOf(one), () => drain(one), { queue: SOME });
 
 const row = (one) => ({
 	key: one.id,

@@ -3,7 +3,7 @@
 import { read } from "../api.js";
 import { h } from "../dom.js";
 import { age, brief, counted, number, rough, since, time } from "../format.js";
-import { isMonitor } from "../grants.js";
+import { mayInGroup, queuesOf, SOME } from "../grants.js";
 import { changeAll } from "../many.js";
 import { empty, link, none, p, removable, rowButton, rowLink, table, titled } from "../parts.js";
 import { given } from "../route.js";
@@ -87,19 +87,20 @@ function ofType(groups, filter) {
 			"",
 			"",
 			"",
-			groups.some(({ kind }) => kind !== "dependency") &&
-				rowButton("Wake", brief(type, 60), () => changeAll("wake", blocked)),
+			groups.some((group) => group.kind !== "dependency" && mayInGroup("operate", group)) &&
+				rowButton("Wake", brief(type, 60), () => changeAll("wake", blocked), { queue: SOME }),
 		],
 	};
 }
 
 function ofStep(group, filter) {
 	const { type, kind, step, count, first_task_id: id } = group;
-	const signal = kind === "signal" && !group.varies && !isMonitor() ? step : null;
+	const isRead = mayInGroup("read", group);
+	const signal = kind === "signal" && !group.varies && isRead ? step : null;
 	const what = [none(WORDS[kind]), " ", brief(step, 80)];
 	const all = { ...filter, type, status: "blocked", signal };
 	return {
-		key: isMonitor() ? id : `${type}\n${kind}\n${step}`,
+		key: isRead ? `${type}\n${kind}\n${step}` : id,
 		cells: [
 			h(
 				"div.indented",
@@ -114,7 +115,7 @@ function ofStep(group, filter) {
 			link(["tasks", id], waited(group.first_at)),
 			waited(group.last_at),
 			group.until ? time(group.until) : none(),
-			count === 1 && signal && sendButton({ id }, signal),
+			count === 1 && signal && sendButton({ id, queue: queuesOf(group)[0] }, signal),
 		],
 	};
 }

@@ -1,0 +1,159 @@
+"""The dashboard for people with one and with two grants. `QUORATE_TEST_BROWSER=1` runs these tests.
+
+They find the pages by following links, and the buttons on those pages, so new ones are covered.
+"""
+
+import os
+import re
+from fnmatch import fnmatch
+from pathlib import Path
+from urllib.parse import parse_qsl
+
+import pytest
+from playwright.sync_api import expect
+
+from quorate import BlockingClient
+from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
+from quorate.node.testing.cluster import MemoryCluster
+from tests.browser.teams import Teams, secrets_in
+from tests.browser.test_login import log_in
+from tests.browser.visits import take_picture
+
+pytestmark = pytest.mark.skipif(
+    not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
+)
+
+GRANTS = {
+    "billing": (["operate", "submit"], ["billing.*"]),
+    "monitor": (["monitor"], []),
+    "reader": (["read"], []),
+    "operator": (["operate"], []),
+}
+OF_MANUAL = "billing-monitor"  # The first example of `docs/operating/single-sign-on.md`.
+PEOPLE = [*GRANTS, OF_MANUAL, "billing-reader"]
+SCRIPT = Path(__file__).with_name("person.js")
+
+
+@pytest.fixture(scope="module")
+def teams(tmp_path_factory):
+    grants = {name: [GRANTS[each] for each in name.split("-")] for name in PEOPLE}
+    grants["root"] = [(["admin"], [])]
+    tokens, path = {name: new_token() for name in grants}, tmp_path_factory.mktemp("t") / "tokens"
+    entries = [
+        token_of(name, digest_of(tokens[name]), *first, grants=others)
+        for name, (first, *others) in grants.items()
+    ]
+    path.write_text("\n".join(map(described, entries)))
+    with (
+        MemoryCluster(tokens_file=path) as cluster,
+        BlockingClient(cluster.url, token=tokens["root"]) as client,
+    ):
+        made = Teams(client)
+        made.url, made.tokens, made.offers = cluster.url, tokens, {}
+        yield made
+
+
+class Person:
+    def __init__(self, teams, visit, name):
+        self.teams, self.name, self.tab, self.errors = teams, name, visit(teams.url).tab, []
+        self.tab.on("pageerror", lambda error: self.errors.append(error.message))
+        self.tab.add_init_script(path=SCRIPT)
+        teams.fill()
+        self.tab.goto(f"{teams.url}/#/queues")
+        log_in(self.tab, teams.tokens[name])
+        expect(self.tab.locator(".person")).to_contain_text(name)
+
+    def open(self, address):
+        """Open a page, and return its buttons, its fields, and the queues whose content it has."""
+        self.teams.keep_workers()
+        page = self.tab.evaluate("(to) => person.open(to)", self.teams.with_ids(address))
+        text = page.pop("text")
+        assert "The node says" not in text, (address, text)
+        assert all(map(self.may_read, secrets_in(text))), (address, text)
+        assert self.errors == [], address
+        found = {kind: list(map(self.teams.named, page[kind])) for kind in page}
+        self._links, self._buttons = found.pop("link"), found["button"]
+        found["content"] = secrets_in(text)
+        return {(kind, each) for kind in found for each in found[kind]}
+
+    def may_read(self, queue):
+        grants = [GRANTS[each] for each in self.name.split("-")]
+        return any(fnmatch(queue, (at or "*")[0]) for roles, at in grants if roles != ["monitor"])
+
+    def walk(self):
+        """What each page offers, by its address."""
+        offers, addresses, kinds = {}, ["#/"], {"#/"}
+        for address in addresses:
+            offers[address] = self.open(address)
+            for link in self._links:
+                is_stale = re.search("[0-9a-f-]{36}", link)  # The log names tasks of earlier tests.
+                if not is_stale and not (parts := parts_of(link)) <= kinds:
+                    kinds |= parts
+                    addresses.append(link)
+        self.teams.offers[self.name] = offers
+        return offers
+
+    def press(self, label):
+        """Press a button, and agree to all. Returns the last question, if there was one."""
+        tab, before = self.tab, self.teams.states()
+        question = tab.evaluate("(at) => person.press(at)", self._buttons.index(label))
+        assert tab.locator("#notices .bad").all_inner_texts() == [], (tab.url, label)
+        if counted := re.fullmatch(r"\w+ (\d+) (task|schedule)s?( in \S+)?\?", question):
+            told = re.compile(rf"(?<!\d){counted[1]} {counted[2]}")
+            expect(tab.locator("#notices"), f"{tab.url}: {question}").to_contain_text(told)
+            assert len(before.items() - self.teams.states().items()) >= int(counted[1]), question
+        return question
+
+
+def parts_of(address):
+    """A link is followed if its page, or one of its filters for that page, is new."""
+    path, _, query = address.partition("?")
+    page = re.sub(r"/\d+|(?<=child) .", "", path)
+    filters = [each if each[0] in ("queue", "status") else each[0] for each in parse_qsl(query)]
+    return {page, *((path.split("/")[1], each) for each in filters)}
+
+
+def test_the_person_of_the_manual_mends_billing_and_watches_the_rest(teams, visit):
+    ann = Person(teams, visit, OF_MANUAL)
+
+    assert ("button", "Retry") not in ann.open("#/tasks/<mail failed>")
+    assert ("content", "billing.eu") in ann.open("#/tasks?text=secret")
+    ann.open("#/tasks")
+    take_picture(ann.tab, "two-grants-tasks")
+    ann.open("#/failures")
+    take_picture(ann.tab, "two-grants-failures")
+    assert ann.press("Retry all") == "Retry 2 tasks in billing.eu?"
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("name", PEOPLE)
+def test_each_page_opens_and_each_button_does_what_it_says(teams, visit, name):
+    person, pressed = Person(teams, visit, name), set()
+
+    for address, offers in person.walk().items():
+        for label in sorted(each for kind, each in offers if kind == "button"):
+            place = re.sub(r"<.*>|\?.*", "", address) + label, "mail" in address
+            # A queue with the same rights as `billing.eu` would show nothing new.
+            is_twin = re.search("billing.us" + "|mail" * (name == "operator"), address + label)
+            if place not in pressed and not is_twin:
+                pressed.add(place)
+                person.open(address)
+                if person.press(label) or person.tab.locator("#notices p").count():
+                    teams.fill()
+
+    assert len(teams.offers[name]) > 30
+    assert (len(pressed) > 25) == (name not in ("monitor", "reader"))
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("name", [each for each in PEOPLE if "-" in each])
+def test_a_further_grant_takes_nothing_away(teams, visit, name):
+    person = Person(teams, visit, name)
+    both = teams.offers.get(name, {})
+
+    for part in name.split("-"):
+        for address, offers in (
+            teams.offers.get(part) or Person(teams, visit, part).walk()
+        ).items():
+            lost = offers - (both.get(address) or person.open(address))
+            assert lost == set(), (part, address)
