@@ -56,7 +56,7 @@ def scope_of(request):
         (GetTask("a"), []),
         (ListTasks(), []),
         (ListTasks(IN_SHOP), [UsesQueue("shop")]),
-        (ListFailures(), [UsesQueue(None)]),
+        (ListFailures(), []),
         (CountTasks(OperationKind.CANCEL, IN_SHOP), [UsesQueue("shop")]),
     ],
 )
