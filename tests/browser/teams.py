@@ -76,7 +76,8 @@ class Teams:
         self._call("add_steps", **broken, steps=[{"name": "pay", "error": self._secret}], replay=3)
         self._fail(broken, "declined")  # The teams share this error.
         parent = self._run("blocked", type="flow")
-        steps = [{"name": name, "task": self._task} for name in "ab"]
+        # A monitor gets such names too, so the graph folds the children alike for everybody.
+        steps = [{"name": f"child#{number}", "task": self._task} for number in (1, 2)]
         self._call("add_steps", **parent, steps=steps, replay=3)
         for name in "ab":
             self._fail(self._lease(f"child {name}"))
