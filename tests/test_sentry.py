@@ -218,10 +218,11 @@ def test_no_event_has_the_address_of_a_webhook(
     )
 
     with receiving(monkeypatch) as receiver:
-        receiver.answers = ["never", 500]
+        # The timeout comes last: its request may never arrive, and would leave its answer behind.
+        receiver.answers = [500, "never"]
         command_line.environment |= {"HOOK_URL": receiver.url, "no_proxy": "*"}
         with command_line.running("worker", "main", "--url", quorate_cluster.url):
-            for seconds in (1, END_SECONDS):
+            for seconds in (END_SECONDS, 1):
                 client.submit("hook", 7, timeout=seconds).ended(timeout=END_SECONDS)
 
     events = json.dumps(events_in(command_line.directory))
