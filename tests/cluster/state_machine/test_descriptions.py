@@ -12,6 +12,7 @@ from quorate.cluster.state_machine.operations.archived_tasks import ActOnFound
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.resubmitting.keys import CopyKeys, SavedKey
 from quorate.cluster.state_machine.schedules.commands import Plan, PlanSchedules, PutSchedule
 from quorate.cluster.state_machine.schedules.records import Definition, Timing
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
@@ -30,6 +31,7 @@ def described(command):
     [
         Submit((TASK,)),
         Complete("a", 1, b"secret"),
+        CopyKeys((SavedKey("a", "default", b"secret", tenant="secret"),)),
         SetTypeOptions(("t",), (TypeOptions("t", meta=META),)),
         ActOnTasks("id", OperationKind.CANCEL, TaskFilter(meta=META)),
         ActOnTasks("id", OperationKind.CANCEL, TaskFilter(text="secret")),

@@ -11,6 +11,7 @@ from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.resubmitting.keys import CopyKeys, SavedKey
 from quorate.cluster.state_machine.schedules.commands import DeleteSchedule, PutSchedule
 from quorate.cluster.state_machine.schedules.queries import GetSchedule
 from quorate.cluster.state_machine.schedules.records import Definition, Timing
@@ -45,6 +46,7 @@ def scope_of(request):
         (RaiseVersion(2), [AllQueues()]),
         (PauseQueue("shop"), [UsesQueue("shop")]),
         (ClearBucket("shop"), [UsesQueue("shop")]),
+        (CopyKeys((SavedKey("a", "shop", b""),)), [UsesQueue("shop")]),
         (Cancel("a"), [UsesTask("a")]),
         (Drain("w"), [UsesWorker("w")]),
         (Submit((TASK,)), [AddsTasks((TASK,))]),

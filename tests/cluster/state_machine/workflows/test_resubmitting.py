@@ -6,6 +6,7 @@ from dataclasses import replace
 import pytest
 
 from quorate.chaos.simulation.workloads.resubmits.invariants import bring_back, is_open_root
+from quorate.cluster import codec
 from quorate.cluster.state_machine import payloads, timers
 from quorate.cluster.state_machine.archiving.part import SetArchive
 from quorate.cluster.state_machine.handlers import COMMANDS
@@ -47,7 +48,7 @@ def lose(driver):
 
 
 def resubmit(driver):
-    parts = backup(driver)
+    parts = codec.unpack_commands(map(codec.pack_command, backup(driver)))
     lose(driver)
     for part in parts:
         assert driver.do(part).is_news
