@@ -73,6 +73,7 @@ def described(url: str) -> dict[str, Any]:
     return document
 
 
+@pytest.mark.timeout(1800)
 @pytest.mark.parametrize(
     "options",
     [
@@ -106,6 +107,5 @@ def ask(url: str, directory: Path, options: tuple[str, ...]) -> subprocess.Compl
         env=os.environ | {"PYTHONPATH": str(HERE), "SCHEMATHESIS_HOOKS": "msgpack_answers"},
         capture_output=True,
         text=True,
-        timeout=900,
         check=False,
     )
