@@ -103,7 +103,9 @@ async def test_a_failover_and_a_restart_make_no_false_rates(
             await scraped.until(counter, dict.fromkeys(instances, 300))
             assert await scraped.query(f"resets({counter}[10m])") == dict.fromkeys(instances, 0)
             # The range begins after the first tasks, so that Prometheus does not extrapolate.
-            grown = await scraped.query(f"{counter} - min_over_time(({counter} >= 100)[10m:250ms])")
+            first = f"min_over_time(({counter} >= 100)[10m:250ms])"
+            # After a scrape has timed out, the counter has no current value.
+            grown = await scraped.query(f"max_over_time({counter}[10m]) - {first}")
             assert grown == dict.fromkeys(instances, 200)
 
 
