@@ -29,6 +29,14 @@ WITH_LOWEST = (
     "node/testing", "node/local", "node/commands/test_tasks.py", "node/worker/test_webhooks.py",
 )  # fmt: skip
 NEEDS_NEW_NODE = "test_a_large_batch_arrives_over_a_slow_uplink"  # A node warns about this.
+NEEDS_NEW_PYDANTIC = (
+    "--ignore=tests/gateway/conversion/test_samples.py",  # It has each of today's types.
+    # The oldest pydantic itself refuses this alias in a named tuple.
+    (
+        "--deselect=tests/gateway/conversion/test_dropped_fields.py::"
+        "test_a_renamed_field_counts_as_dropped_exactly_if_its_value_is_lost[RenamedTuple-old]"
+    ),
+)
 
 needs_oldest_python = pytest.mark.skipif(
     sys.version_info >= (3, 12), reason="the lowest versions have no wheels for this Python"
@@ -114,6 +122,7 @@ def test_the_example_runs_with_the_lowest_versions_and_the_node_asks_for_newer_o
 def test_the_tests_pass_with_the_lowest_versions(tmp_path):
     uv("pip", "install", "--target", tmp_path, *lowest())
     options = ("-q", "-p", "no:cacheprovider", "--suite=quick,slow", "-k", f"not {NEEDS_NEW_NODE}")
+    options += NEEDS_NEW_PYDANTIC
 
     done = subprocess.run(
         [sys.executable, "-m", "pytest", *options, *(f"tests/{each}" for each in WITH_LOWEST)],

@@ -28,10 +28,11 @@ from zoneinfo import ZoneInfo
 import pydantic as p
 import pydantic_core
 import pydantic_extra_types
-import sqlmodel
 from pydantic.alias_generators import to_camel
 from pydantic_core import core_schema
 from typing_extensions import TypeAliasType, TypedDict
+
+from tests.gateway.conversion.tables import Customer, Invoice, InvoiceFields
 
 T = TypeVar("T")
 DAY, MOMENT = "2030-01-31", "2030-01-31T12:30:00.000005+02:00"
@@ -144,22 +145,6 @@ class Aliased:
 class Point(NamedTuple):
     x: Decimal
     home: p.HttpUrl
-
-
-class InvoiceFields(sqlmodel.SQLModel):
-    total: Decimal
-    due: dt.date
-
-
-class Customer(sqlmodel.SQLModel, table=True):
-    id: int | None = sqlmodel.Field(default=None, primary_key=True)
-    name: str
-    invoices: list["Invoice"] = sqlmodel.Relationship()
-
-
-class Invoice(InvoiceFields, table=True):
-    id: uuid.UUID = sqlmodel.Field(default_factory=uuid.uuid4, primary_key=True)
-    customer_id: int | None = sqlmodel.Field(default=None, foreign_key="customer.id")
 
 
 def kind_of(pet):

@@ -230,7 +230,7 @@ def test_the_worker_logs_once_that_a_result_changes(quorate_cluster, caplog):
 def test_a_row_whose_fields_a_commit_has_expired_is_not_sent_empty_in_silence():
     import sqlmodel  # noqa: PLC0415 - It is slow.
 
-    from tests.gateway.conversion.samples import Customer  # noqa: PLC0415
+    from tests.gateway.conversion.tables import Customer  # noqa: PLC0415
 
     engine, customer = sqlmodel.create_engine("sqlite://"), Customer(name="acme")
     Customer.metadata.create_all(engine)
@@ -245,13 +245,13 @@ def test_a_row_whose_fields_a_commit_has_expired_is_not_sent_empty_in_silence():
 
 @pytest.mark.slow
 def test_a_row_causes_a_warning_only_if_it_has_related_rows():
-    from tests.gateway.conversion.samples import Customer, Invoice  # noqa: PLC0415 - It is slow.
+    from tests.gateway.conversion.tables import Customer, Invoice  # noqa: PLC0415 - It is slow.
 
     annotation = Annotation(Customer, owner="it")
 
     alone = annotation.write(Customer(id=1, name="acme", invoices=[]))
     with pytest.warns(UserWarning, match=r"without its related invoices\. Send the row's id"):
-        assert annotation.write(Customer(id=1, name="acme", invoices=[Invoice()])) == alone
+        assert annotation.write(Customer(id=1, name="acme", invoices=[Invoice(id=None)])) == alone
 
 
 @pytest.mark.slow
