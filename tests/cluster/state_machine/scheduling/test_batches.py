@@ -348,6 +348,17 @@ def test_a_worker_holds_a_limited_number_of_items(driver):
     assert (len(driver.running()), driver.session().slots_used) == (4_000, 4)
 
 
+def test_a_batch_ends_without_an_item_that_was_cancelled(driver):
+    driver.submit(*"abcdef")
+    driver.batcher()
+    driver.do(Cancel("b"))
+    driver.do(Release("b", driver.token("b")))
+
+    driver.finish("ac")
+
+    assert driver.batches() == ["def"]
+
+
 def test_only_full_batches_are_prefetched_and_they_are_not_blamed(driver):
     driver.submit(*"abcdefghij")
     driver.batcher(ahead=(("t", 3),))
