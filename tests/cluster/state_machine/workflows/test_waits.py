@@ -55,9 +55,9 @@ def test_names_that_differ_in_digits_are_one_group_with_the_longest_wait(driver)
         driver.block(task_id, sleep(name, 100), type="t")
         driver.after(10)
 
-    assert groups(driver) == (
-        ("t", "sleep", "fetch-…", None, 3, began_ms, began_ms + 20, "a", began_ms + 100),
-    )
+    (group,) = groups(driver)
+    assert group[:5] == ("t", "sleep", "fetch-…", None, 3)
+    assert group[5:] == (began_ms, began_ms + 20, "a", began_ms + 100, ("default",), False)
 
 
 @pytest.mark.parametrize(("history", "since_ms"), [("none", 0), ("step", 10), ("restart", 20)])
