@@ -11,9 +11,10 @@ from hashlib import sha256
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Any, NamedTuple
-from urllib.parse import quote, urlsplit
+from urllib.parse import quote, unquote, urlsplit
 
 from quorate.cluster.errors import ConfigurationError
+from quorate.cluster.state_machine.queue_patterns import matches
 from quorate.gateway.access import grants
 from quorate.gateway.access.grants import Grant, check_fields, grant_of, tables, within
 
@@ -87,10 +88,15 @@ class Issuer(NamedTuple):
         return _shortened(f"{self.name}/{quote(person, safe=_UNESCAPED, errors='surrogatepass')}")
 
 
-def as_stored(pattern: str) -> str:
-    """Write a name or a pattern that somebody has typed as `Issuer.name_of` writes names."""
-    escaped = quote(pattern, safe=f"{_UNESCAPED}*%", errors="surrogatepass")
-    return escaped if "*" in escaped else _shortened(escaped)
+def is_named(pattern: str, name: str) -> bool:
+    """Whether a pattern that somebody has typed matches a caller's name.
+
+    Nobody knows how a provider capitalizes a person's name, or how `Issuer.name_of` escapes it.
+    """
+    if "/" not in name:
+        return matches((pattern,), name)
+    whole = _shortened(quote(pattern, safe=f"{_UNESCAPED}%", errors="surrogatepass"))
+    return name == whole or matches((unquote(pattern).casefold(),), unquote(name).casefold())
 
 
 def verified(claims: Claims) -> Claims:
@@ -203,7 +209,10 @@ def _source(given: Mapping[str, Any], folder: Path) -> Source:
     proxy = _text(given, "proxy")
     if proxy is not None:
         if not _PROXY.fullmatch(proxy):  # It is not quoted, because it may have a password.
-            raise ConfigurationError("proxy: must be a URL such as http://proxy.example.com:3128")
+            raise ConfigurationError(
+                "proxy: must be a URL such as http://proxy.example.com:3128; in a password, write"
+                " special characters as in a URL, such as %40 for @"
+            )
         for field, url in urls.items():
             if urlsplit(url).scheme != "https":
                 raise ConfigurationError(f"{field}: with a proxy, it must begin with https://")

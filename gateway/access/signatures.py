@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any, TypeVar
 
+from quorate.cluster.state_machine.audit.recording import Announce
 from quorate.cluster.state_machine.commands import Command, Signed
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, Extras, NewTask
@@ -29,6 +30,8 @@ def signed(command: Command[R], caller: Caller, *, rules: int) -> Command[R]:
     *rules* is the state machine version that the cluster uses. If it is below `SIGNED_FROM`, only
     submissions get the name, because old nodes cannot read a `Signed` command.
     """
+    if isinstance(command, Announce):  # Its record has the name, and must not count as done.
+        return command
     declared = COMMANDS[type(command)]
     if declared.scope is new_tasks or (isinstance(command, AddSteps) and command.tasks):
         visible = (submitter(caller, command) if caller.grants else caller).queues

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from functools import cache, partial
 
 from prometheus_client.core import Metric
 
@@ -11,7 +12,7 @@ from quorate.cluster.state_machine.audit.recording import SetAuditRetention
 from quorate.cluster.state_machine.audit.trail import DAY_MS, Record, Trail
 from quorate.cluster.state_machine.rule_versions import AUDIT_FROM
 from quorate.gateway import types
-from quorate.gateway.access.issuers import as_stored
+from quorate.gateway.access.issuers import is_named
 from quorate.gateway.access.roles import ADMIN, READ
 from quorate.gateway.resources.searches import CREATED_AFTER
 from quorate.gateway.routing.calls import Call
@@ -80,7 +81,7 @@ async def get_audit(call: Call, query: Members) -> Reply[types.AuditPage]:
         page.cursor,
         action=query.get(ACTION, None),
         without=query.get(WITHOUT, ()),
-        by=by and as_stored(by),
+        by=None if by is None else cache(partial(is_named, by)),
         target=target,
         mentions=() if target is None else mentions_of(target),
         from_ms=query.get(AFTER, None),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from itertools import dropwhile, islice
 from typing import NamedTuple
@@ -18,7 +19,6 @@ from quorate.cluster.state_machine.parts import (
     batches,
 )
 from quorate.cluster.state_machine.queries import Query
-from quorate.cluster.state_machine.queue_patterns import matches
 from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.scope import Hides, all_queues
 from quorate.cluster.state_machine.state import State
@@ -41,7 +41,7 @@ class ReadTrail(Query[TrailPage]):
     cursor: int | None = None
     action: str | None = None
     without: tuple[str, ...] = ()  # Actions to leave out.
-    by: str | None = None
+    by: Callable[[str], bool] | None = None  # Takes the name of a caller.
     target: str | None = None
     from_ms: int | None = None
     before_ms: int | None = None
@@ -52,7 +52,7 @@ class ReadTrail(Query[TrailPage]):
         return (
             self.action in (None, record.action)
             and record.action not in self.without
-            and (self.by is None or (record.by is not None and _is_named(self.by, record.by)))
+            and (self.by is None or (record.by is not None and self.by(record.by)))
             and (
                 self.target in (None, record.target)
                 or any(each in record.details for each in self.mentions)
@@ -72,11 +72,6 @@ def read_trail(state: State, query: ReadTrail) -> TrailPage:
     records = tuple(islice(matching, query.limit))
     following = records[-1].number if next(matching, None) else None
     return TrailPage(records, following, trail.retention_ms, tuple(sorted(trail.dropped.items())))
-
-
-def _is_named(pattern: str, name: str) -> bool:
-    """Only a person's name has a slash. Nobody knows how their provider capitalizes it."""
-    return matches((pattern.lower(),), name.lower()) if "/" in name else matches((pattern,), name)
 
 
 def _next_ms(state: State) -> int | None:

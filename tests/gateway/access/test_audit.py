@@ -152,6 +152,8 @@ async def test_every_audited_route_leaves_a_record_without_content(user, web, re
 
     assert {each["action"] for each in records} == AUDITED_ACTIONS - {"restore"}
     assert PRIVATE not in json.dumps(records)
+    for action in ("add_member", "download_backup"):
+        assert next(each for each in records if each["action"] == action)["outcome"] == "requested"
 
 
 async def held_operation(replica):

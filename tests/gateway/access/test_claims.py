@@ -22,7 +22,7 @@ issuer, node, no_pause = trusting_node.issuer, trusting_node.node, trusting_node
 READERS = {
     "sean.o'neil@example.com": "sso/sean.o'neil@example.com",
     "o'hara": "sso/o%27hara",
-    "Jürgen Groß": "sso/Jürgen *",
+    "Jürgen Groß": "sso/JÜRGEN *",
     "Eva@Example.com": "sso/eva@example.com",
     "я" * 40: f"sso/{'я' * 40}",
 }

@@ -156,7 +156,7 @@ def test_a_restore_under_older_rules_records_nothing():
     [
         ({"action": "drain"}, [3, 2]),
         ({"without": ("drain",)}, [1]),
-        ({"by": "bob"}, [2]),
+        ({"by": lambda name: name == "bob"}, [2]),
         ({"target": "w"}, [3]),
         ({"from_ms": 1_000_001}, [3, 2]),
         ({"before_ms": 1_000_001}, [1]),
@@ -190,9 +190,8 @@ def test_a_message_is_recorded_for_the_task_that_gets_it(driver, rules, target):
     assert [each.target for each in records(driver)] == [target, target]
 
 
-def test_details_can_name_a_target_and_only_people_match_in_any_case(driver):
+def test_details_can_name_a_target(driver):
     driver.do(Audited(Announce(), "cancel_tasks", "sso/Ann", (("acme", '{"queue":"mail"}'),)))
     driver.do(note(by="Ann"))
 
     assert len(records(driver, target="mail", mentions=('"queue":"mail"',))) == 1
-    assert [each.by for each in records(driver, by="*ann")] == ["sso/Ann"]
