@@ -37,7 +37,6 @@ CLOSE_SECONDS = 2.0  # How long the peer may take for the closing handshake.
 # A connection is asked to leave this long before its signed token expires, so that no call is cut
 # off. The peer then connects again, with the token that it has by then.
 EXPIRY_NOTICE_SECONDS = 10.0
-EXPIRING = "the connection's token is about to expire: connect again"
 REVOKED = "the token was revoked or changed, or has expired: connect again"
 
 _PEERS_DOING = (ConnectionError, TimeoutError)  # The peer disconnected or did not read.
@@ -152,7 +151,7 @@ class ServedConnection:
         seconds = 0.0 if caller is None else (caller.expires_ms - wall_ms()) / 1000
         if seconds > EXPIRY_NOTICE_SECONDS:
             await asyncio.sleep(seconds - EXPIRY_NOTICE_SECONDS)
-            await self.leave(EXPIRING)
+            await self.leave(frames.EXPIRING)
 
     async def leave(self, reason: str | None = None) -> None:
         """Tell the peer to leave, answer the calls in flight, then close.

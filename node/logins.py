@@ -59,6 +59,11 @@ def use(url: str) -> None:
             return
 
 
+def is_refused(error: QuorateError) -> bool:
+    """Whether *error* says that the token of this process's login is no longer valid."""
+    return bool(_in_use) and isinstance(error, RequestRefused) and error.status == 401
+
+
 def save(urls: Sequence[str], issuer: str, logged_in: Mapping[str, Any]) -> None:
     """Keep the response of a login, in place of earlier logins for these nodes."""
     forget(urls)

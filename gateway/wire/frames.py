@@ -22,6 +22,7 @@ from msgspec import Raw, Struct
 
 from quorate.gateway.wire.encoding import Format, Undecodable, decode, pack
 
+EXPIRING = "the connection's token is about to expire: connect again"  # A reason for leaving.
 PATH = "/connect"
 PROTOCOL = "quorate.1"  # The WebSocket's subprotocol.
 NEWEST_PROTOCOL = "quorate.1.4"

@@ -231,7 +231,10 @@ def run() -> int:
     except ConfigurationError as error:
         return _complain(error, status=2)
     except RequestRefused as error:
-        return _complain(error, status=2 if error.status == UNPROCESSABLE else 1)
+        from quorate.node import logins  # noqa: PLC0415 - `quorate --help` does not need it.
+
+        said = f"{error}; run `quorate login` again" if logins.is_refused(error) else error
+        return _complain(said, status=2 if error.status == UNPROCESSABLE else 1)
     except QuorateError as error:
         return _complain(error, status=1)
     except click.Abort:

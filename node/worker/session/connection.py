@@ -28,7 +28,7 @@ from quorate.gateway.client.leader_search import (
 )
 from quorate.gateway.client.rotation import Rotation
 from quorate.gateway.client.urls import without_password
-from quorate.gateway.wire.frames import Pushed
+from quorate.gateway.wire.frames import EXPIRING, Pushed
 from quorate.node.logs import Rarely
 from quorate.node.worker.session.actions import Ask, Object, OnAnswer
 from quorate.node.worker.session.held_leases import FAILURES_MAX
@@ -138,7 +138,8 @@ class WorkerConnection:
     def leave(self, url: str, why: str) -> None:
         """Switch to another node if the current one is at *url*."""
         if self._connection is not None and self._connection.url == url:
-            self._rarely.warn(f"switching from {without_password(url)} to another node", why)
+            if why != EXPIRING:  # That happens with each signed token.
+                self._rarely.warn(f"switching from {without_password(url)} to another node", why)
             self._leaving.set()
 
     async def _connect_once(self) -> None:

@@ -114,6 +114,14 @@ def test_a_promised_iss_must_come_with_the_code(terminal, issuer, tmp_path):
         assert log_in(terminal, lambda address: f"{address}&iss={issuer.url}")[0] == 0
 
 
+def test_a_command_says_what_to_do_about_an_ended_login(terminal, issuer, tmp_path):
+    log_in(terminal)
+    (saved,) = tmp_path.glob("quorate/logins/*/token")
+    saved.write_text(issuer.token(exp=1_000_000_000))
+
+    assert "run `quorate login` again" in terminal.run("whoami").stderr
+
+
 def test_a_renewal_never_changes_the_person(terminal, issuer, tmp_path):
     log_in(terminal)
     (saved,) = tmp_path.glob("quorate/logins/*/login")
