@@ -122,9 +122,10 @@ class Caller(NamedTuple):
             Problem: 403.
         """
         if self.queues is not None:
+            role = f"with the role {' or '.join(self.acting_in)}, " if self.acting_in else ""
             raise Problem(
                 "forbidden",
-                f"the token {self.name} is valid for some queues only, but this request "
+                f"{role}the token {self.name} is valid for some queues only, but this request "
                 "concerns all queues",
             )
 

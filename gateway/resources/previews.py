@@ -35,6 +35,18 @@ IDS_MAX = 100
 SPARED_MAX = 5
 
 _KINDS = (OperationKind.RETRY, OperationKind.CANCEL, OperationKind.DELETE)
+# What becomes of one child in a hidden queue, and of several.
+_OF_HIDDEN = {
+    OperationKind.DELETE: ("stays in another queue", "stay in other queues"),
+    OperationKind.CANCEL: (
+        "in another queue is cancelled too",
+        "in other queues are cancelled too",
+    ),
+}
+_NOT_RETRIED = (
+    "in another queue is not retried, so its workflow cannot go on",
+    "in other queues are not retried, so their workflows cannot go on",
+)
 _check_ids = field_types.list_of(field_types.uuid, items_min=1, items_max=IDS_MAX)
 _UUID = "[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}"
 
@@ -99,9 +111,9 @@ async def preview(service: Service, query: CountReach, matching: int = 0) -> typ
     tasks = max(matching + figures["named"] - figures["not_own"], figures["workflows"])
     is_deletion, is_whole = query.action is OperationKind.DELETE, answered.value.next is None
     answer: types.Matching = {"matching": tasks + figures["children"] * is_deletion}
-    if figures["workflows"] or figures["skipped"] or spared or not is_whole:
+    if figures["workflows"] or figures["skipped"] or figures["of_hidden"] or spared or not is_whole:
         answer["reach"] = {
-            "summary": _summary(tasks, figures, is_deletion=is_deletion, is_whole=is_whole),
+            "summary": _summary(tasks, figures, query.action, is_whole=is_whole),
             "tasks": tasks,
             "workflows": figures["workflows"],
             "children": figures["children"],
@@ -132,7 +144,7 @@ def _going_on(names: list[str]) -> str:
     )
 
 
-def _summary(tasks: int, figures: Counter[Figure], *, is_deletion: bool, is_whole: bool) -> str:
+def _summary(tasks: int, figures: Counter[Figure], action: OperationKind, *, is_whole: bool) -> str:
     workflows, children = figures["workflows"], figures["children"]
     first = counted(tasks, "task", "tasks")
     if children:
@@ -140,13 +152,15 @@ def _summary(tasks: int, figures: Counter[Figure], *, is_deletion: bool, is_whol
         others = counted(tasks - workflows, "other task", "other tasks")
         first = counted(workflows, "workflow", "workflows")
         first += f", {own} and {others}" if tasks > workflows else f" and {own}"
-    stays = ("stays in another queue", "stay in other queues")
-    reached = ("is in another queue", "are in other queues")
-    one, many = stays if is_deletion else reached
+    is_deletion = action is OperationKind.DELETE
+    one, many = _OF_HIDDEN.get(action, _NOT_RETRIED)
+    effect = "whose retry may repeat deleted work" if is_deletion else "which may fail"
+    other = f"a workflow in another queue, {effect}"
     parts = (
         (figures["compensating"], "is compensating", "are compensating"),
         (figures["unfinished"] * is_deletion, "is cancelled first", "are cancelled first"),
         (figures["hidden"], f"more child {one}", f"more children {many}"),
+        (figures["of_hidden"], f"is the child of {other}", f"are children of {other}"),
         (figures["skipped"], "matching child is skipped", "matching children are skipped"),
     )
     told = [first, *[counted(*part) for part in parts if part[0]]]

@@ -50,6 +50,7 @@ Figure = Literal[
     "compensating",  # This and the next are among `children`.
     "unfinished",
     "hidden",
+    "of_hidden",  # Matches whose parent is in a hidden queue.
     "skipped",
 ]
 
@@ -173,15 +174,21 @@ class _Count:
             applies |= self._query.action is OperationKind.RETRY and self._is_retryable(task)
             if applies and self._is_new(task):
                 self.figures["named"] += 1
-                self._turn_to(task, task.id, is_compensating=False)
+                self._add_match(task)
         elif task.spec.is_child and not self._is_own(task, self._wanted):
             self.figures["not_own"] += applies
         elif applies:
-            self._turn_to(task, task.id, is_compensating=False)
+            self._add_match(task)
 
     def descend(self) -> None:
         while self.parents and not self.is_tired:
             self._count_children(self.parents.pop())
+
+    def _add_match(self, task: Task) -> None:
+        parent = None if self._query.sees is None else self._relatives.parent_of(task)
+        if parent is not None and not self._sees(parent):
+            self.figures["of_hidden"] += 1
+        self._turn_to(task, task.id, is_compensating=False)
 
     def _is_own(self, child: Task, wanted: TaskFilter) -> bool:
         """Whether the action would take a matching child by itself. Count it if it is skipped."""

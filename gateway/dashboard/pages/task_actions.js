@@ -182,7 +182,7 @@ export const awaited = (one) =>
 const undo = (one, label, run) => !isWorkflow(one) && !one.parent && { label, run: () => run(one) };
 
 const reachOf = async (action, one) =>
-	one.children ? (await preview(action, [one.id])).reach : undefined;
+	one.children || one.parent ? (await preview(action, [one.id])).reach : undefined;
 
 export async function retry(one) {
 	const found = one.step_counts || one.parent ? await previewOf(one) : { children: [] };

@@ -140,6 +140,22 @@ async def test_a_deletion_leaves_the_children_of_other_queues_and_says_so(sessio
     assert [task["queue"] for task in left["tasks"]] == [f"{queue}-other"]
 
 
+async def test_a_preview_says_what_happens_to_relatives_in_other_queues(session, http, queue):
+    async def told(action, task_id, own):
+        path = f"/tasks/preview?action={action}&ids={task_id}"
+        return (await call(session("operate", own), "GET", path))[1]["reach"]["summary"]
+
+    run, other = await Run(http, queue).start(), f"{queue}-other"
+    await run.add(run.child("other#1", queue=other))
+    (child,) = (await call(http, "GET", f"/tasks?parent={run.id}"))[1]["tasks"]
+
+    assert "1 more child in another queue is cancelled too" in await told("cancel", run.id, queue)
+    assert "in another queue, which may fail" in await told("cancel", child["id"], other)
+    await run.post("fail", error="no", retry=False)
+    assert "whose retry may repeat deleted work" in await told("delete", child["id"], other)
+    assert "so its workflow cannot go on" in await told("retry", run.id, queue)
+
+
 async def test_a_worker_of_one_queue_waits_for_a_limit_and_a_monitor_sees_which(
     session, http, queue
 ):

@@ -84,6 +84,14 @@ def test_a_token_learns_only_how_many_children_it_does_not_see(driver):
     assert (figures["named"], figures["children"], figures["hidden"]) == (1, 5, 1)
 
 
+def test_a_token_learns_that_a_match_belongs_to_a_hidden_workflow(driver):
+    assert counted(driver, "cancel", ids=("b",), sees="other".__eq__)["of_hidden"] == 1
+    assert (
+        counted(driver, "delete", TaskFilter(queue="other"), sees="other".__eq__)["of_hidden"] == 1
+    )
+    assert counted(driver, "cancel", ids=("c",), sees="default".__eq__)["of_hidden"] == 0
+
+
 def test_a_token_must_be_valid_for_the_queue_of_a_filter():
     query = reach.CountReach(OperationKind.DELETE, TaskFilter(queue="shop"))
 
