@@ -53,6 +53,7 @@ def reads(marked):
         needed = {"wait": 0, "action": "cancel", "ids": marked.tasks["blocked"]}
         needed = {name: needed[name] for name in names & needed.keys()}
         needed |= {"from": marker("step")} if path.endswith("signals") else {}
+        needed |= {"from": 1} if path == "/cluster/log" else {}  # The newest entries change.
         filters = [{}, *({name: FILTERS[name]} for name in names & FILTERS.keys())]
         for given, query in itertools.product(arguments(path, marked), filters):
             yield f"{path.format(**given)}?{urlencode(needed | query)}"
