@@ -113,6 +113,11 @@ def parts_of(address):
     return {page, *((path.split("/")[1], each) for each in filters)}
 
 
+def unnamed(offers):
+    """The role `monitor` gets the same step under a number instead of its name."""
+    return {(kind, re.sub(r"\bpay", "function 1", label)) for kind, label in offers}
+
+
 def test_the_person_of_the_manual_mends_billing_and_watches_the_rest(teams, visit):
     ann = Person(teams, visit, OF_MANUAL)
 
@@ -155,5 +160,5 @@ def test_a_further_grant_takes_nothing_away(teams, visit, name):
         for address, offers in (
             teams.offers.get(part) or Person(teams, visit, part).walk()
         ).items():
-            lost = offers - (both.get(address) or person.open(address))
+            lost = unnamed(offers) - unnamed(both.get(address) or person.open(address))
             assert lost == set(), (part, address)
