@@ -30,7 +30,7 @@ def signed(command: Command[R], caller: Caller, *, rules: int) -> Command[R]:
     *rules* is the state machine version that the cluster uses. If it is below `SIGNED_FROM`, only
     submissions get the name, because old nodes cannot read a `Signed` command.
     """
-    if isinstance(command, Announce):  # Its record has the name, and must not count as done.
+    if command.op == Announce.op:  # Its record has the name, and must not count as done.
         return command
     declared = COMMANDS[type(command)]
     if declared.scope is new_tasks or (isinstance(command, AddSteps) and command.tasks):
