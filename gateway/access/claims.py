@@ -114,7 +114,8 @@ def _check_audience(issuer: Issuer, claims: Claims) -> None:
         cause = (
             f"{_said_of(claims, ('azp',))}; if that application may use Quorate, list it in"
             f" other_clients of the issuer {issuer.name}; for a service account with other claims"
-            " than people have, add a second [[issuer]] with the same url and an audience"
+            " than people have, add a second [[issuer]] with the same url, an audience of its"
+            " own, and rules that name the account"
         )
         raise TokenRefused("was issued to another client", cause, claims)
 

@@ -123,6 +123,8 @@ def read(listed: object, folder: Path) -> tuple[Issuer, ...]:
             new = _issuer(given, folder)
             for earlier in issuers:
                 _check_distinct(earlier, new)
+                _check_shared_audience(earlier, new)
+                _check_shared_audience(new, earlier)
             issuers.append(new)
     return tuple(issuers)
 
@@ -165,6 +167,21 @@ def _check_distinct(earlier: Issuer, new: Issuer) -> None:
         f"{earlier.name} has the same url and {same}, but a token gets the rules of only one"
         " issuer: put all these rules into one"
     )
+
+
+def _check_shared_audience(people: Issuer, other: Issuer) -> None:
+    """*other* must not let in the applications that *people* refuses because of their `azp`."""
+    login = people.login
+    if login is None or (other.source.url, other.audience) != (people.source.url, login.client_id):
+        return
+    for number, rule in enumerate(other.rules, 1):
+        if rule.when.keys().isdisjoint(("azp", "client_id", "sub")):
+            raise ConfigurationError(
+                f"rule {number} of {other.name} would accept the tokens that people get for other"
+                f" applications, because its audience {other.audience!r:.64} is the client_id of"
+                f" {people.name}: give it an audience of its own, or name the account in the rule,"
+                " with the claim azp, client_id or sub"
+            )
 
 
 def _shortened(name: str) -> str:

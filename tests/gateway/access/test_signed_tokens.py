@@ -24,6 +24,7 @@ with_node = pytest.mark.asyncio(loop_scope="module")
 HEAD = '[[issuer]]\nname = "a"\nurl = "https://a.example"\n'
 TWICE = HEAD + "{0}\n" + HEAD.replace('"a"', '"b"') + "{0}"
 RULE = f'{HEAD}audience = "a"\n[[issuer.rule]]\nroles = ["read"]\n'
+LOGIN = HEAD.replace('"a"', '"people"') + 'client_id = "a"\n'
 
 
 def unsigned(issuer):
@@ -345,6 +346,8 @@ async def test_only_so_many_logins_wait_for_a_provider_that_hangs(node, issuer, 
         (f'{HEAD}internal_url = "http://keycloak"', "internal_url: must be a URL that begins"),
         (TWICE.format('client_id = "c"'), "issuer 2: a has the same url and client_id"),
         (TWICE.format('audience = "c"'), "issuer 2: a has the same url and audience and name_cl"),
+        (f'{LOGIN}{RULE}when.groups = "staff"', "rule 1 of a would accept .* azp, .* or sub"),
+        (f'{RULE}when.groups = "staff"\n{LOGIN}', "its audience 'a' is the client_id of people"),
         (RULE, "issuer 1: rule 1: when is missing"),
         (RULE + "when = {}", "when: must name a claim"),
         (RULE + "when.team = {}", "when.team: must name a claim"),
