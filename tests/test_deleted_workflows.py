@@ -216,3 +216,55 @@ def test_a_tenant_that_is_erased_again_is_charged_by_no_retry(quorate_cluster, c
 
     assert list(bank.customers_by_key.values()) == [4]
     assert "--anew" not in handle.task()["error"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("gathers", [False, True])
+def test_only_what_the_deletion_has_undone_runs_again(quorate_cluster, command_line, gathers):
+    def quorate(*arguments):
+        done = command_line.run(*arguments, "--url", quorate_cluster.url)
+        assert done.returncode == 0, done.stderr
+        quorate_cluster.run_until_idle(raise_failures=False)
+        return done.stdout
+
+    books = {"stays": {}, "leaves": {}}
+
+    @task("bill")
+    async def bill(context: Context, customer: str) -> None:
+        def book(what):
+            books[customer][context.step_key] = what
+
+        await context.step("invoice", book, "invoice")
+        try:
+            await context.step("charge", book, "charge")
+            await context.signal("go")
+        except asyncio.CancelledError:
+            await context.step("refund", book, "refund")
+            raise
+
+    @task("month")
+    async def month(context: Context) -> None:
+        steps = [context.step("bill", bill, each) for each in books]
+        await (asyncio.gather(*steps) if gathers else context.all(steps))
+
+    quorate_cluster.serve(month, bill)
+    handle = month.submit()
+    quorate_cluster.run_until_idle()
+    stays, leaves = (each["task_id"] for each in handle.steps())
+    quorate("backup", "b")
+    assert "may then compensate" in quorate("delete", handle.id, "--dry-run")
+    quorate("delete", handle.id)
+    quorate("resubmit", "b", "--workflows")
+    assert "`quorate cancel --force CHILD`" in handle.task()["error"]
+
+    quorate("queues", "pause", "default")
+    quorate("retry", handle.id)
+    quorate("cancel", "--force", stays, leaves)
+    quorate("retry", stays, leaves, "--from", "charge")
+    quorate("queues", "resume", "default")
+    quorate("signal", stays, "go")
+    assert handle.status() == "blocked"
+    quorate("cancel", leaves)
+
+    assert list(books["stays"].values()) == ["invoice", "charge", "refund", "charge"]
+    assert list(books["leaves"].values()) == ["invoice", *["charge", "refund"] * 2]

@@ -35,7 +35,7 @@ const ACTIONS = {
 		request: (id) => ["POST", `tasks/${id}/delete`],
 		past: "deleted",
 		detail: "Their data, results and errors are removed. This cannot be undone.",
-		more: " Unfinished children are cancelled first, even if they compensate.",
+		more: " Unfinished children are cancelled first, even those that are compensations.",
 	},
 };
 

@@ -156,9 +156,10 @@ def _summary(tasks: int, figures: Counter[Figure], action: OperationKind, *, is_
     one, many = _OF_HIDDEN.get(action, _NOT_RETRIED)
     effect = "whose retry may repeat deleted work" if is_deletion else "which may fail"
     other = f"a workflow in another queue, {effect}"
+    cancelled = "cancelled first, and may then compensate"
     parts = (
         (figures["compensating"], "is compensating", "are compensating"),
-        (figures["unfinished"] * is_deletion, "is cancelled first", "are cancelled first"),
+        (figures["unfinished"] * is_deletion, f"is {cancelled}", f"are {cancelled}"),
         (figures["hidden"], f"more child {one}", f"more children {many}"),
         (figures["of_hidden"], f"is the child of {other}", f"are children of {other}"),
         (figures["skipped"], "matching child is skipped", "matching children are skipped"),

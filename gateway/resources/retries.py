@@ -171,7 +171,7 @@ async def _preview(call: Call, task_id: str, query: Members) -> Reply[types.Retr
     if anew:
         await _check_descendants(call, task_id, anew)
     new_keys = [] if command.from_step else await _new_keys(call, task_id)
-    return Reply(retry_previews.shown(found, new_keys))
+    return Reply(retry_previews.shown(command, found, new_keys))
 
 
 @resource.get(

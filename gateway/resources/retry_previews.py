@@ -107,12 +107,12 @@ async def confined(service: Service, command: Bulk) -> Bulk:
     return replace(command, visible=visible, ended_by=first.value.arrival)
 
 
-def shown(found: RetryPreview, new_keys: list[str]) -> types.RetryPreview:
+def shown(retry: Retry, found: RetryPreview, new_keys: list[str]) -> types.RetryPreview:
     """The response. The children that may surprise come before those that have simply failed."""
     children = [e for e in found.children if not e.is_completed or e.status == "erased"]
     children.sort(key=lambda each: (each.status, each.action) == ("failed", "resume"))
     return {
-        "summary": _summary(found, children),
+        "summary": _summary(retry, found, children),
         "children": [_shown_child(each) for each in children[:LISTED_MAX]],
         "others": len(children[LISTED_MAX:]),
         "discarded_steps": found.discarded,
@@ -137,11 +137,13 @@ def _shown_child(child: Child) -> types.PreviewedChild:
     }
 
 
-def _summary(found: RetryPreview, children: list[Child]) -> str:
+def _summary(retry: Retry, found: RetryPreview, children: list[Child]) -> str:
     parts = []
     for (status, action), count in Counter([(e.status, e.action) for e in children]).items():
         word, (one, many) = "missing" if status == "gone" else status, _ACTIONS[action]
         parts.append(counted(count, f"{word} child {one}", f"{word} children {many}"))
+    if any((each.status, each.action) == ("completed", "stay") for each in children):
+        parts.append("if a child has completed alone, its parent still gets its failure")
     if count := len(found.ancestors):
         parts.append(counted(count, "failed ancestor goes on too", "failed ancestors go on too"))
     if found.undone is not None:
@@ -163,4 +165,8 @@ def _summary(found: RetryPreview, children: list[Child]) -> str:
         parts.append("what the children that are gone have done is repeated")
     elif not (found.discarded or found.is_from_backup) and found.next is None:
         parts.append("no completed step runs again")
+    if retry.from_step is not None or any(e.action == "anew" and e.stake for e in children):
+        parts.append(
+            "what starts over gets new step keys, even a function that has failed after its effect"
+        )
     return "; ".join(parts if found.next is None else [*parts, "not all children were examined"])

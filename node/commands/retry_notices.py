@@ -66,12 +66,13 @@ class Previewer(NamedTuple):
         except RequestRefused:  # The retry reports the reason, unless the node is only too old.
             return
         is_refused = found["needs_alone"] and not self.is_alone
-        if is_refused or not (found["children"] or found["discarded_steps"] or found["undone"]):
+        is_weighty = found["children"] or found["discarded_steps"] or found["undone"]
+        if is_refused or not (is_weighty or self.from_step):
             return
         if not asks:
             echo(f"quorate: {task_id}: {found['summary']}", err=True)
             return
-        for line in _child_lines(found, _ASKED_MAX):
+        for line in self._details(found, _ASKED_MAX):
             echo(line, err=True)
         confirm(f"Retry {task_id} ({found['summary']})?", cluster=await cluster_name(client))
 
@@ -91,10 +92,14 @@ class Previewer(NamedTuple):
         if self.wants_json:
             echo(as_json({**await client.preview("retry", *task_ids), "retries": previews}))
         for each, found in () if self.wants_json else previews.items():
-            echo(f"{each} would be retried: {found['summary']}", *_child_lines(found, None))
-            if found["new_keys"] and not self.keeps_keys:
-                echo(f"these would run with a new step key: {', '.join(found['new_keys'])}")
+            echo(f"{each} would be retried: {found['summary']}", *self._details(found, None))
         return 0
+
+    def _details(self, found: types.RetryPreview, most: int | None) -> list[str]:
+        lines = _child_lines(found, most)
+        if found["new_keys"] and not self.keeps_keys:
+            lines.append(f"these would run with a new step key: {', '.join(found['new_keys'])}")
+        return lines
 
 
 def _child_lines(found: types.RetryPreview, most: int | None) -> list[str]:

@@ -193,3 +193,20 @@ def test_each_form_of_retry_tells_of_new_keys(billing, run, command):
     billing.begin("ann")
 
     assert "new step key" in run(*command.format(billing.id).split()).stderr
+
+
+@pytest.mark.parametrize("command", ["retry {child} --from mail", "retry {run} --anew {child}"])
+def test_a_retry_that_renews_all_keys_says_so(billing, run, command):
+    billing.begin("ann")
+    arguments = command.format(child=billing.ids["ann"], run=billing.id).split()
+
+    assert "new step key" in run(*arguments, "--dry-run").stdout.splitlines()[0]
+    assert "has failed after its effect" in run(*arguments).stderr
+
+
+def test_the_preview_says_that_a_child_that_ran_alone_still_fails_its_parent(billing):
+    billing.begin("ann", "slow", style="gather")
+    billing.client.retry(billing.ids["ann"], alone=True)
+    assert "ann:completed" in billing.statuses()
+
+    assert "parent still gets its failure" in billing.client.retry_preview(billing.id)["summary"]
