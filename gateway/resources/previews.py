@@ -111,7 +111,8 @@ async def preview(service: Service, query: CountReach, matching: int = 0) -> typ
     tasks = max(matching + figures["named"] - figures["not_own"], figures["workflows"])
     is_deletion, is_whole = query.action is OperationKind.DELETE, answered.value.next is None
     answer: types.Matching = {"matching": tasks + figures["children"] * is_deletion}
-    if figures["workflows"] or figures["skipped"] or figures["of_hidden"] or spared or not is_whole:
+    others = figures["skipped"] + figures["of_hidden"] + figures["failed"]
+    if figures["workflows"] or others or spared or not is_whole:
         answer["reach"] = {
             "summary": _summary(tasks, figures, query.action, is_whole=is_whole),
             "tasks": tasks,
@@ -160,6 +161,7 @@ def _summary(tasks: int, figures: Counter[Figure], action: OperationKind, *, is_
     parts = (
         (figures["compensating"], "is compensating", "are compensating"),
         (figures["unfinished"] * is_deletion, f"is {cancelled}", f"are {cancelled}"),
+        (figures["failed"], "failed child is not undone", "failed children are not undone"),
         (figures["hidden"], f"more child {one}", f"more children {many}"),
         (figures["of_hidden"], f"is the child of {other}", f"are children of {other}"),
         (figures["skipped"], "matching child is skipped", "matching children are skipped"),

@@ -137,13 +137,24 @@ def _shown_child(child: Child) -> types.PreviewedChild:
     }
 
 
-def _summary(retry: Retry, found: RetryPreview, children: list[Child]) -> str:
+def _fates(children: list[Child]) -> list[str]:
     parts = []
     for (status, action), count in Counter([(e.status, e.action) for e in children]).items():
         word, (one, many) = "missing" if status == "gone" else status, _ACTIONS[action]
         parts.append(counted(count, f"{word} child {one}", f"{word} children {many}"))
+    resumed = [each for each in children if each.action == "resume" and not each.is_revived]
+    if count := sum(each.has_compensated for each in resumed):
+        parts.append(
+            f"{counted(count, 'child has', 'children have')} compensated, and may stop the retry:"
+            " then retry each by its id, from the first step that was undone"
+        )
     if any((each.status, each.action) == ("completed", "stay") for each in children):
         parts.append("if a child has completed alone, its parent still gets its failure")
+    return parts
+
+
+def _summary(retry: Retry, found: RetryPreview, children: list[Child]) -> str:
+    parts = _fates(children)
     if count := len(found.ancestors):
         parts.append(counted(count, "failed ancestor goes on too", "failed ancestors go on too"))
     if found.undone is not None:

@@ -99,6 +99,7 @@ class Previewer(NamedTuple):
         lines = _child_lines(found, most)
         if found["new_keys"] and not self.keeps_keys:
             lines.append(f"these would run with a new step key: {', '.join(found['new_keys'])}")
+            lines.append("if one has raised after its effect, that is repeated without --keep-keys")
         return lines
 
 

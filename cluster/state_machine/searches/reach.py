@@ -19,7 +19,7 @@ from quorate.cluster.state_machine.operations.records import Operation, Operatio
 from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query, Sees
 from quorate.cluster.state_machine.queue_patterns import Patterns
-from quorate.cluster.state_machine.records.steps import Steps, children_of
+from quorate.cluster.state_machine.records.steps import STEPS_AT_STAKE, Step, Steps, children_of
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.task_index import Look
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
@@ -28,7 +28,7 @@ from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.rule_versions import TREES_FROM
 from quorate.cluster.state_machine.scope import Hides, Scope, UsesQueue
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import THIRD_REPLAY
+from quorate.cluster.state_machine.step_values import THIRD_REPLAY, StepStatus
 from quorate.cluster.state_machine.tasks import (
     cancellation,
     child_retries,
@@ -52,6 +52,7 @@ Figure = Literal[
     "hidden",
     "of_hidden",  # Matches whose parent is in a hidden queue.
     "skipped",
+    "failed",  # Children with saved steps, which a cancel leaves as they are.
 ]
 
 
@@ -224,6 +225,7 @@ class _Count:
         self.examined += len(own.by_name) // _TASK_WORK
         if self._query.action is OperationKind.CANCEL and not is_compensating:
             self.spared |= dict.fromkeys(cancellation.spared_steps(own))
+            self.figures["failed"] += sum(map(_has_failed_midway, own.by_name.values()))
         undoing = [step for step in own.open_steps() if ancestors.is_compensation(task, step)]
         retried: list[str] = []
         if self._query.action in _RETRIES:
@@ -288,6 +290,10 @@ class _Count:
 
     def _sees(self, task: Task) -> bool:
         return self._query.sees is None or self._query.sees(task.spec.queue)
+
+
+def _has_failed_midway(step: Step) -> bool:
+    return step.status is StepStatus.FAILED and step.stake == STEPS_AT_STAKE
 
 
 def _has_children(state: State) -> bool:

@@ -56,6 +56,7 @@ class Child(NamedTuple):
     type: str | None = None
     tenant: str | None = None
     completed_steps: int = 0
+    has_compensated: bool = False
 
 
 class Place(NamedTuple):
@@ -109,7 +110,8 @@ def preview_retry(state: State, query: PreviewRetry) -> RetryPreview | None:
             examined += len(own.by_name)
             count = step_retries.completed_work(own.by_name.values())
             discarded += count if child.action == "anew" else 0
-            found.append(Child(*child[:9], task.status, task.spec.type, tenant_of(task), count))
+            about = task.status, task.spec.type, tenant_of(task), count
+            found.append(Child(*child[:9], *about, _last_compensation(own) is not None))
             pending += list(_below(task, own, child, anew))[::-1]
     following = Place(queue, anew, tuple(pending)) if pending else None
     return RetryPreview(queue, tuple(found), discarded, following)

@@ -323,7 +323,7 @@ def _error(root: Task, stops: list[Stop]) -> str:
     text = (
         f"{_told(stops, _NAMED_MAX)}\n`quorate retry {root.id} --dry-run` lists all uncompleted "
         "children. One that is not gone can be retried by its own id, with the data that it has, "
-        "and also from a step."
+        "and also with `--from STEP`, which keeps its earlier steps."
     )
     if advised := [each.task_id for each in stops[:_NAMED_MAX] if _REPEATS in each.reason]:
         options = "".join([_OPTION + each for each in advised])

@@ -210,3 +210,31 @@ def test_the_preview_says_that_a_child_that_ran_alone_still_fails_its_parent(bil
     assert "ann:completed" in billing.statuses()
 
     assert "parent still gets its failure" in billing.client.retry_preview(billing.id)["summary"]
+
+
+def test_a_cancel_says_that_it_does_not_undo_a_failed_child(billing, run):
+    billing.begin("ann", "slow")
+
+    assert "1 failed child is not undone" in run("cancel", billing.id, "--dry-run").stdout
+
+
+def test_the_preview_of_a_parent_says_that_a_child_has_compensated(quorate_cluster):
+    @task("order")
+    async def order(context):
+        try:
+            await context.signal("go")
+        except asyncio.CancelledError:
+            await context.step("refund", int)
+            raise
+
+    @task("orders")
+    async def orders(context):
+        await context.step("order", order)
+
+    quorate_cluster.serve(order, orders)
+    handle = orders.submit()
+    settle(quorate_cluster)
+    handle.cancel()
+    settle(quorate_cluster)
+
+    assert "1 child has compensated, and may stop" in handle.retry_preview()["summary"]
