@@ -13,7 +13,7 @@ from quorate.cluster.raft.retirement import OLD_NODES
 from quorate.cluster.state_machine.rule_versions import FIRST_VERSION
 from quorate.gateway.access.shared_settings import SharedSettings
 from quorate.node.doctor.findings import Finding, Level, duration, origin
-from quorate.node.doctor.progress import BEHIND_ENTRIES, progress
+from quorate.node.doctor.progress import BEHIND_ENTRIES, is_led_by, progress
 from quorate.node.doctor.survey import LONG_WAIT_SECONDS, Node, Survey
 
 CLOCK_SECONDS = 1.0  # How far a node's clock may be from the majority's.
@@ -145,7 +145,7 @@ def quorum(survey: Survey) -> Iterator[Finding]:
         if any(node.view.get("trouble") for node in survey.answering):
             advice = "The cause is a bug: see `hashes` below."
         yield Finding(Level.ERROR, "there is no leader, so no tasks are accepted", advice)
-    elif cut_off := tuple(node.id for node in survey.answering if _is_cut_off(node)):
+    elif cut_off := tuple(node.id for node in survey.answering if _is_cut_off(node, survey)):
         advice = "Check the network between the nodes."
         yield Finding(Level.ERROR, "sees no leader with a quorum", advice, cut_off)
     count = max(len(node.view["members"]) for node in survey.answering)
@@ -156,9 +156,13 @@ def quorum(survey: Survey) -> Iterator[Finding]:
         yield Finding(Level.WARNING, message, "Run three nodes: see `quorate cluster add --help`.")
 
 
-def _is_cut_off(node: Node) -> bool:
-    """A node with a new disk knows of no quorum until its leader has sent it the data."""
-    return not (node.view["quorum"] or (node.view.get("forming") and node.view["leader"]))
+def _is_cut_off(node: Node, survey: Survey) -> bool:
+    """A node that catches up may know of no quorum until its leader has sent it the data."""
+    view = node.view
+    if view["quorum"] or (view.get("forming") and view["leader"]):
+        return False
+    is_receiving = view.get("received_bytes") is not None
+    return not (is_receiving and any(is_led_by(view, each.view) for each in survey.answering))
 
 
 def versions(survey: Survey) -> Iterator[Finding]:

@@ -11,7 +11,7 @@ BEHIND_ENTRIES = 10_000
 
 def progress(view: Object, views: Iterable[Object]) -> str | None:
     """How far the node with this view has come; None if it is not catching up from a leader."""
-    leader = next((each for each in views if each["node_id"] == view["leader"]), None)
+    leader = next((each for each in views if is_led_by(view, each)), None)
     if leader is None:
         return None
     if (received := view.get("received_bytes")) is not None:
@@ -22,3 +22,11 @@ def progress(view: Object, views: Iterable[Object]) -> str | None:
     if committed - applied > BEHIND_ENTRIES or (member and member.get("new_disk")):
         return f"has the log up to entry {applied:,} of {committed:,}"
     return None
+
+
+def is_led_by(view: Object, other: Object) -> bool:
+    """A node may not know its leader while that leader's snapshot fills the link."""
+    id_ = other["node_id"]
+    if view["leader"] or view.get("received_bytes") is None:
+        return bool(view["leader"] == id_)
+    return other["leader"] == id_ and any(e["reachable"] for e in view["members"] if e["id"] == id_)

@@ -71,3 +71,17 @@ def test_an_empty_node_of_a_restored_cluster_is_neither_old_nor_far_behind():
     assert [(each.nodes, each.message) for each in found] == [
         (("node2",), "has a new disk, and does not vote until it has all data")
     ]
+
+
+@pytest.mark.parametrize("is_connected", [True, False])
+def test_a_node_that_receives_a_snapshot_need_not_know_its_leader(is_connected):
+    members = [{"id": f"node{n}", "reachable": is_connected} for n in (1, 2, 3)]
+    shared = {"members": members, "applied_index": 1, "commit_index": 1, "stored_bytes": 8e6}
+    leader = {"node_id": "node1", "leader": "node1", "quorum": True}
+    behind = {"node_id": "node2", "leader": None, "quorum": False, "received_bytes": 2e6}
+    survey = Survey([Node(each["node_id"], view=shared | each) for each in (leader, behind)])
+
+    said = [e.message for e in (*cluster_checks.nodes(survey), *cluster_checks.quorum(survey))]
+
+    assert ("is catching up, and has received 2.0 of about 8.0 MB" in said) == is_connected
+    assert ("sees no leader with a quorum" in said) != is_connected
