@@ -95,6 +95,10 @@ async def test_a_large_write_costs_no_election_and_no_lease(
         await may_end.wait()
         return context.deliveries
 
+    async def write():
+        async with Client(url) as writer:
+            return (await submit(writer))[-1].id
+
     worker = Worker([long], WorkerSettings(urls=url))
     async with Client(url) as client, asyncio.TaskGroup() as group:
         group.create_task(worker.run())
@@ -103,11 +107,12 @@ async def test_a_large_write_costs_no_election_and_no_lease(
         term = (await client.cluster())["term"]
         await impair(target)
 
-        handles = await submit(client)
+        # This loop relays all links, which would fall silent while it packs megabytes.
+        last = await asyncio.to_thread(asyncio.run, write())
 
         may_end.set()
         assert (await running.result(timeout=60), (await client.cluster())["term"]) == (1, term)
-        assert await handles[-1].status() == "pending"
+        assert await client.handle(last).status() == "pending"
         worker.stop()
 
 
@@ -157,6 +162,6 @@ async def test_the_tools_show_how_far_a_new_disk_has_come(tmp_path):
         finally:
             await relay.stop()
 
-    assert [each.level for each in found[:2]] == ["warning", "ok"]
+    assert [each.level for each in found[:2]] == ["warning", "ok"], found
     assert re.fullmatch(r"it has received \d\.\d of about \d\.\d MB", found[0].detail)
     assert "node3 is catching up, and has received" in shown

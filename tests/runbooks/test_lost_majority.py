@@ -94,8 +94,10 @@ async def return_after_a_rescue(site, tasks, runbook):
     for number in (2, 3):
         await book.run("quorate.empty", on=number)
     await site.settled()
-    for host in (site.hosts[2], site.hosts[3]):
+    returning = site.hosts[2], site.hosts[3]
+    for host in returning:  # A node that is stopped later would forget whom it has retired.
         await host.stop()
+    for host in returning:
         host.data.rename(host.disk.path / "new")
         (host.disk.path / "quorate.empty").rename(host.data)
         for starts in (1, 2):
