@@ -161,7 +161,7 @@ def _watching_logs(report):
             report.fail(logging.Formatter().format(record))
 
     ours, of_loops = logging.getLogger("quorate"), logging.getLogger("asyncio")
-    of_node, handler = logging.getLogger("quorate.cluster"), logging.Handler()
+    handler = logging.Handler()
     handler.addFilter(report_error)
     with contextlib.ExitStack() as stack, warnings.catch_warnings():
         warnings.filterwarnings("ignore", "coroutine 'as_completed.* was never awaited")
@@ -169,10 +169,11 @@ def _watching_logs(report):
         gc.collect()  # What earlier tests have left does not count.
         stack.callback(ours.setLevel, ours.level)
         ours.setLevel(logging.CRITICAL)
-        stack.callback(of_node.setLevel, of_node.level)
-        of_node.setLevel(logging.ERROR)
-        stack.callback(of_node.removeHandler, handler)
-        of_node.addHandler(handler)
+        for of_node in map(logging.getLogger, ("quorate.cluster", "quorate.gateway")):
+            stack.callback(of_node.setLevel, of_node.level)
+            of_node.setLevel(logging.ERROR)
+            stack.callback(of_node.removeHandler, handler)
+            of_node.addHandler(handler)
         stack.callback(of_loops.removeFilter, report_error)
         of_loops.addFilter(report_error)
         yield
