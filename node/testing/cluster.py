@@ -7,6 +7,7 @@ event loop. Only the disk is replaced by memory. `pytest_plugin.py` has the fixt
 from __future__ import annotations
 
 import asyncio
+import logging
 import math
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager
@@ -297,15 +298,23 @@ async def _node(
     except BaseException:
         await gateway.cleanup()
         raise
+    watching = asyncio.create_task(_report_failure(replica))
     try:
         # Enable all features now. Otherwise the leader would enable them only after a delay.
         await replica.propose(RaiseVersion(NEWEST_VERSION))
         open_app(app, replica)
         yield replica, gateway.addresses[0][1]
     finally:
+        watching.cancel()
         await _close(gateway)
         await replica.stop()
         replica.free_state()
+
+
+async def _report_failure(replica: Replica) -> None:
+    """Requests would only say that the node is stopping."""
+    error = await replica.wait_failed()
+    logging.getLogger("quorate.cluster").error("the test's node has stopped", exc_info=error)
 
 
 async def _close(gateway: web.AppRunner) -> None:

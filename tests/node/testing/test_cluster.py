@@ -132,3 +132,17 @@ def test_a_stopped_cluster_frees_the_memory_of_its_tasks() -> None:
         (task,) = cluster._replica.machine.state.tables.listing
 
     assert sys.getrefcount(task) == 2  # The variable and the argument.
+
+
+def test_the_error_that_stops_the_node_is_logged(caplog):
+    async def broken():
+        raise OSError("the cause")
+
+    async def fail():
+        cluster._replica._snapshots.run(broken())
+        await cluster._replica.wait_failed()
+
+    with MemoryCluster() as cluster:
+        cluster._node_portal.run(fail())
+
+    assert "OSError: the cause" in caplog.text

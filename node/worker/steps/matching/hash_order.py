@@ -9,6 +9,9 @@ import gc
 import re
 import sys
 import traceback
+from functools import partial
+from itertools import chain, compress, repeat
+from operator import is_, methodcaller
 from typing import Any
 from uuid import UUID
 
@@ -30,13 +33,27 @@ def mistake_in(step: Single, searched: set[tuple[str, str]]) -> GiveUp | None:
     # A step that is named after its item may come in any order.
     unnamed = (each for each in values if type(each) is not str or not _names(step, each))
     given = {id(each) for each in unnamed if _has_salted_hash(each)}
-    iterators = [each for each in gc.get_objects() if type(each) is _ITERATOR] if given else []
-    for items in gc.get_referents(*iterators):
+    for items in gc.get_referents(*set_iterators()) if given else ():
         if type(items) in (set, frozenset) and not given.isdisjoint(map(id, items)):
             how = "is made in a loop over a set, which has another order in each process"
             return GiveUp(f"the step {base_of(step.name)!r} {how}. {REMEDIES}")
     searched.add(loop)
     return None
+
+
+def set_iterators() -> list[object]:
+    """All iterators over sets in this process.
+
+    No other thread may run while a list has all objects: a tuple that it is building would raise
+    `SystemError`, and a generator that it leaves would not be closed. So one call fills, searches
+    and empties that list, and runs no bytecode.
+    """
+    everything, found = list[object](), list[object]()
+    is_iterator = map(is_, map(type, everything), repeat(_ITERATOR))
+    fill = partial(everything.extend, chain.from_iterable(map(gc.get_objects, [None])))
+    search = partial(found.extend, compress(everything, is_iterator))
+    list(map(methodcaller("__call__"), (fill, search, everything.clear)))
+    return found
 
 
 def _names(step: Single, item: str) -> bool:
