@@ -131,7 +131,8 @@ def test_a_retry_from_a_step_names_the_later_signals(run, client, ids, flags, to
 
     retried = run("retry", ids.order, "--from", "reserve#1", *flags)
 
-    assert retried.stderr.endswith(f"1 completed step runs again\nquorate: {ids.order} {told}\n")
+    assert "1 completed step runs again" in retried.stderr
+    assert retried.stderr.endswith(f"after its effect\nquorate: {ids.order} {told}\n")
 
 
 @pytest.mark.slow
