@@ -64,5 +64,5 @@ def test_a_report_hides_the_token_of_a_backend_that_is_not_loaded(url):
 
     report = subprocess.check_output(command, text=True)
 
-    assert url.format("**") in report
+    assert url.format("**") in report.replace("*" * 8, "**")  # Celery 5.7 has the longer mask.
     assert "s3cret" not in report
