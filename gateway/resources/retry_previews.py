@@ -146,7 +146,7 @@ def _fates(children: list[Child]) -> list[str]:
     if count := sum(each.has_compensated for each in resumed):
         parts.append(
             f"{counted(count, 'child has', 'children have')} compensated, and may stop the retry:"
-            " then retry each by its id, from the first step that was undone"
+            " if a child's work is still wanted, retry it from the first step that was undone"
         )
     if any((each.status, each.action) == ("completed", "stay") for each in children):
         parts.append("if a child has completed alone, its parent still gets its failure")
