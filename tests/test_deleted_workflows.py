@@ -7,7 +7,16 @@ from datetime import UTC, datetime
 
 import pytest
 
-from quorate import BlockingClient, Client, Context, GiveUp, Worker, WorkerSettings, task
+from quorate import (
+    BlockingClient,
+    Client,
+    Context,
+    GiveUp,
+    StepFailed,
+    Worker,
+    WorkerSettings,
+    task,
+)
 from quorate.cluster import codec
 from quorate.node.backup_storage.places import read_backup
 from quorate.node.commands import whole_workflows
@@ -268,3 +277,73 @@ def test_only_what_the_deletion_has_undone_runs_again(quorate_cluster, command_l
 
     assert list(books["stays"].values()) == ["invoice", "charge", "refund", "charge"]
     assert list(books["leaves"].values()) == ["invoice", *["charge", "refund"] * 2]
+
+
+@pytest.mark.slow
+def test_the_advice_mends_children_that_were_retried_after_the_backup(
+    quorate_cluster, command_line
+):
+    def quorate(*arguments):
+        done = command_line.run(*arguments, "--url", quorate_cluster.url)
+        assert done.returncode == 0, done.stderr
+        quorate_cluster.run_until_idle(raise_failures=False)
+        return done.stdout
+
+    books, bugs = {"sleeps": {}, "untaxed": {}, "refunded": {}}, {"untaxed", "refunded"}
+
+    @task("bill")
+    async def bill(context: Context, customer: str) -> None:
+        def book(what):
+            books[customer][context.step_key] = what
+
+        def fail_for(failing):
+            if customer == failing and customer in bugs:
+                raise GiveUp("a bug")
+
+        await context.step("invoice", book, "invoice")
+        await context.sleep("notice", 3_600 if customer == "sleeps" else 0)
+        await context.step("tax", fail_for, "untaxed")
+        try:
+            await context.step("charge", book, "charge")
+            await context.step("mail", fail_for, "refunded")
+            await context.signal("go")
+        except (StepFailed, asyncio.CancelledError):
+            await context.step("refund", book, "refund")
+            raise
+
+    @task("month")
+    async def month(context: Context) -> None:
+        await context.all(context.step("bill", bill, each) for each in books)
+
+    quorate_cluster.serve(month, bill)
+    handle = month.submit()
+    quorate_cluster.run_until_idle(raise_failures=False)
+    steps = sorted(handle.steps(), key=lambda each: each["name"])
+    sleeps, untaxed, refunded = (each["task_id"] for each in steps)
+    quorate("backup", "b")
+    bugs.clear()
+    quorate("retry", untaxed)
+    quorate("retry", refunded, "--from", "charge")
+    quorate_cluster.advance(3_601)
+    quorate("delete", handle.id)
+    quorate("resubmit", "b", "--workflows")
+    assert "also the failed ones" in handle.task()["error"]
+    assert "may get the same step keys" in quorate("retry", handle.id, "--dry-run")
+
+    quorate("queues", "pause", "default")
+    quorate("retry", handle.id)
+    quorate("cancel", "--force", sleeps)
+    for child, step in ((sleeps, "notice"), (untaxed, "tax"), (refunded, "charge")):
+        quorate("retry", child, "--from", step)
+    quorate("queues", "resume", "default")
+    quorate_cluster.advance(3_601)
+    assert list(books["refunded"].values())[-1] == "refund"
+    quorate("cancel", "--force", refunded)
+    quorate("retry", refunded, "--from", "charge")
+
+    undone = ["charge", "refund"]
+    assert {customer: list(booked.values()) for customer, booked in books.items()} == {
+        "sleeps": ["invoice", *undone, "charge"],
+        "untaxed": ["invoice", *undone, "charge"],
+        "refunded": ["invoice", *undone, *undone, "charge"],
+    }

@@ -36,6 +36,11 @@ _ACTIONS = {
     "stop": ("stops the retry", "stop the retry"),
     "stay": ("stays as it is", "stay as they are"),
 }
+_OF_BACKUP = (
+    "all that was done after the backup runs again; if a task was retried after the backup, its"
+    " next retry may get the same step keys, even from a step, so work that was undone since may"
+    " stay undone"
+)
 
 
 async def read(
@@ -169,7 +174,7 @@ def _summary(retry: Retry, found: RetryPreview, children: list[Child]) -> str:
             counted(found.discarded, "completed step runs again", "completed steps run again")
         )
     if found.is_from_backup:
-        parts.append("all that was done after the backup runs again")
+        parts.append(_OF_BACKUP)
     elif any(each.is_withdrawn and each.action != "stay" for each in children):
         parts.append("to leave out cancelled and missing ones, retry only the failed children")
     if any(each.type is None and each.action == "anew" for each in found.children):
