@@ -300,10 +300,10 @@ def test_the_advice_mends_children_that_were_retried_after_the_backup(
             if customer == failing and customer in bugs:
                 raise GiveUp("a bug")
 
-        await context.step("invoice", book, "invoice")
-        await context.sleep("notice", 3_600 if customer == "sleeps" else 0)
         await context.step("tax", fail_for, "untaxed")
+        await context.step("invoice", book, "invoice")
         try:
+            await context.sleep("notice", 3_600 if customer == "sleeps" else 0)
             await context.step("charge", book, "charge")
             await context.step("mail", fail_for, "refunded")
             await context.signal("go")
@@ -324,7 +324,6 @@ def test_the_advice_mends_children_that_were_retried_after_the_backup(
     bugs.clear()
     quorate("retry", untaxed)
     quorate("retry", refunded, "--from", "charge")
-    quorate_cluster.advance(3_601)
     quorate("delete", handle.id)
     quorate("resubmit", "b", "--workflows")
     assert "also the failed ones" in handle.task()["error"]
@@ -333,17 +332,19 @@ def test_the_advice_mends_children_that_were_retried_after_the_backup(
     quorate("queues", "pause", "default")
     quorate("retry", handle.id)
     quorate("cancel", "--force", sleeps)
-    for child, step in ((sleeps, "notice"), (untaxed, "tax"), (refunded, "charge")):
-        quorate("retry", child, "--from", step)
-    quorate("queues", "resume", "default")
-    quorate_cluster.advance(3_601)
-    assert list(books["refunded"].values())[-1] == "refund"
-    quorate("cancel", "--force", refunded)
+    quorate("retry", sleeps, "--from", "notice")
     quorate("retry", refunded, "--from", "charge")
+    quorate("retry", untaxed)
+    quorate("queues", "resume", "default")
+    assert [list(booked.values())[-1] for booked in books.values()] == ["refund"] * 3
+    quorate("cancel", "--force", untaxed, refunded)
+    quorate("retry", untaxed, refunded, "--from", "charge")
+    quorate_cluster.advance(3_601)
+    quorate("cancel", sleeps)
 
     undone = ["charge", "refund"]
     assert {customer: list(booked.values()) for customer, booked in books.items()} == {
-        "sleeps": ["invoice", *undone, "charge"],
+        "sleeps": ["invoice", "refund", *undone],
         "untaxed": ["invoice", *undone, "charge"],
         "refunded": ["invoice", *undone, *undone, "charge"],
     }
