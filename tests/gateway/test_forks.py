@@ -6,6 +6,7 @@ import signal
 import socket
 import subprocess
 import sys
+import sysconfig
 from contextlib import closing, contextmanager, suppress
 from http.client import HTTPConnection
 from pathlib import Path
@@ -14,6 +15,7 @@ import pytest
 
 from quorate import BlockingClient
 from quorate.gateway.wire.ids import new_id
+from tests.manual.pages import ROOT
 from tests.waiting import until
 
 UWSGI = shutil.which("uwsgi_python{}{}".format(*sys.version_info))
@@ -39,7 +41,9 @@ def serving(directory, *options, **variables):
     site = Path(__file__).with_name("uwsgi_site.py")
     with socket.create_server(("127.0.0.1", 0)) as listener:
         command = [UWSGI, "--master", "--need-app", f"--processes={WORKERS}", *options]
-        command += [f"--http-socket=fd://{listener.fileno()}", "-H", sys.prefix, f"--file={site}"]
+        command += [f"--http-socket=fd://{listener.fileno()}", f"--file={site}"]
+        # uWSGI embeds the system's Python, which cannot load another build's standard library.
+        command += [f"--pythonpath={each}" for each in (ROOT, sysconfig.get_path("purelib"))]
         master = subprocess.Popen(
             [*command, "--disable-logging", "--worker-reload-mercy=600", "--reload-mercy=600"],
             cwd=directory,
