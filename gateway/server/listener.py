@@ -173,6 +173,7 @@ IDLE_SECONDS = 75.0  # How long a connection may be idle between two requests.
 SHUTDOWN_SECONDS = 10.0  # How long open requests may take at shutdown; proposals take 5 s at most.
 LINGER_SECONDS = 0.5  # How long a stopping server still answers requests of connected clients.
 LINGER_LOOK_SECONDS = 0.02  # Pause between two checks for open connections.
+_ACCEPT_SECONDS = 0.001  # Any time above zero would do.
 
 HttpHandler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
@@ -263,6 +264,9 @@ class _Runner(web.AppRunner):
     async def cleanup(self) -> None:
         if self.renewing is not None:
             self.renewing.cancel()
+        # asyncio leaks a connection if the server closes in the turn after it was accepted
+        # (CPython's issue 109564). A timer wakes this task only after that turn's connections.
+        await asyncio.sleep(_ACCEPT_SECONDS)
         for site in list(self.sites):
             await site.stop()
         edge = self.app[EDGE]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import socket
 
 import pytest
 from aiohttp import ClientConnectionResetError, ClientSession, web
@@ -60,3 +61,22 @@ async def test_a_connection_of_ours_that_broke_is_told_to_who_still_listens() ->
 
     assert answer.status == 500
     assert told["code"] == codes[0]
+
+
+@pytest.mark.parametrize("turns", range(4))
+async def test_a_client_that_connects_just_as_the_server_stops_is_not_left_waiting(turns) -> None:
+    async def handler(_request: web.Request) -> web.StreamResponse:
+        return web.Response()
+
+    loop = asyncio.get_running_loop()
+    runner, _, _ = await served(handler)
+    with socket.create_connection(runner.addresses[0]) as client:
+        client.sendall(b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n")
+        client.setblocking(False)
+        for _ in range(turns):  # Accepting a connection takes several turns of the loop.
+            await asyncio.sleep(0)
+
+        await runner.cleanup()
+
+        async with asyncio.timeout(10):
+            assert (await loop.sock_recv(client, 99)).startswith(b"HTTP/1.1 200")
