@@ -264,13 +264,13 @@ class _Runner(web.AppRunner):
     async def cleanup(self) -> None:
         if self.renewing is not None:
             self.renewing.cancel()
+        edge = self.app[EDGE]
+        edge.is_stopping = True
         # asyncio leaks a connection if the server closes in the turn after it was accepted
         # (CPython's issue 109564). A timer wakes this task only after that turn's connections.
         await asyncio.sleep(_ACCEPT_SECONDS)
         for site in list(self.sites):
             await site.stop()
-        edge = self.app[EDGE]
-        edge.is_stopping = True
         await asyncio.gather(edge.end_connections(self.app), self._linger())
         await super().cleanup()
 
