@@ -1,6 +1,7 @@
 """A value that cannot be sent is refused quickly, with its place and with what to send instead."""
 
 import asyncio
+import gc
 import io
 import itertools
 import math
@@ -76,6 +77,15 @@ def gives(name: str):
     return {"lines": [REFUSED[name][0]]}
 
 
+@pytest.fixture
+def no_collection():
+    """A cycle is followed to the limit of recursion, where other tests' finalizers would fail."""
+    gc.disable()
+    yield
+    gc.enable()
+
+
+@pytest.mark.usefixtures("no_collection")
 @pytest.mark.parametrize("name", REFUSED)
 def test_a_refusal_names_the_place_wherever_a_value_is_sent(name, quorate_cluster):
     part, kind, reason = REFUSED[name]
