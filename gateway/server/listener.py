@@ -266,13 +266,17 @@ class _Runner(web.AppRunner):
             self.renewing.cancel()
         edge = self.app[EDGE]
         edge.is_stopping = True
+        await asyncio.gather(edge.end_connections(self.app), self._stop_serving())
+        await super().cleanup()
+
+    async def _stop_serving(self) -> None:
         # asyncio leaks a connection if the server closes in the turn after it was accepted
         # (CPython's issue 109564). A timer wakes this task only after that turn's connections.
         await asyncio.sleep(_ACCEPT_SECONDS)
         for site in list(self.sites):
             await site.stop()
-        await asyncio.gather(edge.end_connections(self.app), self._linger())
-        await super().cleanup()
+        await asyncio.sleep(0)  # Those connections register in the next turn.
+        await self._linger()
 
     async def _linger(self) -> None:
         """Keep serving briefly before shutdown, because clients may have just sent a request."""
