@@ -21,6 +21,7 @@ from quorate.cluster.crash_points import reach
 from quorate.cluster.errors import WireError
 from quorate.cluster.lineage import VALID_ID, replaces
 from quorate.cluster.raft.peer_clock import Measured
+from quorate.cluster.transport.accepting import finish_accepting
 from quorate.cluster.transport.auth import Security, reason_of
 from quorate.cluster.transport.connection import PeerConnection, Receiver
 from quorate.cluster.transport.lookups import Lookups
@@ -84,6 +85,7 @@ class Mesh:
         self._pinger: asyncio.Task[None] | None = None
         self._unauthenticated: dict[PeerConnection, None] = {}  # The oldest first.
         self._server: asyncio.Server | None = None
+        self._is_stopped = False
         self._lookups = Lookups()
         self._warned: dict[str, float] = {}  # When each recent warning was logged.
 
@@ -116,9 +118,11 @@ class Mesh:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
+        await finish_accepting()
         self._lookups.stop()
         if self._server is not None:
             self._server.close()
+        self._is_stopped = True
         for connection in [*self.connections.values(), *self._unauthenticated]:
             connection.close()
 
@@ -273,6 +277,9 @@ class Mesh:
 
     def opened(self, connection: PeerConnection) -> None:
         """Keep track of a new connection, and close the oldest if there are too many."""
+        if self._is_stopped:  # It was accepted before, or its TLS handshake has just ended.
+            connection.abort()
+            return
         self._unauthenticated[connection] = None
         if len(self._unauthenticated) > STRANGERS_MAX:
             accepted = (each for each in self._unauthenticated if not each.is_dialled)

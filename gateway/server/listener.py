@@ -19,6 +19,7 @@ from typing import Any
 from aiohttp import WSMessage, WSMsgType, web
 from aiohttp.http_exceptions import HttpProcessingError, LineTooLong
 
+from quorate.cluster.transport.accepting import finish_accepting
 from quorate.gateway.access.tls import ServerTls
 from quorate.gateway.schema import problems
 from quorate.gateway.schema.problems import Problem
@@ -173,7 +174,6 @@ IDLE_SECONDS = 75.0  # How long a connection may be idle between two requests.
 SHUTDOWN_SECONDS = 10.0  # How long open requests may take at shutdown; proposals take 5 s at most.
 LINGER_SECONDS = 0.5  # How long a stopping server still answers requests of connected clients.
 LINGER_LOOK_SECONDS = 0.02  # Pause between two checks for open connections.
-_ACCEPT_SECONDS = 0.001  # Any time above zero would do.
 
 HttpHandler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
@@ -270,12 +270,10 @@ class _Runner(web.AppRunner):
         await super().cleanup()
 
     async def _stop_serving(self) -> None:
-        # asyncio leaks a connection if the server closes in the turn after it was accepted
-        # (CPython's issue 109564). A timer wakes this task only after that turn's connections.
-        await asyncio.sleep(_ACCEPT_SECONDS)
+        await finish_accepting()
         for site in list(self.sites):
             await site.stop()
-        await asyncio.sleep(0)  # Those connections register in the next turn.
+        await asyncio.sleep(0)  # The last connections register in the next turn.
         await self._linger()
 
     async def _linger(self) -> None:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 import time
+from contextlib import ExitStack, suppress
 
 from quorate.cluster.state_machine.rule_versions import NEWEST_VERSION
 from quorate.cluster.transport.auth import Security
@@ -70,20 +72,40 @@ class Links:
         pass
 
 
+def mesh_of(name):
+    return Mesh(
+        greeting=Greeting(WIRE_VERSION, "", name, "disk", "", "", NEWEST_VERSION),
+        bind="127.0.0.1:0",
+        receiver=Links(),
+        security=Security(),
+        nonce=lambda: "once",
+        wall_ms=lambda: time.time_ns() // 1_000_000,
+        silence_seconds=20.0,
+    )
+
+
+async def test_peers_that_connect_while_the_node_stops_are_disconnected():
+    mesh = mesh_of("node1")
+    await mesh.start()
+    address = mesh._server.sockets[0].getsockname()
+    stopping = asyncio.create_task(mesh.stop())
+
+    with ExitStack() as stack:
+        peers = []
+        while not stopping.done():  # One in each turn of the loop.
+            peers.append(stack.enter_context(socket.create_connection(address)))
+            await asyncio.sleep(0)
+
+        for peer in peers:
+            peer.setblocking(False)
+            with suppress(ConnectionResetError):
+                async with asyncio.timeout(10):
+                    assert await asyncio.get_running_loop().sock_recv(peer, 1) == b""
+
+
 async def test_two_nodes_that_dial_each_other_keep_one_connection_and_do_not_warn(caplog):
     caplog.set_level("WARNING")
-    meshes = {
-        name: Mesh(
-            greeting=Greeting(WIRE_VERSION, "", name, "disk", "", "", NEWEST_VERSION),
-            bind="127.0.0.1:0",
-            receiver=Links(),
-            security=Security(),
-            nonce=lambda: "once",
-            wall_ms=lambda: time.time_ns() // 1_000_000,
-            silence_seconds=20.0,
-        )
-        for name in ("node1", "node2")
-    }
+    meshes = {name: mesh_of(name) for name in ("node1", "node2")}
     for mesh in meshes.values():
         await mesh.start()
     ports = {name: mesh._server.sockets[0].getsockname()[1] for name, mesh in meshes.items()}
