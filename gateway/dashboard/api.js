@@ -44,10 +44,28 @@ export async function readAll(name) {
 	return { [name]: items };
 }
 
-/** Send a request that changes something. `body` is an object, or its text in JSON. */
+/**
+ * Send a request that changes something. `body` is an object, or its text in JSON.
+ * Unless the node has refused it, the problem's `mayHaveHappened` is true.
+ */
 export async function change(method, path, body, patience) {
-	return ask(method, path, { body, patience });
+	try {
+		return await ask(method, path, { body, patience });
+	} catch (problem) {
+		// A reverse proxy's error has no code, and may come after the node has got the request.
+		const isRefusal = problem.code && /^(4..|503)$/.test(problem.status);
+		throw Object.assign(problem, { mayHaveHappened: !isRefusal && !body?.dry_run });
+	}
 }
+
+/**
+ * A UUID for a request that creates something. If the connection breaks before the answer, a
+ * browser sends even a POST again by itself. `crypto.randomUUID` would need HTTPS.
+ */
+export const newId = () =>
+	"xxxxxxxx-xxxx-4xxx-8xxx-xxxxxxxxxxxx".replaceAll("x", () =>
+		(crypto.getRandomValues(new Uint8Array(1))[0] % 16).toString(16),
+	);
 
 /** Read a value of any size as a `Blob`, without parsing it. */
 export async function readWhole(path) {

@@ -163,7 +163,7 @@ function arrive({ path, query }) {
 	const { left, theme, ...rest } = query;
 	history.replaceState(null, "", to(path, rest));
 	tell(
-		`${left} stopped answering at ${local(new Date())}. This page continues on ${location.host}.`,
+		`${left} stopped answering at ${local(new Date())}. This page continues on ${location.host}. If you were changing something, check whether it has happened.`,
 		{ stays: true },
 	);
 	open();

@@ -15,6 +15,16 @@ export function tell(text, { isError = false, undo, stays = false } = {}) {
 	if (!isError && !stays) setTimeout(() => close(notice), SHOWN_MS);
 }
 
+/** Say why an action has failed, and whether it is certain that it had no effect. */
+export function tellFailure({ mayHaveHappened, message, code }) {
+	// For this code, the node advises programs to repeat the request with the same id.
+	const why = code === "outcome_unknown" ? "the cluster has not confirmed it" : message;
+	const outcome = mayHaveHappened
+		? "This change may have happened, so check before you repeat it"
+		: "Nothing was changed";
+	tell(`${outcome}: ${why}.`, { isError: true });
+}
+
 function close(notice, then) {
 	const at = notices.indexOf(notice);
 	if (at >= 0) notices.splice(at, 1);
@@ -130,7 +140,7 @@ export async function act(run, done, undo) {
 	try {
 		await run();
 	} catch (problem) {
-		return void tell(`Nothing was changed: ${problem.message}.`, { isError: true });
+		return tellFailure(problem);
 	}
 	tell(done, { undo });
 	document.dispatchEvent(new Event("changed"));

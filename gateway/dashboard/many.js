@@ -1,7 +1,7 @@
 // Actions on many tasks: count them, ask the user, and report the outcome.
 
-import { change, get, part, readAll } from "./api.js";
-import { act, agreed, tell } from "./ask.js";
+import { change, get, newId, part, readAll } from "./api.js";
+import { act, agreed, tell, tellFailure } from "./ask.js";
 import { h } from "./dom.js";
 import { counted } from "./format.js";
 import { may } from "./grants.js";
@@ -50,10 +50,10 @@ export async function changeAll(action, wanted) {
 		if (!matching)
 			return tell(reach ? `This reaches ${reach.summary}.` : "No task matches any more.");
 		if (!(await confirmed(action, matching, reach, queue))) return;
-		const { operation } = await change("POST", `tasks/${action}`, filter);
+		const { operation } = await change("POST", `tasks/${action}`, { ...filter, id: newId() });
 		follow(operation, ACTIONS[action].past);
 	} catch (problem) {
-		tell(`Nothing was changed: ${problem.message}.`, { isError: true });
+		tellFailure(problem);
 	}
 }
 
@@ -90,6 +90,11 @@ export async function changeEach(action, ids) {
 	// A selected child may have gone with its selected parent.
 	const isGone = (problem) => reach && action === "delete" && problem.code === "task_unknown";
 	const problems = outcomes.flatMap(({ reason }) => (reason && !isGone(reason) ? reason : []));
+	const unknown = problems.find((each) => each.mayHaveHappened);
+	if (unknown) {
+		tellFailure(unknown);
+		return true;
+	}
 	const rest = problems.length
 		? ` ${counted(problems.length, "was", "were")} not: ${problems[0].message}.`
 		: "";
@@ -129,6 +134,7 @@ export function follow(id, past) {
 		}
 		clearInterval(timer);
 		if (operation) tell(`${counted(operation.done, ...WERE)} ${past}.${remarks(operation)}`);
+		else tell("The operation has begun, but its outcome cannot be read now.", { stays: true });
 		document.dispatchEvent(new Event("changed"));
 	}, POLL_MS);
 }

@@ -1,6 +1,6 @@
 // The calls of an agent that wait for a person: a part of the task's page.
 
-import { change, part } from "../api.js";
+import { change, newId, part } from "../api.js";
 import { ask } from "../ask.js";
 import { h, json } from "../dom.js";
 import { brief } from "../format.js";
@@ -60,7 +60,10 @@ function answer(one, { signal, tool }, isApproved) {
 		detail: isApproved ? "The tool will run." : "The tool will not run, and the model is told so.",
 		verb,
 		run: () =>
-			change("POST", `tasks/${part(one.id)}/signals/${part(signal)}`, { data: isApproved }),
+			change("POST", `tasks/${part(one.id)}/signals/${part(signal)}`, {
+				id: newId(),
+				data: isApproved,
+			}),
 		done: "The answer was sent.",
 	});
 }

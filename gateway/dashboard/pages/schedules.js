@@ -1,6 +1,6 @@
 // All schedules: when each runs next, the status of its last task, and a button to pause them all.
 
-import { change, part, read, readAll } from "../api.js";
+import { change, newId, part, read, readAll } from "../api.js";
 import { act, agreed, ask, tell } from "../ask.js";
 import { inWords } from "../cron.js";
 import { h } from "../dom.js";
@@ -121,7 +121,7 @@ const run = ({ name, task }) =>
 	ask({
 		question: `Run ${name} now?`,
 		detail: `A task of type ${brief(task.type)} is submitted, even if the last one has not ended.`,
-		run: () => change("POST", path(name, "run")),
+		run: () => change("POST", path(name, "run"), { id: newId() }),
 		done: `A task of ${name} was submitted.`,
 	});
 
@@ -168,7 +168,7 @@ async function changeAll(verb, isMeant, detail, body) {
 		while (names.length) await Promise.all(names.splice(0, AT_ONCE).map(changeOne));
 		tell(`${verb}d ${what}.`);
 	} catch (problem) {
-		tell(`Not all schedules were changed: ${problem.message}.`, { isError: true });
+		tell(`Some schedules may be unchanged: ${problem.message}.`, { isError: true });
 	}
 	document.dispatchEvent(new Event("changed"));
 }

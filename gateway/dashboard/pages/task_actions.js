@@ -1,7 +1,7 @@
 // The buttons of a task's page: retry, run again, signal, wake and cancel.
 
-import { change, get, part, read, readWhole } from "../api.js";
-import { act, agreed, ask, tell } from "../ask.js";
+import { change, get, newId, part, read, readWhole } from "../api.js";
+import { act, agreed, ask, tell, tellFailure } from "../ask.js";
 import { h } from "../dom.js";
 import { brief, counted, number } from "../format.js";
 import { preview, withReach } from "../many.js";
@@ -53,7 +53,7 @@ export async function retryFrom(one, from, undoing) {
 	try {
 		later = (await read(`${path(one)}/later-signals`, { from })).signals;
 	} catch (problem) {
-		return tell(`Nothing was changed: ${problem.message}.`, { isError: true });
+		return tellFailure(problem);
 	}
 	const found = await previewOf(one, { from });
 	if (!found) return;
@@ -120,10 +120,7 @@ export async function retryAnew(one, anew) {
 }
 
 /** What the retry would do. If it would be refused, this says why, and resolves to nothing. */
-const previewOf = (one, query) =>
-	get(`${path(one)}/retry-preview`, query).catch((problem) =>
-		tell(`Nothing was changed: ${problem.message}.`, { isError: true }),
-	);
+const previewOf = (one, query) => get(`${path(one)}/retry-preview`, query).catch(tellFailure);
 
 const aloneIf = (found) => (found.needs_alone ? { alone: true } : {});
 
@@ -254,7 +251,11 @@ const signal = (one, usual) =>
 		],
 		// The data is sent as it was typed, because parsing would round large numbers.
 		run: ({ name, data }) =>
-			change("POST", `${path(one)}/signals/${part(name)}`, `{"data": ${data || null}}`),
+			change(
+				"POST",
+				`${path(one)}/signals/${part(name)}`,
+				`{"id": "${newId()}", "data": ${data || null}}`,
+			),
 		done: "The signal was sent.",
 	});
 
@@ -273,9 +274,10 @@ async function runAgain(one) {
 	} catch (problem) {
 		return tell(`The data cannot be read: ${problem.message}.`, { isError: true });
 	}
-	const options = JSON.stringify(
-		given(Object.fromEntries(COPIED.map((name) => [name, one[name]]))),
-	);
+	const options = JSON.stringify({
+		id: newId(),
+		...given(Object.fromEntries(COPIED.map((name) => [name, one[name]]))),
+	});
 	await ask({
 		question: "Run again with other data",
 		detail:
