@@ -43,6 +43,7 @@ class Teams:
 
     def fill(self):
         """Undo whatever a button has done."""
+        self._call("end_maintenance")
         for limit in self._call("limits")["limits"]:
             self._call("delete_limit", name=limit["name"])
         for worker in self.client.workers():

@@ -28,9 +28,11 @@ GRANTS = {
     "monitor": (["monitor"], []),
     "reader": (["read"], []),
     "operator": (["operate"], []),
+    "admin": (["admin"], []),
 }
 OF_MANUAL = "billing-monitor"  # The first example of `docs/operating/single-sign-on.md`.
 PEOPLE = [*GRANTS, OF_MANUAL, "billing-reader"]
+NEEDS_A_NODE = "Add a node"  # `test_members.py` presses it.
 SCRIPT = Path(__file__).with_name("person.js")
 
 
@@ -139,8 +141,9 @@ def test_each_page_opens_and_each_button_does_what_it_says(teams, visit, name):
         for label in sorted(each for kind, each in offers if kind == "button"):
             place = re.sub(r"<.*>|\?.*", "", address) + label, "mail" in address
             # A queue with the same rights as `billing.eu` would show nothing new.
-            is_twin = re.search("billing.us" + "|mail" * (name == "operator"), address + label)
-            if place not in pressed and not is_twin:
+            twins = "billing.us|mail" if name in ("operator", "admin") else "billing.us"
+            is_twin = re.search(twins, address + label)
+            if place not in pressed and not is_twin and label != NEEDS_A_NODE:
                 pressed.add(place)
                 person.open(address)
                 if person.press(label) or person.tab.locator("#notices p").count():
