@@ -70,7 +70,8 @@ def pytest_collection_modifyitems(config, items):
             item.add_marker(suite)  # For `-m`, if the suite comes from the folder.
         (kept if suite in wanted else deselected).append(item)
     config.hook.pytest_deselected(items=deselected)
-    items[:] = kept
+    # The containers of `tests/docker` run until pytest ends, and would slow all later tests.
+    items[:] = sorted(kept, key=lambda item: item.path.parent.name == "docker")
 
 
 def suite_of(item):
