@@ -1,7 +1,7 @@
 // Requests to the node that served this page.
 
 import { authorization } from "./access.js";
-import { compareClock } from "./format.js";
+import { ago, compareClock } from "./format.js";
 import { search } from "./route.js";
 
 const PATIENCE_MS = 10_000;
@@ -59,13 +59,14 @@ export async function change(method, path, body, patience) {
 }
 
 /**
- * A UUID for a request that creates something. If the connection breaks before the answer, a
- * browser sends even a POST again by itself. `crypto.randomUUID` would need HTTPS.
+ * A UUIDv7 for a request that creates something. If the connection breaks before the answer, a
+ * browser sends even a POST again by itself.
  */
-export const newId = () =>
-	"xxxxxxxx-xxxx-4xxx-8xxx-xxxxxxxxxxxx".replaceAll("x", () =>
-		(crypto.getRandomValues(new Uint8Array(1))[0] % 16).toString(16),
-	);
+export function newId() {
+	const time = Date.parse(ago(0)).toString(16).padStart(12, "0");
+	const digit = () => (crypto.getRandomValues(new Uint8Array(1))[0] % 16).toString(16);
+	return `${time.slice(0, 8)}-${time.slice(8)}-7xxx-8xxx-xxxxxxxxxxxx`.replaceAll("x", digit);
+}
 
 /** Read a value of any size as a `Blob`, without parsing it. */
 export async function readWhole(path) {

@@ -2,6 +2,8 @@
 
 import os
 import re
+import time
+from uuid import UUID
 
 import pytest
 from playwright.sync_api import expect
@@ -128,3 +130,14 @@ def test_a_connection_that_breaks_before_the_answer_submits_one_task(quorate_clu
         portal.close(relay.stop())
 
     assert len(teams.states().keys() - before) == 1
+
+
+def test_the_id_of_a_copy_has_its_time_as_that_of_a_client_does(quorate_cluster, teams, visit):
+    """A webhook takes its timestamp from there."""
+    before, tab = teams.states().keys(), asking(visit(quorate_cluster.url), teams, COPY)
+
+    agree(tab)
+
+    (made,) = map(UUID, until(lambda: teams.states().keys() - before))
+    assert made.version == 7
+    assert (made.int >> 80) / 1000 == pytest.approx(time.time(), abs=600)
