@@ -123,6 +123,9 @@ async def _ask(
     else:
         if response.status == 200 and isinstance(answer, dict):
             return MemberView(member.id, url, answer, None)
+        if response.status == 401:  # Its detail would ask the user for a token.
+            error = "it runs, but refuses this node: give all nodes the same --secret-file"
+            return MemberView(member.id, url, None, error)
         error = str(answer.get("detail")) if isinstance(answer, dict) else "its answer is invalid"
     return MemberView(member.id, url, None, error)
 

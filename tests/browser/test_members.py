@@ -23,11 +23,17 @@ pytestmark = [
 
 
 @pytest.fixture
-def guarded(tmp_path, monkeypatch):
+def secret(tmp_path):
+    (tmp_path / "secret").write_text("a secret that the three nodes share")
+    return tmp_path / "secret"
+
+
+@pytest.fixture
+def guarded(tmp_path, monkeypatch, secret):
     monkeypatch.setenv("QUORATE_TOKEN", write_tokens(tmp_path / "tokens")["admin"])
     monkeypatch.setenv("QUORATE_TOKENS_FILE", str(tmp_path / "tokens"))
-    (tmp_path / "secret").write_text("a secret that the three nodes share")
-    monkeypatch.setenv("QUORATE_SECRET_FILE", str(tmp_path / "secret"))
+    if secret:
+        monkeypatch.setenv("QUORATE_SECRET_FILE", str(secret))
     settings = LocalSettings(data=tmp_path, workers=0, http_port=next_base(), raft_port=next_base())
     portal, cluster = Portal("cluster"), LocalCluster(settings)
     try:
@@ -37,12 +43,24 @@ def guarded(tmp_path, monkeypatch):
         portal.close(cluster.stop())
 
 
-def test_an_administrator_moves_the_leader_and_replaces_a_node(guarded, visit):
-    cluster, portal = guarded
-    follower = "node1" if portal.run(cluster.wait_ready()) == "node2" else "node2"
+def page_of(cluster, visit):
     tab = visit(cluster.urls[0]).tab
     tab.goto(f"{cluster.urls[0]}/#/cluster")
     log_in(tab, os.environ["QUORATE_TOKEN"])
+    return tab
+
+
+@pytest.mark.parametrize("secret", [None])
+def test_nodes_with_tokens_and_no_secret_name_what_they_lack(guarded, visit):
+    tab = page_of(guarded[0], visit)
+
+    expect(tab.get_by_role("region", name="node2")).to_contain_text("the same --secret-file")
+
+
+def test_an_administrator_moves_the_leader_and_replaces_a_node(guarded, visit):
+    cluster, portal = guarded
+    follower = "node1" if portal.run(cluster.wait_ready()) == "node2" else "node2"
+    tab = page_of(cluster, visit)
 
     def agree(notice):
         tab.locator("dialog [value=yes]").click()
@@ -66,6 +84,7 @@ def test_an_administrator_moves_the_leader_and_replaces_a_node(guarded, visit):
     assert len(agree("node3 is a member now")["members"]) == 3
 
     expect(tab.get_by_role("region", name="node3")).to_contain_text("follower")
+    expect(tab.locator(".hears:not(.bad)")).to_have_count(6)
     take_picture(tab, "members")
     with BlockingClient(cluster.urls[2]) as client:
         assert client.task(missed)["status"] == "pending"
