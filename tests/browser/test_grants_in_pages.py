@@ -18,6 +18,7 @@ from quorate.node.testing.cluster import MemoryCluster
 from tests.browser.teams import Teams, secrets_in
 from tests.browser.test_login import log_in
 from tests.browser.visits import take_picture
+from tests.waiting import until
 
 pytestmark = pytest.mark.skipif(
     not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
@@ -77,6 +78,13 @@ class Person:
         self._links, self._buttons = found.pop("link"), found["button"]
         found["content"] = secrets_in(text)
         return {(kind, each) for kind in found for each in found[kind]}
+
+    def open_with(self, address, label):
+        """Open a page that had this button before the cluster was filled again."""
+        if address.startswith("#/workflows"):  # The node reuses its last count for a while.
+            until(lambda: ("button", label) in self.open(address))
+        else:
+            self.open(address)
 
     def may_read(self, queue):
         grants = [GRANTS[each] for each in self.name.split("-")]
@@ -145,7 +153,7 @@ def test_each_page_opens_and_each_button_does_what_it_says(teams, visit, name):
             is_twin = re.search(twins, address + label)
             if place not in pressed and not is_twin and label != NEEDS_A_NODE:
                 pressed.add(place)
-                person.open(address)
+                person.open_with(address, label)
                 if person.press(label) or person.tab.locator("#notices p").count():
                     teams.fill()
 
