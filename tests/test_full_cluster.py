@@ -167,7 +167,9 @@ class Run:
             self.most[name] = max(self.most[name], size)
             with contextlib.suppress(FileNotFoundError):
                 files = (self.cluster.settings.data / name).iterdir()
-                self.most_on_disk = max(self.most_on_disk, sum(f.stat().st_size for f in files))
+                sizes = {each.name: each.stat().st_size for each in files}
+                assert sizes.pop("reserve.tmp", 0) <= DISK_BYTES_MAX // 6  # It is beside the quota.
+                self.most_on_disk = max(self.most_on_disk, sum(sizes.values()))
 
 
 async def unfinished(client: Client) -> AsyncIterator[str]:
