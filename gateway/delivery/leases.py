@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import lru_cache
 from typing import cast
 
 from quorate.cluster.state_machine.model import Lease
@@ -28,7 +29,7 @@ def leases_fitting(leases: Sequence[Lease], bytes_max: int) -> int:
 # Copying this is much quicker than building so large a dict for each task.
 _EMPTY = cast("types.LeasedTask", dict.fromkeys(types.LeasedTask.__annotations__))
 del _EMPTY["data_bytes"], _EMPTY["batch"], _EMPTY["other_code_was_cut_off"], _EMPTY["origin_tenant"]
-del _EMPTY["holds_units"]
+del _EMPTY["holds_units"], _EMPTY["first_run"]
 
 
 def shown_lease(given: Lease) -> types.LeasedTask:
@@ -51,6 +52,8 @@ def shown_lease(given: Lease) -> types.LeasedTask:
     shown["key"] = given.key
     shown["parent"] = given.parent
     shown["replay"] = given.replay
+    if given.first_run is not None:
+        shown["first_run"] = _shown_first_run(*given.first_run)
     if given.payload_bytes:
         shown["data"], shown["data_bytes"] = None, given.payload_bytes
     if given.batch is not None:
@@ -72,6 +75,18 @@ def shown_lease(given: Lease) -> types.LeasedTask:
         shown["steps"] = shown_page(given.steps)
         shown["depends_on"] = list(given.depends_on) or None
     return shown
+
+
+@lru_cache(maxsize=64)  # The tasks of one log entry have the same times.
+def _shown_first_run(
+    worker_id: str, created_at_ms: int, run_at_ms: int | None, started_at_ms: int
+) -> types.FirstRun:
+    return {
+        "worker_id": worker_id,
+        "created_at": timestamps.written(created_at_ms),
+        "run_at": timestamps.written(run_at_ms),
+        "started_at": timestamps.written(started_at_ms),
+    }
 
 
 def _lease_bytes_max(lease: Lease) -> int:

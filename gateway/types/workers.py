@@ -77,6 +77,15 @@ class PlaceInBatch(TypedDict):
     more: Annotated[bool, "Whether another task of the batch follows."]
 
 
+class FirstRun(TypedDict):
+    """The fields of a task that its first lease adds, so that a worker need not read the task."""
+
+    worker_id: Id
+    created_at: Time
+    run_at: Time | None
+    started_at: Time
+
+
 class LeasedTask(TypedDict):
     """What a worker needs to start a task, or to continue an earlier attempt."""
 
@@ -114,6 +123,7 @@ class LeasedTask(TypedDict):
     holds_units: NotRequired[
         Annotated[bool, "Present if a named limit, or one of the queue, counts this run."]
     ]
+    first_run: NotRequired[FirstRun]
 
 
 class Leases(TypedDict):

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.cluster.state_machine import payloads
+from quorate.cluster.state_machine import calendar, payloads
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.flow_control import usage
 from quorate.cluster.state_machine.memory.notification_room import Notifying
@@ -347,8 +347,18 @@ def lease_of(state: State, task: Task, worker: Worker, token: int, steps: StepPa
         if state.machine_version >= ORIGIN_TENANTS_FROM
         else None,
         spec.has_limiters,
+        _first_run(state, task, run, worker) if run.deliveries == 1 else None,
     )
     return _new(Lease, values)
+
+
+def _first_run(
+    state: State, task: Task, run: Run, worker: Worker
+) -> tuple[str, int, int | None, int]:
+    assert run.started_at_ms is not None, "a leased task must have a start time"
+    offset_ms = state.calendar_offset_ms  # Each task passes here, so this saves calls of `date_ms`.
+    run_at_ms = None if task.run_at_ms is None else calendar.run_date_ms(state, task)
+    return worker.id, task.created.wall_ms + offset_ms, run_at_ms, run.started_at_ms + offset_ms
 
 
 def _place_in_batch(task: Task, run: Run, token: int) -> tuple[int, bool] | None:
