@@ -6,9 +6,10 @@ Django creates a backend for each thread. All of them share one client.
 from __future__ import annotations
 
 import inspect
+import logging
 import sys
-from collections.abc import Iterable, Mapping
-from functools import cache
+from collections.abc import Callable, Iterable, Mapping
+from functools import cache, lru_cache
 from typing import TYPE_CHECKING, Any
 
 from django.apps import apps
@@ -16,6 +17,7 @@ from django.core import checks
 from django.utils.module_loading import import_string
 
 from quorate.cluster.errors import ConfigurationError
+from quorate.django.commits import is_in_transaction
 from quorate.django.interface import (
     BaseTaskBackend,
     InvalidTask,
@@ -55,11 +57,20 @@ if TYPE_CHECKING:
 
 PATIENCE_SECONDS = 10.0  # Well below the 30-second request timeout of servers such as gunicorn.
 
+_INSIDE_TRANSACTION = (
+    "%s was enqueued inside a transaction, so it may run before the commit and read old rows, or"
+    ' run although the transaction is rolled back. Set "outbox": True in the OPTIONS of TASKS[%r]'
+    ' and run `manage.py migrate`, or set "outbox": False to keep submitting at once'
+)
+_warned: set[str] = set()  # The aliases of the backends that have logged this.
+
 _UNEVALUATED: dict[str, Any] = {}  # An annotation may use a name that only type checkers import.
 if sys.version_info >= (3, 14):
     from annotationlib import Format
 
     _UNEVALUATED["annotation_format"] = Format.FORWARDREF
+
+log = logging.getLogger(__name__)
 
 
 class QuorateBackend(BaseTaskBackend):
@@ -121,6 +132,9 @@ class QuorateBackend(BaseTaskBackend):
         submission = self.submission_of(task, args, kwargs)
         if (outbox := self.outbox) is not None:
             return self._add(outbox, task, submission)
+        if "outbox" not in self.options and self.alias not in _warned and is_in_transaction():
+            _warned.add(self.alias)
+            log.warning(_INSIDE_TRANSACTION, task.module_path, self.alias)
         body = prepared(submission).body()
         stored = {**UNREAD, "data": submission.data, **self.client.call("submit", body)}
         if "data_bytes" in stored:  # A duplicate has the data of the earlier task.
@@ -181,7 +195,7 @@ class QuorateBackend(BaseTaskBackend):
 
     def check(self, **_kwargs: Any) -> list[checks.CheckMessage]:
         """Check the settings, without a connection to the cluster."""
-        known = {"url", "token", "patience", "outbox", *BACKEND_OPTIONS}
+        known = {"url", "token", "patience", "outbox", "reuse_connections", *BACKEND_OPTIONS}
         mistakes = [
             f"{name} is not an option; the options are: {', '.join(sorted(known))}"
             for name in self.options.keys() - known
@@ -192,10 +206,10 @@ class QuorateBackend(BaseTaskBackend):
         patience = self.options.get("patience", PATIENCE_SECONDS)
         if not isinstance(patience, int | float) or not 0 <= patience <= SECONDS_MAX:
             mistakes.append(f"patience must be 0 to {SECONDS_MAX} seconds, not {patience!r}")
-        outbox = self.options.get("outbox", False)
-        if not isinstance(outbox, bool):
-            mistakes.append(f"outbox must be True or False, not {outbox!r}")
-        elif outbox and not apps.is_installed("quorate.django"):
+        for name in ("outbox", "reuse_connections"):
+            if not isinstance(value := self.options.get(name, False), bool):
+                mistakes.append(f"{name} must be True or False, not {value!r}")
+        if self.options.get("outbox") is True and not apps.is_installed("quorate.django"):
             mistakes.append("outbox needs 'quorate.django' in INSTALLED_APPS")
         try:
             parse_urls(self.urls)
@@ -232,14 +246,18 @@ def check_arguments(task: Task[..., Any], args: Iterable[Any], kwargs: Mapping[s
     Raises:
         TypeError: the function does not accept them.
     """
-    # Use the outermost signature, because a decorator may take other arguments than the function
-    # that it wraps.
-    signature = inspect.signature(task.func, follow_wrapped=False, **_UNEVALUATED)
+    signature = _signature_of(task.func)
     context = (None,) if task.takes_context else ()
     try:
         signature.bind(*context, *args, **kwargs)
     except TypeError as error:
         raise TypeError(f"{task.module_path}: {error}") from None
+
+
+@lru_cache(maxsize=4_096)
+def _signature_of(function: Callable[..., Any]) -> inspect.Signature:
+    """The outermost signature: a decorator may take other arguments than the function inside."""
+    return inspect.signature(function, follow_wrapped=False, **_UNEVALUATED)
 
 
 @cache

@@ -1,4 +1,4 @@
-"""`on_commit` for a connection in any mode.
+"""Transactions and `on_commit`, for a connection in any mode.
 
 With autocommit off, Django refuses callbacks or never calls them. This file calls only its own.
 """
@@ -10,6 +10,16 @@ from functools import partial
 from typing import Any
 
 from django.db import connections, transaction
+
+
+def is_in_transaction() -> bool:
+    """Whether this thread's writes wait for a commit. A `TestCase`'s own blocks do not count."""
+    return any(
+        not all(block._from_testcase for block in each.atomic_blocks)
+        if each.in_atomic_block
+        else each.connection is not None and not each.autocommit
+        for each in connections.all(initialized_only=True)
+    )
 
 
 def on_commit(callback: Callable[[], object], database: str) -> None:

@@ -18,6 +18,7 @@ from quorate.django.interface import Task
 from quorate.django.results import as_call
 from quorate.django.runs import Run
 from quorate.django.task import options_of
+from quorate.django.tenants import forget_tenant_of_process
 from quorate.django.threads import check_asgiref, moved_here
 from quorate.gateway.client.submissions import ALL_ARGUMENTS
 from quorate.gateway.conversion.reports import UNDECLARED
@@ -41,8 +42,12 @@ class _TaskHandler(Handler[..., Any]):
 @middleware  # A cluster in a test finds it here, in the module of the handlers' functions.
 def own_connections(_context: Context) -> Iterator[None]:
     """Give each run its own connections, and close them at its end, as for a request."""
-    with moved_here():
-        yield
+    try:
+        with moved_here():
+            yield
+    finally:
+        if PROCESSES in sys.modules:
+            forget_tenant_of_process()
 
 
 def project_tasks() -> list[Task[..., Any]]:

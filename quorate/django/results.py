@@ -104,28 +104,31 @@ def in_outbox(task_id: str, submission: Submission[Any], refusal: str | None = N
 
 def from_lease(context: Context, data: Mapping[str, Any]) -> Stored:
     """Describe a running task with what its worker knows, which is nothing of earlier attempts."""
+    known = context._first_run or {
+        "run_at": None,
+        "created_at": _time_of(context.task_id),
+        "started_at": datetime.now(UTC).isoformat(),
+    }
     return {
         **UNREAD,
+        **known,
         "id": context.task_id,
         "data": data,
         "queue": context.queue,
         "meta": context.meta,
-        "run_at": None,
-        "created_at": _time_of(context.task_id),
-        "started_at": datetime.now(UTC).isoformat(),
         "status": "processing",
         "attempts": context.attempt - 1,
     }
 
 
 def as_submitted(task: Task[..., Any], stored: Stored, backend: str) -> Task[..., Any]:
-    """Return a copy of *task* with the options that *stored* was submitted with."""
-    return task.using(
-        priority=int(stored["meta"].get(PRIORITY_ENTRY, 0)),
-        queue_name=stored["queue"],
-        run_after=as_date(stored["run_at"]),
-        backend=backend,
-    )
+    """Return *task* with the options that *stored* was submitted with."""
+    priority, queue = int(stored["meta"].get(PRIORITY_ENTRY, 0)), stored["queue"]
+    run_after = as_date(stored["run_at"])
+    own = task.priority, task.queue_name, task.run_after, task.backend
+    if (priority, queue, run_after, backend) == own:  # A copy would check all its options again.
+        return task
+    return task.using(priority=priority, queue_name=queue, run_after=run_after, backend=backend)
 
 
 def result_of(stored: Stored, task: Task[..., Any], runs: Runs) -> TaskResult[Any]:

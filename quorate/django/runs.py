@@ -88,7 +88,7 @@ class Run:
     async def call_async(self) -> Any:
         """Run an async task, and return its result as JSON."""
         try:
-            async with self._thread.around_async_task():
+            async with self._thread.around_async_task(self._context):
                 return await self._call_async()
         except Exception as error:
             # Remove the frames that were added while the exception passed between threads.
@@ -105,6 +105,7 @@ class Run:
             raise
 
     def _begin(self) -> None:
+        self._thread.take_connections()
         try:
             self._result = self._read()
         except QuorateError as error:  # With `NotStarted`, the task does not use up an attempt.
@@ -113,14 +114,16 @@ class Run:
 
     def _read(self) -> TaskResult[Any]:
         backend, context = self._backend, self._context
-        if backend.client not in _without_reading:
+        if context._first_run is None and backend.client not in _without_reading:
             try:
                 return backend.read(context.task_id, self._task)
             except Forbidden:
                 _without_reading.add(backend.client)
         stored = results.from_lease(context, {"args": self._args, "kwargs": self._kwargs})
         task = results.as_submitted(self._task, stored, backend.alias)
-        return results.result_of(stored, task, results.runs_from((), stored))
+        return results.result_of(
+            stored, task, results.only_run(stored) or results.runs_from((), stored)
+        )
 
     def _positional(self) -> list[Any]:
         context = [TaskContext(task_result=self._result)] if self._task.takes_context else []

@@ -20,6 +20,9 @@ from django.core.cache import caches, close_caches
 from django.db import connections
 
 from quorate.cluster.errors import ConfigurationError
+from quorate.django.reuse import ConnectionSet, is_reusing
+from quorate.django.tenants import forget_tenant_of_connection
+from quorate.node.worker.context import Context
 
 
 def check_asgiref() -> None:
@@ -42,6 +45,12 @@ class DatabaseThread:
         self._key = ThreadSensitiveContext()  # asgiref keeps a thread for each of these.
         self._lock = threading.Lock()
         self._users = 0
+        self._taken: ConnectionSet | None = None
+
+    def take_connections(self) -> None:
+        """On this thread, take the connections of an earlier run, if the worker reuses them."""
+        if is_reusing.get():
+            self._taken = ConnectionSet.take()
 
     @contextmanager
     def around_task(self) -> Iterator[None]:
@@ -54,13 +63,15 @@ class DatabaseThread:
                 closing.result()
 
     @asynccontextmanager
-    async def around_async_task(self) -> AsyncIterator[None]:
+    async def around_async_task(self, context: Context) -> AsyncIterator[None]:
         """Wrap an async task."""
         self._enter()
+        reusable = None
         try:
             yield
+            reusable = self._taken if context.cancelled.reason is None else None
         finally:
-            if (closing := self._leave()) is not None:
+            if (closing := self._leave(reusable)) is not None:
                 await asyncio.shield(asyncio.wrap_future(closing))
 
     @contextmanager
@@ -85,7 +96,7 @@ class DatabaseThread:
         with self._lock:
             self._users += 1
 
-    def _leave(self) -> Future[None] | None:
+    def _leave(self, reusable: ConnectionSet | None = None) -> Future[None] | None:
         """Returns the closing of the thread's connections, if the caller was its last user."""
         with self._lock:
             self._users -= 1
@@ -96,7 +107,9 @@ class DatabaseThread:
                 thread.submit(_close_broken)
                 return None
             del SyncToAsync.context_to_thread_executor[self._key]
-        closing = thread.submit(connections.close_all)
+        if reusable is not None:
+            thread.submit(reusable.pass_on)
+        closing = thread.submit(_close_all)
         thread.shutdown(wait=False)
         return closing
 
@@ -114,7 +127,18 @@ def moved_here() -> Iterator[None]:
     finally:
         close_caches()
         if asyncio._get_running_loop() is None:  # Async code uses databases on another thread.
-            connections.close_all()
+            _close_all()
+
+
+def _close_all() -> None:
+    """Close this thread's connections. In a task's process, the next run has the same thread."""
+    for each in connections.all(initialized_only=True):
+        each.close()
+        forget_tenant_of_connection(each)
+        if each.in_atomic_block:  # Django would never connect again.
+            del connections[each.alias]
+        if each.errors_occurred and each.vendor == "postgresql" and each.pool:
+            each.pool.check()  # After a restart of the database, the others are broken too.
 
 
 def _close_broken() -> None:

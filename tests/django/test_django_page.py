@@ -45,6 +45,8 @@ def page(database, quorate_cluster, monkeypatch):  # noqa: ARG001 - The blocks n
 def test_its_workflows_complete(page, quorate_cluster):
     quorate_cluster.serve(*project_handlers(page.confirm.get_backend()), processes=False)
     quorate_cluster.run_until_idle()
+    page.approve(page.result.id)
+    quorate_cluster.run_until_idle()
 
     with BlockingClient() as client:
         completed = sorted(task["type"] for task in client.tasks(status="completed"))
@@ -69,4 +71,4 @@ def test_its_schedule_and_its_limit_are_applied():
 
 @pytest.mark.usefixtures("page")
 def test_a_refused_row_waits_again():
-    assert OutboxRow.objects.get().refusal is None
+    assert OutboxRow.objects.get(id="refused").refusal is None

@@ -7,6 +7,7 @@ import os
 import socket
 import subprocess
 import sys
+from contextlib import ExitStack, contextmanager
 from datetime import timedelta
 from pathlib import Path
 
@@ -14,11 +15,12 @@ import pytest
 from django.conf import settings
 from django.core.management import call_command
 from django.db import connections, transaction
-from django.test import override_settings
+from django.test import TestCase, override_settings
 from shop import tasks
 
 from benchmarks.postgres import postgres, programs
 from quorate import BlockingClient
+from quorate.django import QuorateBackend
 from quorate.django.interface import InvalidTask, task_enqueued
 from quorate.django.models import OutboxRow
 from quorate.gateway.client.outbox.relays import flush_relays, stop_relays
@@ -286,3 +288,43 @@ def test_the_rows_that_a_release_left_are_run_after_a_migration(
     assert [finish(each).status for each in (tea, milk)] == ["SUCCESSFUL"] * 2
     assert (tea.args, milk.kwargs) == (["tea"], {"item": "milk"})
     assert [client.task(each)["queue"] for each in ids] == ["default", "reports"]
+
+
+@contextmanager
+def in_test_case():
+    blocks = TestCase._enter_atomics()
+    yield
+    TestCase._rollback_atomics(blocks)
+
+
+@contextmanager
+def without_autocommit():
+    transaction.set_autocommit(False)
+    yield
+    transaction.set_autocommit(True)
+
+
+@pytest.mark.parametrize(
+    ("blocks", "options", "warnings"),
+    [
+        pytest.param([transaction.atomic], {}, 1, marks=pytest.mark.slow),
+        ([without_autocommit], {}, 1),
+        ([in_test_case, transaction.atomic], {}, 1),
+        ([in_test_case], {}, 0),
+        ([], {}, 0),
+        ([transaction.atomic], {"outbox": False}, 0),
+    ],
+)
+def test_the_first_enqueue_in_a_transaction_warns_if_the_option_is_not_set(
+    shop, caplog, request, blocks, options, warnings
+):
+    backend = QuorateBackend(request.node.name, {"OPTIONS": {"url": shop.url, **options}})
+
+    with ExitStack() as stack, BlockingClient(shop.url) as client:
+        for block in blocks:
+            stack.enter_context(block())
+        for item in ("coffee", "tea"):
+            backend.enqueue(tasks.pack, [item], {})
+
+        assert items(client) == ["coffee", "tea"]
+    assert caplog.text.count('Set "outbox": True') == warnings

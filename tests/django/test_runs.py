@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import copy
 import queue
 import shutil
 import subprocess
 import threading
+from datetime import UTC, datetime, timedelta
 
 import pytest
 from django.core.cache import cache
@@ -13,7 +15,7 @@ from django.test import override_settings
 from shop import tasks
 
 from quorate import BlockingClient
-from quorate.django.interface import task_finished
+from quorate.django.interface import task_finished, task_started
 from tests.ports import next_port
 from tests.tokens import with_least_rights
 from tests.waiting import until
@@ -111,6 +113,33 @@ def test_the_signal_says_that_a_task_was_cancelled(shop, work, finish, finished)
         client.cancel(result.id)
 
     assert finished.get(timeout=20) == outcome_of(finish(result)) == ("FAILED", ["TaskCancelled"])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "options",
+    [
+        {},
+        {"priority": 7, "queue_name": "reports", "run_after": datetime(2020, 1, 1, tzinfo=UTC)},
+        {"run_after": timedelta(milliseconds=50)},
+    ],
+    ids=["default", "options", "delayed"],
+)
+def test_a_run_has_the_result_that_the_cluster_has(work, finish, tokens, options):
+    given, stored = [], []
+
+    def on_started(task_result, **_others):
+        given.append(copy.copy(task_result))
+        stored.append(tasks.deliver.get_result(task_result.id))
+
+    task_started.connect(on_started)
+    work()
+    finish(tasks.deliver.using(**options).enqueue(item={"tea": [1, None]}))
+    task_started.disconnect(on_started)
+
+    assert [(each.attempts, len(each.errors)) for each in stored] == [(1, 0), (2, 1)]
+    assert given[0] == stored[0]
+    assert given[1] == stored[1] or tokens  # The role `work` cannot read the first attempt.
 
 
 def test_a_retry_that_does_not_count_is_no_failure(shop, work, finished):

@@ -22,6 +22,7 @@ from quorate.django.handlers import (
     project_tasks,
 )
 from quorate.django.management.backends import add_backend_option, backend_of
+from quorate.django.reuse import reused_connections
 from quorate.node.commands.worker import reloading_status, serve, settings_of, worker
 from quorate.node.logs import configure_logging
 from quorate.node.worker.loading.deferred import Home
@@ -84,7 +85,8 @@ def _serve(backend: QuorateBackend, settings: WorkerSettings) -> int:
     ]
     found = surroundings_in(project_modules(), queues=settings.queues, homes=homes)
     # Ours is the outermost, so that it also closes the connections of the project's middleware.
-    found = found._replace(middleware=[own_connections, *found.middleware])
+    reusing = [reused_connections] if backend.options.get("reuse_connections") else []
+    found = found._replace(middleware=[own_connections, *reusing, *found.middleware])
     own: list[Any] = [] if backend.outbox is None else [backend.outbox]
     if settings.queues is None:  # Django then allows any queue.
         settings = replace(settings, queues=queues_of(by_type(handlers)))

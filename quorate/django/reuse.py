@@ -1,0 +1,109 @@
+"""Passes database connections from one run to the next, for `"reuse_connections": True`.
+
+Only the connections move: each run still has a thread of its own. A run takes one idle set, and
+returns at most one, so there are never more sets than the worker has slots.
+"""
+
+from __future__ import annotations
+
+import _thread
+import asyncio
+import atexit
+import time
+from collections import deque
+from collections.abc import Iterator
+from contextlib import suppress
+from contextvars import ContextVar
+from typing import Any
+
+from django.db import Error, connections
+
+from quorate.django.tenants import forget_tenant_of_connection
+from quorate.node.worker.context import Context
+from quorate.node.worker.middleware import middleware
+
+# Without `CONN_HEALTH_CHECKS`, connections are still checked this often. After a restart of the
+# database, each attempt of a task could otherwise get another broken one.
+CHECK_SECONDS = 0.5
+_NO_TRANSACTION = 0  # PQTRANS_IDLE of libpq.
+
+is_reusing: ContextVar[bool] = ContextVar("quorate.django.is_reusing", default=False)
+_idle: deque[ConnectionSet] = deque()
+
+
+@middleware
+def reused_connections(context: Context) -> Iterator[None]:
+    """Lend a run the connections of an earlier one. It must be inside `own_connections`."""
+    if asyncio._get_running_loop() is not None:
+        is_reusing.set(True)  # An async task uses databases on its `DatabaseThread`.
+        yield
+        return
+    taken = ConnectionSet.take()
+    yield
+    if context.cancelled.reason is None:
+        taken.pass_on()
+
+
+class ConnectionSet:
+    """The connections that one run has used: at most one for each database."""
+
+    def __init__(self) -> None:
+        self._connections: list[Any] = []
+        self._check_at = 0.0
+
+    @staticmethod
+    def take() -> ConnectionSet:
+        """Give this thread an idle set, and prepare it as Django does for a request."""
+        try:
+            taken = _idle.pop()
+        except IndexError:
+            return ConnectionSet()
+        now = time.monotonic()
+        if is_check_due := now >= taken._check_at:
+            taken._check_at = now + CHECK_SECONDS
+        for each in taken._connections:
+            each._thread_ident = _thread.get_ident()
+            connections[each.alias] = each
+            each.health_check_enabled |= is_check_due
+            each.close_if_unusable_or_obsolete()
+        return taken
+
+    def pass_on(self) -> None:
+        """Take this thread's connections away for a later run. The caller must close the rest."""
+        self._connections = []
+        for each in connections.all(initialized_only=True):
+            with suppress(Error):  # The task has done its work, and must not fail now.
+                if _make_reusable(each):
+                    del connections[each.alias]
+                    each._thread_ident = None  # Django then refuses it to code that has kept it.
+                    self._connections.append(each)
+        if self._connections:
+            _idle.append(self)
+
+
+def _make_reusable(connection: Any) -> bool:
+    """Clean up as Django does after a request. Returns False if a transaction is open."""
+    if connection.in_atomic_block or connection.run_on_commit or connection.errors_occurred:
+        return False
+    if connection.health_check_done:
+        connection.health_check_enabled = connection.settings_dict["CONN_HEALTH_CHECKS"]
+    connection.close_if_unusable_or_obsolete()
+    connection.queries_log.clear()
+    forget_tenant_of_connection(connection)
+    if connection.connection is None:
+        return True
+    # Django does not know of a transaction that SQL has begun, or that lacks only its commit.
+    if connection.vendor == "postgresql":
+        return bool(connection.connection.info.transaction_status == _NO_TRANSACTION)
+    connection.rollback()  # Not all drivers can tell. Closing would have the same effect.
+    return True
+
+
+@atexit.register
+def _close_idle() -> None:
+    """Some databases log a warning for each connection that just breaks."""
+    with suppress(IndexError, Error):
+        while True:
+            for each in _idle.pop()._connections:
+                each.inc_thread_sharing()
+                each.close()

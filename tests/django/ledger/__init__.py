@@ -1,0 +1,1 @@
+"""A project whose tasks report and spoil their database sessions."""

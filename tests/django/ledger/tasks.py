@@ -1,0 +1,93 @@
+"""Each kind of task looks at its session, and then does what its argument names."""
+
+try:
+    from django.tasks import task
+except ImportError:  # Before Django 6.
+    from django_tasks import task
+
+import secrets
+import threading
+from functools import cache
+
+from asgiref.sync import sync_to_async
+from django.db import connection, transaction
+from django.db.backends.signals import connection_created
+from django.dispatch import receiver
+from django_multitenant.utils import get_current_tenant, set_current_tenant
+
+from quorate.django import current_context, options
+
+own = threading.local()
+sessions = {}  # It also keeps the garbage collector from closing what Quorate has left open.
+barrier = cache(threading.Barrier)
+lock = threading.Lock()
+
+
+@receiver(connection_created)
+def name_session(connection, **_):
+    sessions.setdefault(connection.connection, secrets.token_hex())
+
+
+def sql(statement):
+    with connection.cursor() as cursor:
+        cursor.execute(statement)
+        return cursor.fetchone()[0] if cursor.description else None
+
+
+def meet(count):
+    with lock:
+        shared = barrier(count)
+    shared.wait(60)
+
+
+def enter_tenant():
+    own.value = "acme"
+    set_current_tenant("acme")
+
+
+def outlast_a_cancel():
+    context = current_context()
+    context.progress("waiting")
+    context.cancelled.wait(60)
+
+
+ACTIONS = {
+    "raise": lambda: 1 / 0,
+    "outlast": outlast_a_cancel,
+    "atomic": lambda: transaction.atomic().__enter__(),
+    "autocommit": lambda: transaction.set_autocommit(False),
+    "tenant": enter_tenant,
+    "schema": lambda: connection.set_schema("acme"),
+}
+
+
+def look_and_do(actions):
+    """An action is a name in `ACTIONS`, the number of tasks to wait for, or SQL."""
+    seen = {
+        "rows": sql("SELECT count(*) FROM entries"),
+        "session": sessions[connection.connection],
+        "tenant": get_current_tenant(),
+        "local": getattr(own, "value", None),
+    }
+    for action in actions:
+        if isinstance(action, int):
+            meet(action)
+        else:
+            seen["answer"] = ACTIONS[action]() if action in ACTIONS else sql(action)
+    return seen
+
+
+@task
+def plain(*actions):
+    return look_and_do(actions)
+
+
+@options(process=True)
+@task
+def in_process(*actions):
+    return look_and_do(actions)
+
+
+@task
+async def on_loop(*actions):
+    return await sync_to_async(look_and_do)(actions)

@@ -1,0 +1,200 @@
+"""Which database sessions the runs of a real worker get, with and without `reuse_connections`."""
+
+import json
+import os
+import sqlite3
+import subprocess
+import sys
+from contextlib import ExitStack, closing, contextmanager
+from pathlib import Path
+
+import psycopg
+import pytest
+
+from benchmarks.postgres import new_data, programs, serving
+from quorate import BlockingClient
+from quorate.node.testing.cluster import MemoryCluster
+from tests.ports import next_port
+from tests.waiting import until
+
+pytestmark = pytest.mark.integration
+each_kind = pytest.mark.parametrize("kind", ["plain", "on_loop", "in_process"])
+
+TABLE = "CREATE TABLE entries (amount integer)"
+INSERT = "INSERT INTO entries VALUES (1)"
+SESSIONS = "SELECT count(*) FROM pg_stat_activity WHERE datname = 'postgres' AND usename = 'test'"
+KEPT = {"CONN_MAX_AGE": 600}
+
+
+class Server(ExitStack):
+    """PostgreSQL."""
+
+    def __init__(self, data):
+        super().__init__()
+        self._data, self._port = data, next_port()
+        self.settings = {"ENGINE": "django.db.backends.postgresql", "NAME": "postgres"}
+        self.settings |= {"HOST": "127.0.0.1", "PORT": self._port, "USER": "test"}
+
+    def restart(self):
+        self.close()
+        self.enter_context(serving(self._data, self._port, "--fsync=off"))
+        url = f"postgresql://test@127.0.0.1:{self._port}/postgres"
+        self.connection = self.enter_context(psycopg.connect(url, autocommit=True))
+
+    def count_others(self):
+        return self.connection.execute(SESSIONS).fetchone()[0] - 1
+
+
+class Ledger:
+    """Submits the ledger's tasks."""
+
+    def __init__(self, client):
+        self._client = client
+
+    def start(self, kind, *actions, max_attempts=1):
+        data = {"args": list(actions)}
+        return self._client.submit(f"ledger.tasks.{kind}", data, max_attempts=max_attempts)
+
+    def run(self, kind, *actions, **options):
+        return self.start(kind, *actions, **options).result(timeout=60)
+
+    def together(self, count):
+        handles = [self.start(("plain", "on_loop")[n % 2], count) for n in range(count)]
+        return {each.result(timeout=60)["session"] for each in handles}
+
+    def cancel_while_running(self, kind):
+        handle = self.start(kind, "outlast")
+        until(lambda: self._client.task(handle.id)["progress"])
+        handle.cancel()
+        handle.ended(timeout=60)
+
+
+@contextmanager
+def working(database, *, slots=1, reuses=True):
+    with MemoryCluster() as cluster, BlockingClient(cluster.url) as client:
+        options = {"url": cluster.url} | ({"reuse_connections": True} if reuses else {})
+        variables = {
+            "DJANGO_SETTINGS_MODULE": "ledger.settings",
+            "LEDGER_DATABASE": json.dumps(database),
+            "LEDGER_OPTIONS": json.dumps(options),
+        }
+        manage = Path(__file__).with_name("manage.py")
+        command = [sys.executable, manage, "quorate_worker", f"--slots={slots}"]
+        with subprocess.Popen(command, env=os.environ | variables) as worker:
+            try:
+                yield Ledger(client)
+            finally:
+                worker.terminate()
+
+
+@pytest.fixture(scope="module")
+def server():
+    if programs() is None:
+        pytest.skip("PostgreSQL is not installed")
+    with new_data() as data, Server(data) as server:
+        server.restart()
+        server.connection.execute(TABLE)
+        yield server
+
+
+@pytest.mark.slow
+class TestOneSlot:
+    @pytest.fixture(scope="class", params=["postgresql", "sqlite"])
+    @classmethod
+    def ledger(cls, request, tmp_path_factory):
+        if request.param == "postgresql":
+            database = request.getfixturevalue("server").settings
+        else:
+            path = str(tmp_path_factory.mktemp("ledger") / "ledger.sqlite3")
+            with closing(sqlite3.connect(path)) as connection:
+                connection.execute(TABLE)
+            database = {"ENGINE": "django.db.backends.sqlite3", "NAME": path}
+        with working(database | KEPT) as ledger:
+            yield ledger
+
+    @each_kind
+    def test_tasks_in_a_row_have_one_session(self, ledger, kind):
+        assert len({ledger.run(kind)["session"] for _ in range(5)}) == 1
+
+    @each_kind
+    @pytest.mark.parametrize("begin", ["atomic", "autocommit", "BEGIN"])
+    def test_no_open_transaction_reaches_a_run(self, ledger, kind, begin):
+        before = ledger.run(kind, begin, INSERT)["rows"]
+
+        assert ledger.run(kind, INSERT)["rows"] == before
+        ledger.start(kind, "raise").ended(timeout=60)  # This would roll the second row back.
+        assert ledger.run(kind)["rows"] == before + 1
+
+    @each_kind
+    def test_a_session_ends_with_a_run_that_raises(self, ledger, kind):
+        before = ledger.run(kind)["session"]
+
+        ledger.start(kind, "raise").ended(timeout=60)
+
+        assert ledger.run(kind)["session"] != before
+
+    @pytest.mark.parametrize("kind", ["plain", "on_loop"])
+    def test_a_session_ends_with_a_run_that_returns_after_a_cancel(self, ledger, kind):
+        before = ledger.run(kind)["session"]
+
+        ledger.cancel_while_running(kind)
+
+        assert ledger.run(kind)["session"] != before
+
+    @each_kind
+    def test_a_run_gets_the_session_but_not_the_tenant_of_an_earlier_one(self, ledger, kind):
+        before = ledger.run(kind, "tenant")
+
+        after = ledger.run(kind)
+
+        assert (after["session"], after["tenant"]) == (before["session"], None)
+        assert after["local"] is None or kind == "in_process"  # A process keeps its own state.
+
+
+@pytest.mark.parametrize(("database", "reuses"), [(KEPT, False), ({}, True)])
+def test_reuse_needs_the_option_and_an_age(server, database, reuses):
+    with working(server.settings | database, reuses=reuses) as ledger:
+        sessions = {ledger.run(kind)["session"] for kind in ["plain", "on_loop", "in_process"] * 2}
+
+        assert len(sessions) == 6
+        until(lambda: server.count_others() == 0)
+
+
+def test_a_session_ends_at_its_age(server):
+    with working(server.settings | {"CONN_MAX_AGE": 1}) as ledger:
+        first = ledger.run("plain")["session"]
+
+        until(lambda: ledger.run("plain")["session"] != first)
+
+
+def test_a_worker_keeps_one_session_for_each_slot(server):
+    with working(server.settings | KEPT, slots=3) as ledger:
+        sessions = set().union(*(ledger.together(3) for _ in range(10)))
+
+        assert len(sessions) == server.count_others() == 3
+
+
+@pytest.mark.parametrize(("kind", "reuses"), [("plain", True), ("in_process", False)])
+def test_the_schema_of_django_tenants_does_not_reach_the_next_run(server, kind, reuses):
+    database = server.settings | KEPT | {"ENGINE": "django_tenants.postgresql_backend"}
+    with working(database, reuses=reuses) as ledger:
+        before = ledger.run(kind, "schema", "SHOW search_path")
+
+        after = ledger.run(kind, "SHOW search_path")
+
+    assert (before["answer"], after["answer"]) == ("acme, public", "public")
+    assert (after["session"] == before["session"]) == reuses
+
+
+@pytest.mark.parametrize(
+    ("database", "attempts"),
+    [(KEPT | {"CONN_HEALTH_CHECKS": True}, 1), (KEPT, 3), ({"OPTIONS": {"pool": True}}, 2)],
+    ids=["checked", "unchecked", "pool"],
+)
+def test_a_restart_of_the_database_fails_no_task_for_good(server, database, attempts):
+    with working(server.settings | database, slots=4) as ledger:
+        before = ledger.together(4)
+
+        server.restart()
+
+        assert ledger.run("plain", max_attempts=attempts)["session"] not in before
