@@ -275,6 +275,7 @@ async def _close(app: web.Application) -> None:
     state = app[_STATE]
     if state.service is None:
         return
+    await state.service.lone_calls.abandon()
     await state.service.polls.close()
     await state.service.sessions.close()
     await state.service.registrations.close()

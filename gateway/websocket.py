@@ -82,7 +82,8 @@ class ServedConnection:
         self._request = request
         self._socket = socket
         self._buffer = SendBuffer()
-        self._calls = CallsInFlight(service, self._buffer, socket.ws_protocol)
+        token = request.headers.get("Authorization")
+        self._calls = CallsInFlight(service, self._buffer, socket.ws_protocol, token)
         self._ended = asyncio.Event()
 
     async def serve(self) -> None:

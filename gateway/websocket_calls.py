@@ -1,15 +1,17 @@
 """Runs the calls that arrive on one WebSocket connection. It does not use the socket itself.
 
-A call runs the handler of the route with the same name.
+A call runs the handler of the route with the same name. The submissions of one message share a
+command. So do the *lone* ones of many connections: those of callers that make one call at a time.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Iterable, Iterator
-from contextlib import suppress
+from collections.abc import Awaitable, Iterable, Iterator
+from contextvars import copy_context
 from itertools import groupby
+from typing import cast
 
 from quorate.cluster.state_machine.rule_versions import SUBMIT_EACH_FROM
 from quorate.gateway.access.permits import current_permit, go_on_with
@@ -19,9 +21,11 @@ from quorate.gateway.routing.calls import CONTENT_BYTES_MAX, FrameCall, Handler,
 from quorate.gateway.schema import bulk, problems
 from quorate.gateway.schema.outcomes import INDEX
 from quorate.gateway.schema.problems import Problem
+from quorate.gateway.server.gathering import Group
 from quorate.gateway.server.measurements import OTHER
 from quorate.gateway.server.service import Service
 from quorate.gateway.submitting import submit_groups
+from quorate.gateway.submitting.submit_groups import Outcome
 from quorate.gateway.tracing.active import attached
 from quorate.gateway.wire import frames
 from quorate.gateway.wire.encoding import Format, written
@@ -45,27 +49,34 @@ _GROUPED = {
     "add_steps": (step_groups.fits, step_groups.save),
 }
 
+_Lone = tuple["CallsInFlight", Called, asyncio.Future[None]]  # The future stands for its task.
+
 _log = logging.getLogger(__name__)
 
 
 class CallsInFlight:
     """The unanswered calls of one connection. Their replies are put into *buffer*."""
 
-    def __init__(self, service: Service, buffer: SendBuffer, protocol: str | None) -> None:
+    def __init__(
+        self, service: Service, buffer: SendBuffer, protocol: str | None, token: str | None
+    ) -> None:
         self._protocol = protocol
         self._service = service
         self._buffer = buffer
         self._permit = current_permit()
+        self._token = None if self._permit is None else token or self._permit
+        self._variables = copy_context()
         self._loop = asyncio.get_running_loop()
-        self._in_flight: dict[int, asyncio.Task[None]] = {}
-        self._cancelled: set[asyncio.Task[None]] = set()  # Cancelled, but not ended yet.
+        self._in_flight: dict[int, asyncio.Future[None]] = {}
+        self._gathered: Group[_Lone] | None = None  # The group of an unanswered lone call.
+        self._cancelled: set[asyncio.Future[None]] = set()  # Cancelled, but not ended yet.
         # The asyncio tasks that each handle a group of calls.
         self._groups: set[asyncio.Task[None]] = set()
         self.is_leaving = False  # If true, new calls are refused.
         self.why_leaving = STOPPING
 
     @property
-    def tasks(self) -> set[asyncio.Task[None]]:
+    def tasks(self) -> set[asyncio.Future[None]]:
         """The asyncio tasks that have not ended. The connection cancels them when it closes."""
         return {*self._in_flight.values(), *self._cancelled, *self._groups}
 
@@ -80,8 +91,14 @@ class CallsInFlight:
         Raises:
             Misframed: the message breaks the protocol.
         """
+        if self._gathered is not None:  # No call may overtake that one.
+            self._service.lone_calls.start(self._gathered)
         if len(message) <= INLINE_BYTES_MAX:
-            self._take_small(message)
+            calls = frames.read_calls(message)
+            if len(calls) != 1 or self._in_flight or _group_of(calls[0]) != "submit":
+                self._take_small(calls)
+            else:
+                self._gather(cast("Called", calls[0]), len(message))
             return
         is_short = len(message) <= SPLIT_BYTES_MAX
         split = frames.split(message) if is_short else await run_on_thread(frames.split, message)
@@ -89,10 +106,10 @@ class CallsInFlight:
             if len(part[0]) > INLINE_BYTES_MAX:
                 await self._take_large(part[0])
             else:
-                self._take_small(frames.message_of(part))
+                self._take_small(frames.read_calls(frames.message_of(part)))
 
-    def _take_small(self, message: bytes) -> None:
-        for name, calls in groupby(frames.read_calls(message), _group_of):
+    def _take_small(self, message: Iterable[ClientFrame]) -> None:
+        for name, calls in groupby(message, _group_of):
             if name and self._service.rules >= SUBMIT_EACH_FROM:
                 self._begin_group(name, calls)
             else:
@@ -148,30 +165,55 @@ class CallsInFlight:
                 self._in_flight[called.number] = task
 
     async def _answer_group(self, name: str, calls: list[Called]) -> None:
-        service = self._service
-        started = service.now()
-        _fits, run = _GROUPED[name]
-        if self._permit is not None:
-            with suppress(Problem):  # Then `run` finds that the caller lacks the role.
-                go_on_with(self._permit.acting_as(CALLS[name].roles))
-        outcomes = await run(service, calls, CALLS[name].roles)
-        durations, seconds = service.measures.calls[name], service.now() - started
+        started = self._service.now()
+        outcomes = await self._commit(name, calls)
+        seconds = self._service.now() - started
         task = asyncio.current_task(self._loop)
         self._groups.discard(task)
-        for called in calls:
-            number = called.number
-            if self._in_flight.get(number) is not task:
-                continue  # This call was cancelled.
-            outcome = outcomes[number]
-            if outcome is None or callable(outcome):
-                self._start(called, outcome)
-                continue
-            del self._in_flight[number]
-            durations.add(seconds)
-            if isinstance(outcome, bytes):
-                self._buffer.put(outcome)
-            else:
-                self._reply_problem(number, outcome)
+        for called, outcome in zip(calls, outcomes, strict=True):
+            if self._in_flight.get(called.number) is task:  # Otherwise it was cancelled.
+                self._finish(called, outcome, seconds)
+
+    def _gather(self, called: Called, size: int) -> None:
+        """Let a lone submission join those of other connections with the same token."""
+        if self._admit(called.number):
+            answered = self._in_flight[called.number] = self._loop.create_future()
+            self._gathered = self._service.lone_calls.add(
+                (self, called, answered), self._token, size, self._answer_gathered
+            )
+
+    async def _answer_gathered(self, group: Group[_Lone]) -> None:
+        """Answer the calls of all connections in *group*, even if this one has ended."""
+        self._service.lone_calls.close(group)
+        outcomes = await self._commit("submit", [called for _, called, _ in group.requests])
+        seconds = self._service.now() - group.started
+        for (owner, called, answered), outcome in zip(group.requests, outcomes, strict=True):
+            if owner._gathered is group:
+                owner._gathered = None
+            if not answered.cancelled():
+                answered.set_result(None)
+                owner._variables.run(owner._finish, called, outcome, seconds)
+
+    def _commit(self, name: str, calls: list[Called]) -> Awaitable[list[Outcome]]:
+        _fits, run = _GROUPED[name]
+        if self._permit is not None:
+            try:
+                go_on_with(self._permit.acting_as(CALLS[name].roles))
+            except Problem:  # Then `run` finds that the caller lacks the role.
+                go_on_with(self._permit)
+        return run(self._service, calls, CALLS[name].roles)
+
+    def _finish(self, called: Called, outcome: Outcome, seconds: float) -> None:
+        """Send the reply to a call of a group, or run the call on its own."""
+        if outcome is None or callable(outcome):
+            self._start(called, outcome)
+            return
+        del self._in_flight[called.number]
+        self._service.measures.calls[called.name].add(seconds)
+        if isinstance(outcome, bytes):
+            self._buffer.put(outcome)
+        else:
+            self._reply_problem(called.number, outcome)
 
     def _cancel(self, number: int) -> None:
         """Cancel a call, unless it has been answered already."""

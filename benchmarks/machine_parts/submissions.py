@@ -84,7 +84,7 @@ async def _submit(node: _Node, bodies: list[dict[str, object]]) -> float:
     calls = [*filter(submit_groups.fits, cast("list[frames.Called]", frames.read_calls(message)))]
     outcomes = await submit_groups.submit(cast("Service", node), calls, OPEN)
     taken = time.thread_time() - start
-    assert [type(each) for each in outcomes.values()] == [bytes] * len(bodies), "a call failed"
+    assert [type(each) for each in outcomes] == [bytes] * len(bodies), "a call failed"
     return taken
 
 

@@ -69,26 +69,26 @@ def fits(call: Called) -> bool:
     return "attempt" not in step if "result" in step else step.get("attempt") == {}
 
 
-async def save(service: Service, calls: Sequence[Called], roles: Roles) -> dict[int, Outcome]:
-    """Save the steps of *calls*, and return the outcome for each call number."""
+async def save(service: Service, calls: Sequence[Called], roles: Roles) -> list[Outcome]:
+    """Save the steps of *calls*, and return the outcome of each."""
     outcomes: dict[int, Outcome] = dict.fromkeys([call.number for call in calls])
     try:
         if (caller := renewed_caller()) is not None:
             caller.check_roles(roles)
         if service.rules < STEPS_FROM or (caller is not None and caller.is_limited):
-            return outcomes
+            return [None] * len(calls)
         commands = {call.number: each for call in calls if (each := _command(call)) is not None}
         if service.rules < NEWEST_VERSION and any(
             service.rules < rules_for(each) for each in commands.values()
         ):
-            return outcomes
+            return [None] * len(calls)
         results = await service.propose_each(commands.values())
         for (number, command), result in zip(commands.items(), results, strict=True):
             outcomes[number] = _outcome(service, number, command, result)
     except Exception as error:  # noqa: BLE001 - The caller needs a reply to every call.
         failure = _problem(error)
-        return {number: outcome or failure for number, outcome in outcomes.items()}
-    return outcomes
+        return [outcome or failure for outcome in outcomes.values()]
+    return list(outcomes.values())
 
 
 def _command(call: Called) -> AddSteps | None:

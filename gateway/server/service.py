@@ -49,6 +49,7 @@ from quorate.gateway.server import clear_values, recorded_reads
 from quorate.gateway.server.auditing import audited, current_actions
 from quorate.gateway.server.costly_answers import CostlyAnswers
 from quorate.gateway.server.event_readers import Readers
+from quorate.gateway.server.gathering import Gathering
 from quorate.gateway.server.history import Recorder
 from quorate.gateway.server.installation import Installation
 from quorate.gateway.server.measurements import Measures
@@ -124,6 +125,7 @@ class Service:
     costly_answers: CostlyAnswers = field(default_factory=CostlyAnswers)
     counted_waits: CostlyAnswers = field(default_factory=CostlyAnswers)  # These take longer.
     readers: Readers = field(default_factory=Readers)
+    lone_calls: Gathering[Any] = field(default_factory=Gathering)  # See `websocket_calls.py`.
     peers: set[Peer] = field(default_factory=set)
     start_id: str = field(default_factory=lambda: f"{random_bits(32):08x}")  # For topics.
     is_stopping: bool = False  # If true, new requests are refused.

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Iterable, Mapping
-from contextvars import Context
 from functools import partial
 
 from aiohttp import web
@@ -24,7 +23,7 @@ from quorate.gateway.routing.calls import formats_of
 from quorate.gateway.schema import problems
 from quorate.gateway.schema.outcomes import INDEX
 from quorate.gateway.schema.problems import Problem
-from quorate.gateway.server.admission import STARTS_MAX
+from quorate.gateway.server.gathering import Gathering, Group
 from quorate.gateway.server.repeated_requests import (
     Response,
     ShortcutConnection,
@@ -40,11 +39,6 @@ from quorate.gateway.wire.headers import listed
 from quorate.gateway.wire.preferences import MINIMAL
 
 ROUTE = routes.submit
-GROUP_BYTES_MAX = 128 << 10  # A group with more gets no further request.
-# A log entry costs the nodes as much as twenty submissions. So a group waits for up to this long
-# while others are being committed, or for the next requests of many callers just answered.
-GROWING_SECONDS = 0.005
-CALLERS_MANY = 8
 
 _log = logging.getLogger(__name__)
 
@@ -61,14 +55,8 @@ class _Sender(Struct):
     last_lines: str  # The last headers of a response with a task.
 
 
-class _Group(Struct, eq=False):
-    """The requests with one token that are committed together."""
-
-    started: float
-    first: _Sender
-    requests: list[tuple[_Sender, Mapping[str, str], bytes]]
-    size: int = 0
-    timer: asyncio.TimerHandle | None = None
+_Request = tuple[_Sender, Mapping[str, str], bytes]  # With its headers and its body.
+_Group = Group[_Request]
 
 
 class HttpSubmissions:
@@ -76,12 +64,7 @@ class HttpSubmissions:
 
     def __init__(self, service: Service) -> None:
         self._service = service
-        self._loop = asyncio.get_running_loop()
-        self._growing: dict[str | None, _Group] = {}  # By token.
-        self._running: dict[_Group, asyncio.Task[None]] = {}
-        self._committing = 0  # How many groups.
-        self._expected = 0  # How many more requests the callers of the last group may send.
-        self._expected_until = 0.0
+        self._gathering: Gathering[_Request] = Gathering()
 
     def invite(self, request: web.Request, permit: Permit | None) -> None:
         """Take the later submissions of the connection on which *request* has succeeded."""
@@ -97,64 +80,26 @@ class HttpSubmissions:
 
     async def answered(self) -> None:
         """Wait until all requests are answered. A stopping node takes no new ones."""
-        self._start_all()
-        await asyncio.gather(*self._running.values())
+        await self._gathering.answered()
 
     def _take(self, sender: _Sender, headers: Mapping[str, str], body: bytes) -> None:
         if self._service.is_stopping:
             sender.connection.decline()
-            return
-        group = self._growing.get(sender.token)
-        if group is None:
-            group = self._growing[sender.token] = _Group(self._loop.time(), sender, [])
-            if group.started > self._expected_until:
-                self._expected = 0
-        group.requests.append((sender, headers, body))
-        group.size += len(body)
-        self._expected -= 1
-        if len(group.requests) >= STARTS_MAX or group.size > GROUP_BYTES_MAX:
-            self._start(self._growing.pop(sender.token))
-        elif self._expected <= 0 and not self._committing:
-            self._start(group)
-        elif group.timer is None and group not in self._running:
-            group.timer = self._loop.call_later(GROWING_SECONDS, self._start, group)
-
-    def _start(self, group: _Group) -> None:
-        """The requests of the current iteration of the event loop still join *group*."""
-        if group not in self._running:
-            work = self._run(group)
-            self._running[group] = asyncio.Task(
-                work, loop=self._loop, name="group", context=Context()
-            )
-        if group.timer is not None:
-            group.timer.cancel()
-            group.timer = None
-
-    def _start_all(self) -> None:
-        for group in self._growing.values():
-            self._start(group)
+        else:
+            self._gathering.add((sender, headers, body), sender.token, len(body), self._run)
 
     async def _run(self, group: _Group) -> None:
-        try:
-            if len(self._running) > 1:  # One group alone is too small to hold up the loop.
-                await time_slices.next_step()
-            if self._growing.get(group.first.token) is group:
-                del self._growing[group.first.token]
-            if group.first.permit is not None:
-                go_on_with(group.first.permit)
-            senders, submissions = _decoded(group)
-            self._committing += 1
-            headers = await submit_groups.commit(self._service, submissions, ROUTE.roles)
-            self._committing -= 1
-            if len(self._running) > 1:
-                await time_slices.next_step()
-            await self._answer(group, zip(senders, submissions, strict=True), headers)
-        finally:
-            del self._running[group]
-        self._expected = len(senders) if len(senders) >= CALLERS_MANY else 0
-        self._expected_until = self._loop.time() + GROWING_SECONDS
-        if self._growing and not self._expected and not self._committing:
-            self._start_all()
+        running = self._gathering.running
+        if len(running) > 1:  # One group alone is too small to hold up the loop.
+            await time_slices.next_step()
+        self._gathering.close(group)
+        if (permit := group.requests[0][0].permit) is not None:
+            go_on_with(permit)
+        senders, submissions = _decoded(group)
+        headers = await submit_groups.commit(self._service, submissions, ROUTE.roles)
+        if len(running) > 1:
+            await time_slices.next_step()
+        await self._answer(group, zip(senders, submissions, strict=True), headers)
 
     async def _answer(
         self, group: _Group, results: Iterable[tuple[_Sender, Grouped]], headers: Mapping[str, str]

@@ -60,17 +60,17 @@ def fits(call: Called) -> bool:
     return call.extras.get("prefer") == MINIMAL and HEADERS.issuperset(call.extras)
 
 
-async def submit(service: Service, calls: Sequence[Called], roles: Roles) -> dict[int, Outcome]:
-    """Submit the tasks of *calls*, and return the outcome for each call number."""
+async def submit(service: Service, calls: Sequence[Called], roles: Roles) -> list[Outcome]:
+    """Submit the tasks of *calls*, and return the outcome of each."""
     group = [Grouped(call.members, _headers_of(call.extras), _MSGPACK) for call in calls]
     index = int((await commit(service, group, roles)).get(INDEX, 0))
-    outcomes: dict[int, Outcome] = {}
+    outcomes: list[Outcome] = []
     for call, each in zip(calls, group, strict=True):
         if isinstance(result := each.result, SubmittedTask):
             status, value = 200 if result.is_duplicate else 201, pack(with_receipt(result))
-            outcomes[call.number] = packed_reply(call.number, status, value, index)
+            outcomes.append(packed_reply(call.number, status, value, index))
         else:
-            outcomes[call.number] = result
+            outcomes.append(result)
     return outcomes
 
 

@@ -1,0 +1,111 @@
+"""Decides which submissions of different connections are committed together, and when.
+
+It does not look into them: HTTP and WebSocket each bring a function that answers a group.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Hashable
+from contextvars import Context
+from typing import Generic, TypeVar
+
+from msgspec import Struct
+
+from quorate.gateway.server.admission import STARTS_MAX
+
+GROUP_BYTES_MAX = 128 << 10  # A group with more gets no further request.
+# A log entry costs the nodes as much as twenty submissions. So a group waits for up to this long
+# while others are being committed, or for the next requests of many callers just answered.
+GROWING_SECONDS = 0.005
+CALLERS_MANY = 8
+
+T = TypeVar("T")
+
+
+class Group(Struct, Generic[T], eq=False):
+    """The requests with one token that are committed together."""
+
+    token: Hashable
+    answer: Callable[[Group[T]], Awaitable[None]]  # It must first `close` the group.
+    started: float
+    requests: list[T]
+    size: int = 0
+    timer: asyncio.TimerHandle | None = None
+    has_task: bool = False
+
+
+class Gathering(Generic[T]):
+    """The groups of one node, for one protocol."""
+
+    def __init__(self) -> None:
+        self.running: dict[Group[T], asyncio.Task[None]] = {}
+        self._loop = asyncio.get_running_loop()
+        self._growing: dict[Hashable, Group[T]] = {}  # By token.
+        self._closed: set[Group[T]] = set()
+        self._expected = 0  # How many more requests the callers of the last group may send.
+        self._expected_until = 0.0
+
+    def add(
+        self, request: T, token: Hashable, size: int, answer: Callable[[Group[T]], Awaitable[None]]
+    ) -> Group[T]:
+        """Add a request of *size* bytes to the group of *token*. A lone caller never waits."""
+        group = self._growing.get(token)
+        if group is None:
+            group = self._growing[token] = Group(token, answer, self._loop.time(), [])
+            if group.started > self._expected_until:
+                self._expected = 0
+        group.requests.append(request)
+        group.size += size
+        self._expected -= 1
+        if len(group.requests) >= STARTS_MAX or group.size > GROUP_BYTES_MAX:
+            self.start(self._growing.pop(token))
+        elif self._expected <= 0 and not self._closed:
+            self.start(group)
+        elif group.timer is None and not group.has_task:
+            group.timer = self._loop.call_later(GROWING_SECONDS, self.start, group)
+        return group
+
+    def start(self, group: Group[T]) -> None:
+        """End the wait of *group*. Requests still join it until it is closed."""
+        if not group.has_task:
+            group.has_task = True
+            self.running[group] = asyncio.Task(
+                self._run(group), loop=self._loop, name="group", context=Context()
+            )
+        if group.timer is not None:
+            group.timer.cancel()
+            group.timer = None
+
+    def close(self, group: Group[T]) -> None:
+        """Let no further request join *group*."""
+        if self._growing.get(group.token) is group:
+            del self._growing[group.token]
+        self._closed.add(group)
+
+    async def answered(self) -> None:
+        """Wait until all requests are answered."""
+        self._start_all()
+        await asyncio.gather(*self.running.values())
+
+    async def abandon(self) -> None:
+        """Stop waiting for commits, because all callers have gone."""
+        self._start_all()
+        for task in self.running.values():
+            task.cancel()
+        await asyncio.gather(*self.running.values(), return_exceptions=True)
+
+    def _start_all(self) -> None:
+        for group in self._growing.values():
+            self.start(group)
+
+    async def _run(self, group: Group[T]) -> None:
+        try:
+            await group.answer(group)
+        finally:
+            del self.running[group]
+            self._closed.discard(group)
+        self._expected = len(group.requests) if len(group.requests) >= CALLERS_MANY else 0
+        self._expected_until = self._loop.time() + GROWING_SECONDS
+        if self._growing and not self._expected and not self._closed:
+            self._start_all()
