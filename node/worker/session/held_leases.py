@@ -141,6 +141,7 @@ class HeldLeases:
         self._results_bytes = 0
         self._arriving: HeldBatch | None = None  # The batch of which more leases are expected.
         self._batches = 0  # How many batches wait for their response.
+        self._may_collect = True  # Whether the results may wait for more.
 
     def __len__(self) -> int:
         return len(self._by_token)
@@ -359,13 +360,20 @@ class HeldLeases:
         """Whether to call `send_batch` now.
 
         While tasks wait for a slot, the next batch is sent only after earlier batches are answered.
+        A log entry costs the nodes more than a short task costs the worker. So the results also
+        wait until half of the prefetched tasks are done, or the others have gone back.
         """
-        return bool(self._results) and not (self._batches and self.waiting)
+        if not (self._results and self.waiting):
+            return bool(self._results)
+        if self._batches:
+            return False
+        may_wait = self._may_collect and not self._free_slots
+        return not may_wait or len(self._results) >= len(self.waiting)
 
     def send_batch(self) -> None:
         """Send the collected results in one call."""
         results, self._results = self._results, []
-        self._results_bytes = 0
+        self._results_bytes, self._may_collect = 0, True
         if len(results) == 1 and not self.waiting:
             self._send(self._by_token[results[0][1]])
         elif results:
@@ -447,6 +455,9 @@ class HeldLeases:
             if self._results_bytes + outcome.size > RESULTS_BYTES_MAX:
                 self.send_batch()
             self._results_bytes += outcome.size
+            # The items of a batch handler are many already, and a timeout must not run out.
+            if held.batch is not None or held.lease.get("timeout") is not None:
+                self._may_collect = False
             self._results.append((held.task_id, held.token, outcome.result))
             if len(self._results) == BATCH_RESULTS_MAX:
                 self.send_batch()

@@ -123,6 +123,34 @@ def test_results_wait_for_the_last_batch_only_while_more_tasks_wait(wire: Wire) 
     assert wire.said()[-1] == ("complete_batch", [("t2", 2, 8), ("t3", 3, 9)])
 
 
+def test_results_wait_until_half_of_the_prefetched_tasks_are_done(wire):
+    wire.session.finished(1, Completed(7))
+    was_due = wire.session.leases.is_batch_due
+
+    wire.session.finished(2, Completed(8))
+
+    assert (was_due, wire.session.leases.is_batch_due) == (False, True)
+
+
+def test_a_result_does_not_wait_for_a_slow_handler(wire):
+    wire.session.finished(1, Completed(7))
+    wire.now += WAIT_SECONDS_MAX
+
+    wire.session.return_overdue()
+
+    assert wire.session.leases.is_batch_due
+
+
+def test_the_result_of_a_task_with_a_timeout_waits_for_no_other(wire):
+    wire.session.leases.waiting[2].lease["timeout"] = 1
+    wire.lease(5, 6, 7)
+
+    for token in (1, 2):
+        wire.session.finished(token, Completed(7))
+
+    assert wire.session.leases.is_batch_due
+
+
 @pytest.mark.parametrize(
     ("status", "value", "again"), [(200, {"refused": [2]}, [2]), (400, {}, [1, 2])]
 )
