@@ -10,6 +10,8 @@ import gc
 import sys
 import threading
 import weakref
+from collections.abc import Callable
+from functools import cache
 
 _HARMLESS = "Py_Repr"  # The objects whose `repr` is in progress. Between two runs there are none.
 
@@ -20,7 +22,7 @@ class ThreadState:
     def __init__(self) -> None:
         self._thread = threading.current_thread()
         self._probe = threading.local()
-        self._entries = _entries_of_thread()
+        self._entries = _entries_getter()()
         self._sentinel = _sentinel_in(self._probe)
         self._hooks = sys.gettrace(), sys.getprofile()
         self._before = self._count()
@@ -40,8 +42,9 @@ class ThreadState:
         return entries + weakref.getweakrefcount(self._sentinel) + of_thread
 
 
-def _entries_of_thread() -> dict[object, object]:
-    """The dictionary in which C code keeps a thread's state.
+@cache  # ctypes makes a class for each prototype, which takes longer than starting a thread.
+def _entries_getter() -> Callable[[], dict[object, object]]:
+    """A function that returns the dictionary in which C code keeps the current thread's state.
 
     Up to Python 3.12, it has an entry for each `threading.local` that the thread has used.
     """
@@ -49,11 +52,10 @@ def _entries_of_thread() -> dict[object, object]:
         import ctypes  # noqa: PLC0415 - Some builds of Python lack it.
 
         # It returns a borrowed reference, which ctypes would release if it were declared an object.
-        address = ctypes.PYFUNCTYPE(ctypes.c_void_p)(("PyThreadState_GetDict", ctypes.pythonapi))()
+        address = ctypes.PYFUNCTYPE(ctypes.c_void_p)(("PyThreadState_GetDict", ctypes.pythonapi))
     except (ImportError, AttributeError):
-        return {}
-    entries: dict[object, object] = ctypes.cast(address, ctypes.py_object).value
-    return entries
+        return dict
+    return lambda: ctypes.cast(address(), ctypes.py_object).value
 
 
 def _sentinel_in(probe: threading.local) -> object:
