@@ -162,5 +162,5 @@ class Lease(NamedTuple):
     other_code_was_cut_off: bool = False  # See `Run`.
     origin_tenant: str | None = None  # The task's tenant, or the one from which it is derived.
     holds_units: bool = False  # Whether a named limit or one of its queue counts the run.
-    # In a task's first lease: the worker, and when the task was created, could run and started.
-    first_run: tuple[str, int, int | None, int] | None = None
+    # Unless an earlier run has left a trace: the worker, and the times created, due and started.
+    first_attempt: tuple[str, int, int | None, int] | None = None

@@ -29,7 +29,7 @@ def leases_fitting(leases: Sequence[Lease], bytes_max: int) -> int:
 # Copying this is much quicker than building so large a dict for each task.
 _EMPTY = cast("types.LeasedTask", dict.fromkeys(types.LeasedTask.__annotations__))
 del _EMPTY["data_bytes"], _EMPTY["batch"], _EMPTY["other_code_was_cut_off"], _EMPTY["origin_tenant"]
-del _EMPTY["holds_units"], _EMPTY["first_run"]
+del _EMPTY["holds_units"], _EMPTY["first_attempt"]
 
 
 def shown_lease(given: Lease) -> types.LeasedTask:
@@ -52,8 +52,8 @@ def shown_lease(given: Lease) -> types.LeasedTask:
     shown["key"] = given.key
     shown["parent"] = given.parent
     shown["replay"] = given.replay
-    if given.first_run is not None:
-        shown["first_run"] = _shown_first_run(*given.first_run)
+    if given.first_attempt is not None:
+        shown["first_attempt"] = _shown_first_attempt(*given.first_attempt)
     if given.payload_bytes:
         shown["data"], shown["data_bytes"] = None, given.payload_bytes
     if given.batch is not None:
@@ -78,9 +78,9 @@ def shown_lease(given: Lease) -> types.LeasedTask:
 
 
 @lru_cache(maxsize=64)  # The tasks of one log entry have the same times.
-def _shown_first_run(
+def _shown_first_attempt(
     worker_id: str, created_at_ms: int, run_at_ms: int | None, started_at_ms: int
-) -> types.FirstRun:
+) -> types.FirstAttempt:
     return {
         "worker_id": worker_id,
         "created_at": timestamps.written(created_at_ms),

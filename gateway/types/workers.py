@@ -77,8 +77,8 @@ class PlaceInBatch(TypedDict):
     more: Annotated[bool, "Whether another task of the batch follows."]
 
 
-class FirstRun(TypedDict):
-    """The fields of a task that its first lease adds, so that a worker need not read the task."""
+class FirstAttempt(TypedDict):
+    """Further fields of a leased task that has neither failed nor been suspended yet."""
 
     worker_id: Id
     created_at: Time
@@ -123,7 +123,7 @@ class LeasedTask(TypedDict):
     holds_units: NotRequired[
         Annotated[bool, "Present if a named limit, or one of the queue, counts this run."]
     ]
-    first_run: NotRequired[FirstRun]
+    first_attempt: NotRequired[FirstAttempt]
 
 
 class Leases(TypedDict):

@@ -232,7 +232,7 @@ class Context:
     # Only the worker uses these. They are fields so that `dataclasses.replace` copies them.
     _is_origin: bool = field(default=True, repr=False, compare=False)
     _origin_tenant: str | None = field(default=None, repr=False, compare=False)
-    _first_run: Mapping[str, Any] | None = field(default=None, repr=False, compare=False)
+    _first_attempt: Mapping[str, Any] | None = field(default=None, repr=False, compare=False)
     _source: WorkflowSource | None = field(default=None, repr=False, compare=False)
     _workflow: Workflow | None = field(default=None, repr=False, compare=False)
     _secrets: RunSecrets | None = field(default=None, repr=False, compare=False)

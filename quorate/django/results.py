@@ -104,7 +104,7 @@ def in_outbox(task_id: str, submission: Submission[Any], refusal: str | None = N
 
 def from_lease(context: Context, data: Mapping[str, Any]) -> Stored:
     """Describe a running task with what its worker knows, which is nothing of earlier attempts."""
-    known = context._first_run or {
+    known = context._first_attempt or {
         "run_at": None,
         "created_at": _time_of(context.task_id),
         "started_at": datetime.now(UTC).isoformat(),

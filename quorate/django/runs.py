@@ -114,7 +114,7 @@ class Run:
 
     def _read(self) -> TaskResult[Any]:
         backend, context = self._backend, self._context
-        if context._first_run is None and backend.client not in _without_reading:
+        if context._first_attempt is None and backend.client not in _without_reading:
             try:
                 return backend.read(context.task_id, self._task)
             except Forbidden:

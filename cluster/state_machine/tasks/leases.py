@@ -347,14 +347,16 @@ def lease_of(state: State, task: Task, worker: Worker, token: int, steps: StepPa
         if state.machine_version >= ORIGIN_TENANTS_FROM
         else None,
         spec.has_limiters,
-        _first_run(state, task, run, worker) if run.deliveries == 1 else None,
+        _first_attempt(state, task, run, worker),
     )
     return _new(Lease, values)
 
 
-def _first_run(
+def _first_attempt(
     state: State, task: Task, run: Run, worker: Worker
-) -> tuple[str, int, int | None, int]:
+) -> tuple[str, int, int | None, int] | None:
+    if run.attempts or run.exceptions or (run.steps is not None and run.deliveries > 1):
+        return None
     assert run.started_at_ms is not None, "a leased task must have a start time"
     offset_ms = state.calendar_offset_ms  # Each task passes here, so this saves calls of `date_ms`.
     run_at_ms = None if task.run_at_ms is None else calendar.run_date_ms(state, task)

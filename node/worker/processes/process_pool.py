@@ -444,7 +444,7 @@ def _fields_of(context: Context) -> dict[str, Any]:
         "last_checkpoint": context.last_checkpoint,
         "_is_origin": context._is_origin,
         "_origin_tenant": context._origin_tenant,
-        "_first_run": context._first_run,
+        "_first_attempt": context._first_attempt,
     }
 
 

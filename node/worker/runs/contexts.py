@@ -67,7 +67,7 @@ def context_of(
     context.deliveries = lease.get("deliveries") or context.attempt
     context.tenant = lease.get("tenant")
     context._origin_tenant = lease.get("origin_tenant")
-    context._first_run = lease.get("first_run")
+    context._first_attempt = lease.get("first_attempt")
     context.key = lease.get("key")
     context.parent = lease.get("parent")
     context.tracestate = lease.get("tracestate")
