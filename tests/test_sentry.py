@@ -146,6 +146,7 @@ def test_each_failure_is_reported_once_with_its_own_run_and_nothing_else_is(
         (raised,) = event["exception"]["values"]
         assert (raised["type"], raised["value"]) == ("ValueError", "declined")
         assert raised["stacktrace"]["frames"][-1]["function"] == "work"
+        assert raised["stacktrace"]["frames"][-1]["vars"]["what"] == "'fail'"
         assert (event["tags"]["task_id"], event["tags"]["shop"]) == (failed[kind], "north")
         assert (event["transaction"], event.get("user"), crumbs_of(event)) == (kind, None, ["fail"])
     assert death["tags"]["task_id"] == died

@@ -43,6 +43,7 @@ from quorate.node.worker.resources import Resource
 from quorate.node.worker.retry import Retry
 from quorate.node.worker.runs.calling import Unfinished, on_loop, on_thread, with_steps
 from quorate.node.worker.runs.contexts import Reporter, RunListener, context_of
+from quorate.node.worker.runs.garbage import GARBAGE
 from quorate.node.worker.runs.handler_threads import HandlerThread, HandlerThreads, Job
 from quorate.node.worker.runs.kept_logs import keep_logs
 from quorate.node.worker.runs.large_values import LargeValues
@@ -381,10 +382,11 @@ class HandlerRun:
             self._end_with(uploading.result() if error is None else self._failure(error))
 
     def _end_with(self, outcome: Outcome) -> None:
-        # Break the reference cycles, which would keep the task's data in memory.
-        self.context._source = _ENDED
+        # Break the reference cycles, which would keep the task's data and exception in memory.
+        self.context._source, self._work = _ENDED, None
         if self._activity is not None and self._steps is not None:
             self._activity.close()
+            self._activity = None
             if isinstance(outcome, Completed):
                 self._steps.shared.uses_steps.setdefault(self._handler.name, False)
         if self._killing is not None:
@@ -401,7 +403,19 @@ class HandlerRun:
         if self._output is not None and (storing := self._output.close()) is not None:
             storing.add_done_callback(partial(self._on_stored, outcome))
         else:
-            self._listener.on_outcome(self.context.lease_token, outcome)
+            self._report(outcome)
+
+    def _report(self, outcome: Outcome) -> None:
+        """Free large garbage first, because the outcome starts the slot's next run."""
+        # Steps and batches catch exceptions, so they may leave cycles even if the run completes.
+        may_have_raised = type(outcome) is not Completed or self._link or self._handler.batching
+        if may_have_raised and not self._handler.in_process:
+            GARBAGE.collect_later(self._loop)
+            if GARBAGE.has_grown():  # The caller holds the exception until the loop's next turn.
+                self._loop.call_soon(GARBAGE.collect_if_grown)
+                self._loop.call_soon(self._listener.on_outcome, self.context.lease_token, outcome)
+                return
+        self._listener.on_outcome(self.context.lease_token, outcome)
 
     def _for_parent(self, completed: Completed) -> Outcome:
         """Fail a child whose result does not fit its annotation. No replay could get past it."""
@@ -433,7 +447,7 @@ class HandlerRun:
             outcome = STOPPED
         elif isinstance(outcome, Completed) and (rejection := storing.result()):
             outcome = Failed(f"the output cannot be stored: {rejection}")
-        self._listener.on_outcome(self.context.lease_token, outcome)
+        self._report(outcome)
 
     def _continue(self, unfinished: Unfinished) -> None:
         finishing = unfinished.finish(self.context)

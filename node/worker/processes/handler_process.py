@@ -46,6 +46,7 @@ from quorate.node.worker.outcomes import (
 from quorate.node.worker.processes.process_pool import Place, ProcessSetup
 from quorate.node.worker.resources import Resource
 from quorate.node.worker.runs.calling import Returned, completed, with_steps
+from quorate.node.worker.runs.garbage import GARBAGE
 from quorate.node.worker.runs.kept_logs import keep_logs
 from quorate.node.worker.runs.open_resources import ProcessResources
 from quorate.node.worker.runs.run_logs import mark_all_records
@@ -98,7 +99,14 @@ def main(descriptor: int, process_name: str, level: str) -> None:
                 if setup.get("keeps_logs"):
                     around.insert(0, reporter.keep_logs)
                 inside = [reporter.send_variables] if setup.get("middleware") else []
-                reporter.finish(_run((module, name), context, arguments, setup, around, inside))
+                outcome = _run((module, name), context, arguments, setup, around, inside)
+                is_clean = type(outcome) is Completed and not (context._workflow or context.items)
+                answers.link = None
+                del context, arguments
+                if not is_clean:
+                    GARBAGE.collect_if_grown()
+                reporter.finish(outcome)
+                del outcome
 
 
 def _prepare(place: Place, setup: ProcessSetup, resources: Mapping[Resource[Any], Any]) -> None:

@@ -63,21 +63,24 @@ class HandlerThread(threading.Thread):
         """Returns whether the thread goes on."""
         if (job := self._jobs.get()) is None:
             return False
-        future = job.future
+        loop = job.future.get_loop()
         settle: Callable[[Any], None]
         try:
-            settle, value = future.set_result, job.variables.run(job.work)
+            settle, value = job.future.set_result, job.variables.run(job.work)
             goes_on = state is not None and state.is_unchanged()
         except BaseException as error:  # noqa: BLE001 - Any exception fails the attempt.
-            settle, value, goes_on = future.set_exception, error, False
+            settle, value, goes_on = job.future.set_exception, error, False
         if os.getpid() != self._pid:  # The handler has forked. With uvloop, a return could crash.
             os._exit(_exit_status(value))
         self.is_as_new = goes_on
         try:
             if not (goes_on and self._variables.run(job.finish, value)):
-                future.get_loop().call_soon_threadsafe(_settle, future, settle, value)
+                # An exception refers to this frame, which must not keep it alive in turn.
+                handed_over = [(job.future, settle, value)]
+                del job, settle, value
+                loop.call_soon_threadsafe(_settle, handed_over)
         except RuntimeError:
-            if not future.get_loop().is_closed():
+            if not loop.is_closed():
                 raise
             return False
         return goes_on
@@ -142,6 +145,7 @@ def _exit_status(ended: object) -> int:
     return (code or 0) & 0xFF if isinstance(code, int | None) else 1
 
 
-def _settle(future: asyncio.Future[Any], settle: Callable[[Any], None], value: Any) -> None:
+def _settle(handed_over: list[tuple[asyncio.Future[Any], Callable[[Any], None], Any]]) -> None:
+    future, settle, value = handed_over.pop()
     if not future.done():
         settle(value)

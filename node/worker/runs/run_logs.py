@@ -73,6 +73,14 @@ def log_thread() -> Iterator[None]:
         thread.join(FLUSH_SECONDS)
 
 
+def after_pending_records(job: _Job) -> None:
+    """Call *job* once the log handlers have had all earlier records, on the log thread if any."""
+    if (backlog := _wrapping.backlog) is None:
+        job()
+    else:
+        backlog.put(job)
+
+
 def log_end(level: int, context: Context, outcome: Outcome, seconds: float) -> None:
     """Log the end of a run, unless it has a line already, as failures and timeouts have."""
     if isinstance(outcome, Completed) and context.cancelled.reason in (None, "cancelled"):
@@ -151,3 +159,4 @@ def _guarded(handle: _Job, record: logging.LogRecord) -> None:
 def _work_off(backlog: queue.SimpleQueue[_Job | None]) -> None:
     for job in iter(backlog.get, None):
         job()
+        del job  # Its record may have an exception, and with that a handler's variables.
