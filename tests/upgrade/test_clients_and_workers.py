@@ -237,6 +237,12 @@ SEEN_BY_PROGRAMS = {
         "large": 1_100_000,
         "steps": ["cover/draw#1"],
     },
+    "0.6.0": {
+        "sum": 10,
+        "preview": ["charge#2", "resume"],
+        "billed": ["ada", "bob"],
+        "charged": ["ada", "bob", "bob"],
+    },
 }
 
 
