@@ -50,6 +50,14 @@ def test_completion_offers_the_names_of_the_table_and_each_exists():
     assert offered == {*exports.HOMES, "quorate.types", "Annotated"} - {"Encrypted"}
 
 
+def test_completion_offers_only_members_that_exist():
+    values = [getattr(quorate, name) for name in public(quorate)]
+
+    assert [
+        (each, name) for each in values for name in public(each) if not hasattr(each, name)
+    ] == []
+
+
 @pytest.mark.parametrize("package", [quorate, gateway, node])
 def test_import_star_replaces_no_common_name(package):
     names = {}

@@ -327,7 +327,7 @@ def batch_task(
             function,
             cast("SubmitOptions", options),
             in_process=process,
-            first="context" if has_context else "data",
+            has_context=has_context,
             former_names=former_names,
             require_encryption=require_encryption,
         )

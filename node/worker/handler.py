@@ -48,7 +48,7 @@ from quorate.gateway.conversion.sorted_sets import with_sorted_sets
 from quorate.gateway.mistakes import suggestion
 from quorate.node.worker.context import Context, GiveUp, NotStarted, as_current
 from quorate.node.worker.inbox import Inbox
-from quorate.node.worker.other_verbs import OtherVerbs
+from quorate.node.worker.other_verbs import explain_missing
 from quorate.node.worker.readings import Mismatch, Reading, TwoReadings
 from quorate.node.worker.renames import checked_steps, checked_types
 from quorate.node.worker.signatures import (
@@ -74,7 +74,7 @@ MatchSteps = Literal["inputs", "number"]
 new_handlers: ContextVar[list[Handler[..., Any]]] = ContextVar("new_handlers")
 
 
-class Handler(OtherVerbs, Generic[P, R]):
+class Handler(Generic[P, R]):
     """A function that runs tasks of one type. Calling the handler only calls the function."""
 
     batching: dict[str, Any] | None = None  # For a batch handler: `size`, `wait` and `per_tenant`.
@@ -87,7 +87,8 @@ class Handler(OtherVerbs, Generic[P, R]):
         *,
         in_process: bool = False,
         new_thread: bool = False,
-        first: First = "context",
+        has_context: bool = True,
+        first: First | None = None,
         match_steps: MatchSteps | None = None,
         former_names: Sequence[str] = (),
         renamed_steps: Mapping[str, str] | None = None,
@@ -118,7 +119,7 @@ class Handler(OtherVerbs, Generic[P, R]):
                 f"the handler of {name!r} does not run on a thread: new_thread=True needs a plain"
                 " function without process=True"
             )
-        self._read_signature(first)
+        self._read_signature(first or ("context" if has_context else "data"))
         update_wrapper(self, function)
         new_handlers.get([]).append(self)
         self._evaluated: dict[str, Annotation] = {}  # The copies that `using` makes share it.
@@ -172,6 +173,9 @@ class Handler(OtherVerbs, Generic[P, R]):
                 f"the {kinds[0]} of {self.name} is Encrypted, but that of the handler which calls"
                 f" it is not: declare {kinds[0]}=… there too, or run it as a child"
             )
+
+    if not TYPE_CHECKING:  # Type checkers would take any name for granted.
+        __getattr__ = explain_missing
 
     def __repr__(self) -> str:
         return f"<handler of {self.name!r}>"
@@ -271,6 +275,11 @@ class Handler(OtherVerbs, Generic[P, R]):
             submission.data, submission.argument = {**members, ARGUMENT: argument}, ALL_ARGUMENTS
         submission.returns, submission.reports = self.returns, self.reports
         return submission
+
+    @property
+    def object_parameter(self) -> str | None:
+        """The parameter that may get a whole object whose members name no parameter."""
+        return self.reading.object_parameter
 
     @cached_property
     def returns(self) -> Annotation:

@@ -5,8 +5,6 @@ Their options and handles differ from ours, so an alias would only move the erro
 
 from __future__ import annotations
 
-from typing import NoReturn
-
 _ADVICE = {
     verb: advice
     for verbs, advice in {
@@ -28,22 +26,10 @@ _ADVICE = {
 }
 
 
-class OtherVerbs:
-    """Has none of these methods. `__getattr__` would slow down all other attributes."""
-
-    def __dir__(self) -> list[str]:
-        return [name for name in super().__dir__() if name not in _ADVICE or hasattr(self, name)]
-
-
-class _Missing:
-    def __init__(self, verb: str) -> None:
-        self._verb = verb
-
-    def __get__(self, handler: object, _owner: type | None = None) -> NoReturn:
-        advice = _ADVICE[self._verb].format(getattr(handler, "__name__", "handler"))
-        # With a name of its own, the error gets no "Did you mean" from Python.
-        raise AttributeError(f"a handler has no {self._verb!r}: write {advice}", name=self._verb)
-
-
-for _verb in _ADVICE:
-    setattr(OtherVerbs, _verb, _Missing(_verb))
+def explain_missing(handler: object, name: str) -> object:
+    """The `__getattr__` of handlers. If the verbs were descriptors, completion would offer them."""
+    if name not in _ADVICE:
+        return object.__getattribute__(handler, name)  # This raises the original error again.
+    advice = _ADVICE[name].format(getattr(handler, "__name__", "handler"))
+    # With a name of its own, the error gets no "Did you mean" from Python.
+    raise AttributeError(f"a handler has no {name!r}: write {advice}", name=name)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import decimal
 import functools
 import inspect
+import rlcompleter
 from dataclasses import dataclass
 from datetime import date
 from typing import Annotated, Any, Literal, Protocol, TypedDict, Unpack
@@ -328,6 +329,12 @@ def test_the_verbs_of_other_queues_point_to_submit(verb):
     with pytest.raises(AttributeError, match=rf"no '{verb}': write .*add\.submit\("):
         getattr(add, verb)
     assert verb not in dict(inspect.getmembers(add))
+
+
+def test_completion_offers_only_what_a_handler_has():
+    offered = rlcompleter.Completer({"add": add}).attr_matches("add.")
+
+    assert [each for each in offered if not hasattr(add, each.strip("()").split(".")[1])] == []
 
 
 @pytest.mark.slow

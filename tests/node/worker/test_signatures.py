@@ -9,7 +9,7 @@ from typing import Annotated, Any
 
 import pytest
 
-from quorate import BlockingClient, Context, TaskFailed, task
+from quorate import BlockingClient, Context, Handler, TaskFailed, task
 from quorate.node.testing.cluster import MemoryCluster
 
 
@@ -150,3 +150,10 @@ def test_workers_run_all_kinds_of_handlers_without_a_context():
         assert [each.result(timeout=60) for each in handles] == ["Hello a", 1.5, 4, "tock"]
         with pytest.raises(TaskFailed, match="ZeroDivisionError"):
             client.submit(divide, 1, 0).result(timeout=60)
+
+
+def test_a_handler_that_is_made_without_a_context_gives_its_first_parameter_the_data():
+    handler = Handler("echo", lambda context: context, {}, has_context=False)
+
+    assert handler.object_parameter == "context"
+    assert handler.call(Context(), handler.bind(handler.submission(7).data)) == 7
