@@ -20,6 +20,8 @@ from quorate.chaos.lab.tcp_proxy import Direction, Relay
 from quorate.chaos.targets.target import Kind, NetworkLink, Unsupported
 from quorate.cluster.errors import QuorateError
 
+_Links = Iterable[NetworkLink] | None
+
 
 class NotInjected(QuorateError):
     """A fault could not be injected, and nothing has changed. The message says why."""
@@ -30,26 +32,33 @@ class FaultInjector(TestCluster):
 
     @asynccontextmanager
     async def cut(
-        self, name: str, target: str, links: Iterable[NetworkLink]
+        self, name: str, target: str, links: _Links = None, *, ways: _Links = None
     ) -> AsyncIterator[None]:
         """Cut these network links while the context is open."""
-        async with self.impaired(name, target, self.target.cut(links)):
+        async with self.impaired(name, target, self.target.cut(_either(links, ways))):
             yield
 
     @asynccontextmanager
     async def broken_off(
-        self, name: str, target: str, links: Iterable[NetworkLink]
+        self, name: str, target: str, links: _Links = None, *, ways: _Links = None
     ) -> AsyncIterator[None]:
         """Reset connections on these links and refuse new ones. Nodes notice this at once."""
-        async with self.impaired(name, target, self.target.reset(links)):
+        async with self.impaired(name, target, self.target.reset(_either(links, ways))):
             yield
 
     @asynccontextmanager
     async def slowed(
-        self, name: str, target: str, links: Iterable[NetworkLink], *, delay_seconds: float
+        self,
+        name: str,
+        target: str,
+        links: _Links = None,
+        *,
+        delay_seconds: float,
+        ways: _Links = None,
     ) -> AsyncIterator[None]:
         """Delay everything that is sent over these links."""
-        async with self.impaired(name, target, self.target.slow(links, delay_seconds)):
+        slowing = self.target.slow(_either(links, ways), delay_seconds)
+        async with self.impaired(name, target, slowing):
             yield
 
     @asynccontextmanager
@@ -339,3 +348,11 @@ class FaultInjector(TestCluster):
         self.faults.append(Fault(name, target, injected, self.healed, bites))
         told = ", ".join(f"{what}: {count}" for what, count in bites.items())
         self.say(f"fault ends: {name}, {target} ({told})")
+
+
+def _either(links: _Links, ways: _Links) -> Iterable[NetworkLink]:
+    """Experiments for Quorate 0.1.0 pass the links as `ways`."""
+    given = ways if links is None else links
+    if given is None:
+        raise TypeError("missing a required argument: 'links'")
+    return given
