@@ -37,6 +37,7 @@ integrations: $(VENV)/.for-development ## Run the long tests with Docker, Kubern
 		scripts/timed 'make integrations' \
 		scripts/docker-engine $(bin)/python -m pytest --suite=integration $(TEST_FLAGS)
 	@scripts/timed 'Airflow' scripts/test-airflow '$(VENV)'
+	@scripts/timed 'Wagtail' scripts/test-wagtail '$(VENV)'
 	@scripts/timed 'The oldest Celery' scripts/test-with '$(VENV)' celery==5.5.0 tests/celery
 	@scripts/timed 'The oldest asgiref' scripts/test-with '$(VENV)' asgiref==3.9.1 tests/django
 	@$(MAKE) --no-print-directory newest cover pythons
