@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
-import inspect
 import logging
 import os
 import socket
@@ -44,6 +43,7 @@ from quorate.node.worker.outcomes import (
     failure,
 )
 from quorate.node.worker.processes.process_pool import Place, ProcessSetup
+from quorate.node.worker.processes.process_resources import named_by
 from quorate.node.worker.resources import Resource
 from quorate.node.worker.runs.calling import Returned, completed, with_steps
 from quorate.node.worker.runs.garbage import GARBAGE
@@ -85,8 +85,8 @@ def main(descriptor: int, process_name: str, level: str) -> None:
         with closing(ProcessResources(setup.get("replaced", ()))) as resources:
             for module, name, fields, arguments in messages:
                 if fields is None:
-                    _prepare((module, name), setup, resources)
-                    _Reporter(connection, lock, None).say("ready")
+                    is_prepared = _prepare((module, name), setup, resources)
+                    _Reporter(connection, lock, None).say("ready", is_prepared)
                     continue
                 reporter = _Reporter(connection, lock, fields["lease_token"])
                 reporter.say("begun")
@@ -109,14 +109,14 @@ def main(descriptor: int, process_name: str, level: str) -> None:
                 del outcome
 
 
-def _prepare(place: Place, setup: ProcessSetup, resources: Mapping[Resource[Any], Any]) -> None:
-    """Import a handler, and open the resources that its code names, before a timeout begins."""
+def _prepare(place: Place, setup: ProcessSetup, resources: Mapping[Resource[Any], Any]) -> bool:
+    """Import a handler, and open the resources that its code names. Returns whether that worked."""
     # The run repeats what fails here, and reports the error.
     with suppress(BaseException):
-        handler = _load(place, setup)[0]
-        for value in inspect.getclosurevars(inspect.unwrap(handler.function)).globals.values():
-            if type(value) is Resource:
-                _ = resources[value]
+        for each in named_by(_load(place, setup)[0]):
+            _ = resources[each]
+        return True
+    return False
 
 
 def _messages(connection: socket.socket) -> Iterator[Any]:
@@ -165,9 +165,9 @@ class _Reporter:
             with suppress(OverflowError, TypeError, UnicodeError):  # msgpack has no such value.
                 self._send("variable", each)
 
-    def say(self, state: str) -> None:
+    def say(self, state: str, *details: object) -> None:
         """Say that the process is `ready` for a handler, or has `begun` a run."""
-        self._send(state)
+        self._send(state, *details)
 
     def finish(self, outcome: Outcome) -> None:
         """Send the outcome of the run."""

@@ -15,6 +15,7 @@ import os
 import signal
 import socket
 import sys
+from collections.abc import Iterable
 from typing import Any, Self, TypedDict
 
 import msgpack
@@ -145,11 +146,32 @@ class Processes:
                 self._keep(process)
             return result
 
+    async def start_for(self, handlers: Iterable[Handler[..., Any]]) -> bool:
+        """Start an idle process. Returns whether it has the handlers and their resources ready."""
+        try:
+            self._idle.append(process := await _Process.start(self._name, self._setup))
+        except NotStarted:
+            return False
+        with contextlib.suppress(_DiedBeforeRun):
+            for each in handlers:
+                await process.prepare((each.function.__module__, each.function.__qualname__))
+            if process.has_prepared_all:
+                return True
+        await process.end()
+        self._idle.remove(process)
+        return False
+
     async def close(self) -> None:
         """Stop the idle processes. Call this only after all runs have ended."""
         self._is_closed = True
         await asyncio.gather(*self._ending, *(process.end() for process in self._idle))
         self._idle.clear()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_raised: object) -> None:
+        await self.close()
 
     def _take(self, place: Place) -> _Process | None:
         """Take the idle process that can run the handler soonest, if there is any."""
@@ -212,6 +234,7 @@ class _Process:
         self.is_idle = True  # Whether the process can run another task.
         self.runs = 0  # How many runs the process has begun.
         self.places: set[Place] = set()  # The handlers that it was asked to prepare for.
+        self.has_prepared_all = True  # Whether none of those has raised an error so far.
         self._preparing: list[float] = []  # When each unanswered request to prepare was sent.
         self._has_begun = False  # Whether it has begun the current run.
         self.pid = process.pid
@@ -266,7 +289,9 @@ class _Process:
             self._preparing.append(asyncio.get_running_loop().time())
             self._send(*place, None, None)
         while self._preparing:
-            if (await self._next())[1] == "ready":
+            _token, kind, *values = await self._next()
+            if kind == "ready":
+                self.has_prepared_all &= all(values)
                 del self._preparing[0]
 
     async def run(

@@ -69,14 +69,16 @@ class WorkerResources:
         changed = (each for each, source in self._sources.items() if source is not each)
         return [each.name for each in changed if each not in self.deferred]
 
-    async def open(self) -> None:
-        """Open the resources that are not deferred, one after the other.
+    async def open(self, *, without: Collection[Resource[Any]] = ()) -> None:
+        """Open the resources that are neither open nor deferred, one after the other.
 
         Raises:
             ResourceFailed: one could not be opened.
         """
         self._loop, self._variables = asyncio.get_running_loop(), contextvars.copy_context()
         for each, source in self._sources.items():
+            if each in without or each in self.values:
+                continue
             if isinstance(source, Resource):
                 self._held.append(_Held(source, self._on_failure))
                 self.values[each] = await self._held[-1].opened()

@@ -1,0 +1,58 @@
+"""Keeps the resources that only handlers' processes need out of the worker's own process.
+
+Any code may rely on the side effects of a resource without naming it. So the worker leaves out no
+resource if it runs a handler itself, and none that comes before a resource that it opens.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Collection
+from itertools import takewhile
+from typing import Any
+
+from quorate.node.worker.handler import Handler
+from quorate.node.worker.processes.process_pool import Processes
+from quorate.node.worker.resources import Resource
+from quorate.node.worker.runs.open_resources import WorkerResources
+
+
+async def open_where_needed(
+    resources: WorkerResources, handlers: Collection[Handler[..., Any]], processes: Processes
+) -> None:
+    """Open each resource in the worker or in a first process, which then waits for tasks.
+
+    Raises:
+        ResourceFailed: one could not be opened.
+    """
+    users = _only_for_processes(resources, handlers)
+    await resources.open(without=users)
+    if users and not await processes.start_for(users.values()):
+        # If a resource is the reason, this raises its error. Runs report any other reason.
+        await resources.open()
+
+
+def named_by(handler: Handler[..., Any]) -> list[Resource[Any]]:
+    """The resources among the global variables that the handler's own code names."""
+    try:
+        variables = inspect.getclosurevars(inspect.unwrap(handler.function)).globals
+    except (TypeError, ValueError):  # It is no function, or its closure has an empty cell.
+        return []
+    return [each for each in variables.values() if type(each) is Resource]
+
+
+def _only_for_processes(
+    resources: WorkerResources, handlers: Collection[Handler[..., Any]]
+) -> dict[Resource[Any], Handler[..., Any]]:
+    """The resources that the worker does not need, each with a handler that names it."""
+    if not all(each.in_process for each in handlers):
+        return {}
+    users: dict[Resource[Any], Handler[..., Any]] = {}
+    for handler in handlers:
+        named = named_by(handler)
+        if not any(e in resources.deferred or e.name in resources.replaced for e in named):
+            # An async resource may do background work, whose failure must stop the worker.
+            users |= {each: handler for each in named if not each.is_async}
+    at_start = [e for e in resources.declared if not (e.is_outbox or e in resources.deferred)]
+    last = set(takewhile(users.__contains__, reversed(at_start)))
+    return {each: users[each] for each in at_start if each in last}
