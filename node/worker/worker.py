@@ -38,6 +38,7 @@ from quorate.node.worker.loading.missing_limits import create_missing
 from quorate.node.worker.middleware import RunMiddleware, checked
 from quorate.node.worker.outcomes import Completed, Failed, Outcome
 from quorate.node.worker.processes.process_pool import Processes, ProcessSetup
+from quorate.node.worker.processes.process_resources import open_where_needed
 from quorate.node.worker.runs.blocked_runs import BlockedRuns
 from quorate.node.worker.runs.contexts import RunListener
 from quorate.node.worker.runs.handler_threads import HandlerThreads
@@ -287,8 +288,10 @@ class _Runner(SessionDriver):
         if self._shared.refusal:
             log.warning("%s", self._shared.refusal)
         with cluster_of_worker(self._urls, self._credentials):
-            async with self._resources:
-                await unless_set(self._is_stopping, self._resources.open())
+            async with self._resources, self._processes:
+                handlers = self._handlers.values()
+                opening = open_where_needed(self._resources, handlers, self._processes)
+                await unless_set(self._is_stopping, opening)
                 if self._limits:
                     creating = create_missing(self._limits, self._urls, self._credentials)
                     await unless_set(self._is_stopping, creating)
