@@ -18,3 +18,12 @@ def share_one_heap() -> None:
 
         if mallopt := getattr(ctypes.CDLL(None), "mallopt", None):  # musl has none.
             mallopt(_M_ARENA_MAX, 1)
+
+
+def release_free_pages() -> None:
+    """Return freed memory to the system. glibc keeps small blocks unless it is asked."""
+    if sys.platform == "linux":
+        import ctypes  # noqa: PLC0415 - Only Linux needs it.
+
+        if malloc_trim := getattr(ctypes.CDLL(None), "malloc_trim", None):  # musl has none.
+            malloc_trim(0)

@@ -14,6 +14,7 @@ import contextvars
 import gc
 import weakref
 
+from quorate.cluster.system.allocator import release_free_pages
 from quorate.cluster.system.clocks import monotonic_seconds
 from quorate.cluster.system.own_memory import MemoryGrowth
 from quorate.node.worker.runs.run_logs import after_pending_records
@@ -54,6 +55,7 @@ class Garbage:
             return
         began = monotonic_seconds()
         gc.collect()
+        release_free_pages()  # Otherwise new garbage could fill them without any growth.
         self._delay_seconds = max(DELAY_SECONDS_MIN, (monotonic_seconds() - began) / TIME_SHARE_MAX)
         self._growth.reset()
 

@@ -4,12 +4,14 @@ import asyncio
 import gc
 import logging
 import mmap
+import platform
 import threading
 import weakref
 
 import pytest
 
 from quorate import middleware, task
+from quorate.cluster.system.own_memory import MemoryGrowth
 from quorate.node.worker import executor
 from quorate.node.worker.runs import garbage
 from quorate.node.worker.runs.run_logs import LOGGER_HANDLE, log_thread
@@ -156,6 +158,21 @@ async def test_a_late_log_handler_sees_the_variables_before_they_are_freed(logge
         await asyncio.to_thread(until, lambda: not alive)
 
     assert "_held" in seen
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="it needs malloc_trim")
+def test_a_collection_returns_small_blocks_to_the_system():
+    collector, blocks = garbage.Garbage(), []
+    while not collector.has_grown():
+        blocks += [b"x" * size for size in [2_000] * 1_000]
+    _scattered, growth = blocks[999::1_000], MemoryGrowth()
+    blocks.append(blocks)
+    del blocks
+
+    collector.collect_if_grown()
+
+    assert growth.in_bytes() < -garbage.GROWTH_BYTES_MAX / 2
 
 
 def test_a_test_gets_the_exception_with_its_variables(quorate_cluster):

@@ -1,4 +1,7 @@
-"""A real worker does not grow, however its attempts end. `-s` shows the figures."""
+"""A real worker does not grow, however its attempts end.
+
+QUORATE_TEST_ATTEMPTS=1000 gives the long measurement, and `-s` shows the figures.
+"""
 
 import os
 import subprocess
