@@ -259,7 +259,14 @@ def maintenance(survey: Survey) -> Iterator[Finding]:
 
 
 def workers(survey: Survey) -> Iterator[Finding]:
-    """The tasks that have waited long have a worker that could run them."""
+    """No slot is blocked, and the tasks that have waited long have a worker that could run them."""
+    if blocked := survey.blocked_workers:
+        slots = sorted(f"{e['name']}: {e['blocked_slots']} of {e['slots']}" for e in blocked)
+        advice = (
+            "A handler ignores its timeout, or blocks its whole worker. If this lasts, restart the"
+            " worker, and use process=True or --restart-when-blocked."
+        )
+        yield Finding(Level.WARNING, "workers have blocked slots", advice, detail="; ".join(slots))
     if survey.waiting is None:
         advice = "This check needs a leader, and nodes that answer within --timeout."
         yield Finding(Level.UNKNOWN, "the waiting tasks could not be read", advice)

@@ -67,6 +67,7 @@ class Survey:
     # A sample of the pending tasks that have waited long; None if it could not be read.
     waiting: list[Object] | None = None
     has_more_waiting: bool = False
+    blocked_workers: list[Object] = field(default_factory=list)  # Those with blocked slots.
     now_ms: int = field(default_factory=wall_ms)
 
     @property
@@ -133,8 +134,17 @@ class _Surveyor:
         led = (url for id_, url in self._routes.items() if self._nodes[id_].view["quorum"])
         if url := next(led, None):
             with contextlib.suppress(*_FAILURES):
+                found.blocked_workers = await self._read_blocked_workers(url)
                 found.waiting = await self._read_waiting(url)
         return found
+
+    async def _read_blocked_workers(self, url: str) -> list[Object]:
+        page = await self._page(url, "/workers", limit=PAGE_LIMIT)
+        workers = page["workers"]
+        while cursor := page.get("next"):
+            page = await self._page(url, "/workers", limit=PAGE_LIMIT, cursor=cursor)
+            workers += page["workers"]
+        return [each for each in workers if each.get("blocked_slots") and each["status"] != "lost"]
 
     async def _read_waiting(self, url: str) -> list[Object]:
         page = await self._page(url, "/queues", limit=PAGE_LIMIT)

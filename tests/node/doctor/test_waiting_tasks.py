@@ -1,4 +1,4 @@
-"""`quorate doctor` names the task types that have waited long without a worker."""
+"""`quorate doctor` names task types that wait without a worker, and blocked workers."""
 
 import pytest
 
@@ -46,3 +46,13 @@ async def test_a_sample_is_not_taken_for_all_tasks(quorate_cluster, monkeypatch)
         await client.submit_many([Submission("served")] * 9)
 
     assert await findings(quorate_cluster.url) == [("unknown", None)]
+
+
+async def test_workers_with_blocked_slots_are_named(quorate_cluster, monkeypatch):
+    monkeypatch.setattr(survey, "PAGE_LIMIT", 1)
+    async with Client() as client:
+        for name, blocked in (("well", 0), ("frozen", 4), ("slow", 1)):
+            worker = await client.register(name=name, types=["served"], slots=4)
+            await client.heartbeat(worker["worker_id"], [], blocked_slots=blocked)
+
+    assert await findings(quorate_cluster.url) == [("warning", "frozen: 4 of 4; slow: 1 of 4")]
