@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from quorate.cluster.system import processes
-from quorate.cluster.system.process_status import status_of
+from quorate.cluster.system.process_status import children_by_parent, status_of
 
 
 def is_running(pid: int) -> bool:
@@ -14,4 +13,4 @@ def is_running(pid: int) -> bool:
 
 def children_of(pid: int) -> list[int]:
     """The direct children."""
-    return processes._children()[pid]
+    return sorted(children_by_parent().get(pid, ()))

@@ -1,15 +1,19 @@
 """What the system knows about another process: from /proc on Linux, and from `ps` on macOS.
 
-It imports only the standard library, because a worker's heartbeat process loads it by its path.
+It imports only the standard library, because a worker's heartbeat process uses it.
 """
 
+import contextlib
 import os
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-_STATE, _STARTED, _PAGES = 0, 19, 21  # Fields of /proc/PID/stat after the command's name (proc(5)).
+# Fields of /proc/PID/stat after the command's name (proc(5)).
+_STATE, _PARENT, _STARTED, _PAGES = 0, 1, 19, 21
 _PS = ("/bin/ps", "-o", "state=", "-o", "rss=", "-o", "lstart=", "-p")
+_PS_ALL = ("/bin/ps", "-A", "-o", "pid=", "-o", "ppid=")
 
 
 class Status(NamedTuple):
@@ -45,16 +49,39 @@ def status_of(pid: int) -> Status | None:
         return None
 
 
+def children_by_parent() -> dict[int, list[int]]:
+    """Map process ids to the ids of their children, as far as the system shows them."""
+    children: dict[int, list[int]] = {}
+    with contextlib.suppress(OSError):
+        for pid, parent in _parents():
+            children.setdefault(parent, []).append(pid)
+    return children
+
+
 if sys.platform == "linux":
 
+    def _fields(pid: int) -> list[bytes]:
+        return Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
+
+    def _parents() -> Iterator[tuple[int, int]]:
+        for pid in (int(each.name) for each in Path("/proc").iterdir() if each.name.isdecimal()):
+            with contextlib.suppress(OSError, IndexError):  # It has ended meanwhile.
+                yield pid, int(_fields(pid)[_PARENT])
+
     def _read(pid: int) -> Status | None:
-        fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
+        fields = _fields(pid)
         size = int(fields[_PAGES]) * os.sysconf("SC_PAGE_SIZE")
         return Status(fields[_STATE].decode(), int(fields[_STARTED]), size)
 
 else:
     import subprocess
     import zlib
+
+    def _parents() -> Iterator[tuple[int, int]]:
+        listed = subprocess.run(_PS_ALL, capture_output=True, check=False)  # noqa: S603 - A fixed command.
+        for line in listed.stdout.splitlines():
+            pid, parent = map(int, line.split())
+            yield pid, parent
 
     def _read(pid: int) -> Status | None:
         listed = subprocess.run(  # noqa: S603 - A fixed command.

@@ -8,14 +8,14 @@ import signal
 import subprocess
 import sys
 import threading
-from collections import defaultdict
 from collections.abc import Callable, Iterator
 from functools import partial
 from time import sleep  # By name, so that gevent does not replace it later.
 
+from quorate.cluster.system.process_status import children_by_parent
+
 _PR_SET_PDEATHSIG = 1  # prctl(2)
 _PARENT_POLL_SECONDS = 0.1
-_LIST_PROCESSES = ("ps", "-A", "-o", "pid=", "-o", "ppid=")  # These options are part of POSIX.
 
 if sys.platform == "linux":
     import ctypes
@@ -59,7 +59,7 @@ def kill_tree(root: int) -> None:
         command = ("taskkill", "/F", "/T", "/PID", str(root))
         subprocess.run(command, capture_output=True, check=False)  # noqa: S603 - A fixed command.
     else:
-        children = _children()
+        children = children_by_parent()
         left = [root]
         while left:
             pid = left.pop()
@@ -72,14 +72,3 @@ def _watch(parent: int) -> None:
     while os.getppid() == parent:
         sleep(_PARENT_POLL_SECONDS)
     os._exit(1)
-
-
-def _children() -> dict[int, list[int]]:
-    """Map each process id to the ids of its children. The map is empty if the host has no `ps`."""
-    children: dict[int, list[int]] = defaultdict(list)
-    with contextlib.suppress(OSError):
-        listed = subprocess.run(_LIST_PROCESSES, capture_output=True, text=True, check=False)  # noqa: S603 - A fixed command.
-        for line in listed.stdout.splitlines():
-            pid, parent = map(int, line.split())
-            children[parent].append(pid)
-    return children

@@ -19,7 +19,7 @@ ONLY_LINUX = {"chaos/targets/network_namespaces.py"}  # Elsewhere, it uses a con
 POSIX = (
     "chaos/", "cluster/crash_points.py", "cluster/raft/log_thread.py", "cluster/snapshots/fork.py",
     "cluster/system/limits.py", "node/local/", "node/queuesync/", "node/signals.py",
-    "node/worker/processes/",
+    "node/worker/processes/", "cluster/system/descendants.py",
 )  # fmt: skip
 
 

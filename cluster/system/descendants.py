@@ -1,0 +1,64 @@
+"""Finds and kills the processes that a process has started, on Linux and macOS.
+
+A process that has started a session of its own is left alone, and so are its descendants.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+from collections.abc import Collection, Iterable
+
+from quorate.cluster.system.process_status import children_by_parent
+
+_ROUNDS_MAX = 10  # A root that still runs may go on starting processes.
+
+
+def descendants_of(roots: Collection[int], *, spared: Iterable[int] = ()) -> set[int]:
+    """The descendants of *roots*, without the *spared* processes and their descendants.
+
+    Orphans are found only if their root leads a session. Then even the root may have ended.
+    """
+    children = children_by_parent()
+    sessions = {pid: _session_of(pid) for pids in children.values() for pid in pids}
+
+    def trees_of(tops: Iterable[int]) -> set[int]:
+        found = list(tops)
+        for pid in found:
+            found += (each for each in children.pop(pid, ()) if sessions[each] == sessions.get(pid))
+        return set(found)
+
+    left_out = trees_of(pid for pid in spared if pid not in roots)
+    members = {pid for pid, session in sessions.items() if session in roots}
+    return (trees_of(roots) | members).difference(roots, left_out)
+
+
+def suspend_descendants(roots: Collection[int], *, spared: Collection[int] = ()) -> set[int]:
+    """Suspend and return `descendants_of`, so that none can start another before it is killed."""
+    suspended: set[int] = set()
+    for _ in range(_ROUNDS_MAX):
+        new = descendants_of(roots, spared=spared) - suspended
+        if not new:
+            break
+        _signal(new, signal.SIGSTOP)
+        suspended |= new
+    return suspended
+
+
+def kill(pids: Iterable[int]) -> None:
+    """Kill the processes in this order, except those that have ended or belong to another user."""
+    _signal(pids, signal.SIGKILL)
+
+
+def _signal(pids: Iterable[int], number: int) -> None:
+    for pid in pids:
+        with contextlib.suppress(ProcessLookupError, PermissionError):
+            os.kill(pid, number)
+
+
+def _session_of(pid: int) -> int | None:
+    try:
+        return os.getsid(pid) if pid else None  # macOS lists its kernel as 0, which means "self".
+    except OSError:
+        return None
