@@ -107,7 +107,7 @@ def configure_logging(process_name: str, *, level: str = "info", for_people: boo
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(line_buffering=True)
     handler = logging.StreamHandler(sys.stderr)
-    is_readable = for_people and not _wants_json()
+    is_readable = for_people and not wants_json()
     handler.setFormatter(TerminalFormatter() if is_readable else formatter_for(process_name))
     handler.addFilter(partial(_is_not_printed, handler))
     _basic_config(handlers=[handler], level=level.upper(), force=True)
@@ -120,7 +120,7 @@ def configure_logging(process_name: str, *, level: str = "info", for_people: boo
 
 def formatter_for(process_name: str) -> logging.Formatter:
     """Return the formatter that suits this process's standard error and `QUORATE_LOG`."""
-    if _wants_json():
+    if wants_json():
         return JsonFormatter(process_name)
     return TerminalFormatter() if is_on_terminal() else LineFormatter(process_name)
 
@@ -143,7 +143,7 @@ def extra_text(record: logging.LogRecord) -> str:
 def is_on_terminal() -> bool:
     """Whether the log is text and goes to a terminal."""
     try:
-        return not _wants_json() and os.isatty(sys.stderr.fileno())
+        return not wants_json() and os.isatty(sys.stderr.fileno())
     except (AttributeError, OSError, ValueError):  # The stream is missing, closed, or not a file.
         return False
 
@@ -189,7 +189,8 @@ def _timestamp(record: logging.LogRecord) -> str:
     return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
-def _wants_json() -> bool:
+def wants_json() -> bool:
+    """Whether `QUORATE_LOG` asks for JSON lines."""
     return os.environ.get("QUORATE_LOG", "").lower() == "json"
 
 
@@ -199,7 +200,7 @@ def _configure_for_program(ours: logging.Handler, **options: Any) -> None:
     Quorate's lines stay if the call only sets the level, or only a format while JSON is asked for.
     """
     has_place = any(options.get(name) is not None for name in ("filename", "stream", "handlers"))
-    has_format = "format" in options and not _wants_json()
+    has_format = "format" in options and not wants_json()
     if ours in logging.root.handlers and not (has_place or has_format):
         if options.get("level") is not None:
             logging.root.setLevel(options["level"])

@@ -33,8 +33,11 @@ def stop_signals() -> tuple[asyncio.Event, asyncio.Event]:
     return asked, asked_again
 
 
-def stop_signal() -> asyncio.Event:
-    """Return an event that SIGTERM or SIGINT sets. A second signal ends the process at once."""
+def stop_signal(on_first: Callable[[], None] = lambda: None) -> asyncio.Event:
+    """Return an event that SIGTERM or SIGINT sets. A second signal ends the process at once.
+
+    *on_first* may install other handlers for the second signal.
+    """
     loop = asyncio.get_running_loop()
     asked = asyncio.Event()
 
@@ -43,6 +46,7 @@ def stop_signal() -> asyncio.Event:
         for number in STOP_SIGNALS:
             loop.remove_signal_handler(number)
             signal.signal(number, signal.SIG_DFL)
+        on_first()
 
     _handle(ask, asked)
     return asked
@@ -63,7 +67,7 @@ def ignore_sigterm() -> None:
         """Do nothing. Unlike SIG_IGN, a handler is not inherited by programs that we start."""
 
     signal.signal(signal.SIGTERM, ignore)
-    _keep_from_forks()
+    keep_from_forks()
 
 
 def _handle(ask: Callable[[], None], asked: asyncio.Event) -> None:
@@ -84,7 +88,7 @@ def _handle(ask: Callable[[], None], asked: asyncio.Event) -> None:
     # If `nohup` has set SIGHUP to be ignored, leave it ignored.
     if signal.getsignal(signal.SIGHUP) is signal.SIG_DFL:
         loop.add_signal_handler(signal.SIGHUP, hang_up)
-    _keep_from_forks()
+    keep_from_forks()
 
 
 def _leave_terminal() -> None:
@@ -107,7 +111,7 @@ _ours: dict[signal.Signals, object] = {}  # Signal handlers that a forked child 
 _masks = threading.local()
 
 
-def _keep_from_forks() -> None:
+def keep_from_forks() -> None:
     """Make sure that forked processes do not inherit the current handlers of the stop signals.
 
     Otherwise the child would ignore SIGTERM. The signal could even stop the parent, because both

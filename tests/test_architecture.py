@@ -123,6 +123,7 @@ SEAMS_OF_TIME = {
     "gateway/tracing/spans.py": "spans of the past need the time when they ended",
     "node/worker/session/session_driver.py": "measures runs shorter than a tick of the loop",
     "node/worker/session/heartbeat_process.py": "sends heartbeats on time, without an event loop",
+    "node/worker/session/watchdog.py": "watches an event loop from another process",
     "node/queuesync/frames.py": "limits how long a frame and a worker's wait may take",
     "node/local/up.py": "prints how long the cluster took to start",
 }

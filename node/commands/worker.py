@@ -6,13 +6,15 @@ import asyncio
 import os
 import shlex
 import sys
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from typing import Any
+from pathlib import Path
+from typing import Any, NamedTuple
 
 import click
 
 from quorate.cluster.state_machine.model import SLOTS_MAX
+from quorate.cluster.system.support import require_posix
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.defaults import adopt_cluster
 from quorate.gateway.client.urls import parse_urls
@@ -20,6 +22,7 @@ from quorate.gateway.tracing.active import WORKER, finish
 from quorate.gateway.tracing.active import start as start_tracing
 from quorate.node.commands.options import (
     BYTES_MAX,
+    FILE,
     SECONDS_MAX,
     Number,
     Size,
@@ -29,6 +32,7 @@ from quorate.node.commands.options import (
 )
 from quorate.node.logs import configure_logging
 from quorate.node.runtime import collect_less_often, run
+from quorate.node.signals import stop_signal
 from quorate.node.worker.handler import Handler
 from quorate.node.worker.loading.declared import limits_in
 from quorate.node.worker.loading.handlers import (
@@ -48,13 +52,29 @@ from quorate.node.worker.processes.process_exit import (
     ProcessExit,
     cancel_limit,
     exit_now,
+    kill_abandoned,
+    kill_abandoned_multiprocessing,
     limit_wait_for_threads,
+)
+from quorate.node.worker.processes.watched_process import (
+    create_liveness_file,
+    end_at_next_signal,
+    keep_ticking,
+    watch_process,
 )
 from quorate.node.worker.runs.run_logs import log_thread, mark_all_records
 from quorate.node.worker.worker import Worker, WorkerSettings, default_name
 
 RUNS_MAX = 1_000_000_000
 BUILT_IN = "quorate.node.worker.builtin_tasks"
+
+
+class ProcessOptions(NamedTuple):
+    """The options of the command that are no `WorkerSettings`."""
+
+    log_level: str
+    wants_reload: bool
+    liveness_file: Path | None
 
 
 @click.command()
@@ -124,7 +144,14 @@ BUILT_IN = "quorate.node.worker.builtin_tasks"
     "--restart-when-blocked",
     variable="QUORATE_RESTART_WHEN_BLOCKED",
     type=click.IntRange(1, SLOTS_MAX),
-    help="Restart when this many slots are blocked by handlers that do not stop; default: never.",
+    help="Restart when this many slots are blocked by handlers that do not stop, and kill a frozen"
+    " worker; default: never.",
+)
+@option(
+    "--liveness-file",
+    variable="QUORATE_LIVENESS_FILE",
+    type=FILE,
+    help="File that is locked while the worker is frozen, so that `flock -n FILE true` fails.",
 )
 @option(
     "--keep-logs",
@@ -146,14 +173,7 @@ BUILT_IN = "quorate.node.worker.builtin_tasks"
     "--check", "wants_check", is_flag=True, help="Only import the modules, and report mistakes."
 )
 @log_level_option
-def worker(
-    *,
-    modules: tuple[str, ...],
-    wants_check: bool,
-    wants_reload: bool,
-    log_level: str,
-    **options: Any,
-) -> int:
+def worker(*, modules: tuple[str, ...], wants_check: bool, **options: Any) -> int:
     """Run a worker, which executes tasks, until SIGTERM or Ctrl-C.
 
     MODULE contains @task handlers and is imported from Python's path or the working directory.
@@ -162,12 +182,13 @@ def worker(
     Without a MODULE the worker serves the built-in types process, calculate, echo, sleep, fail and
     noop. QUORATE_MODULES can name modules too, separated by spaces.
     """
+    process = ProcessOptions(*map(options.pop, ProcessOptions._fields))
     settings = settings_of(**options)
-    configure_logging(settings.name, level=log_level)
+    configure_logging(settings.name, level=process.log_level)
     mark_all_records()
-    if wants_reload and not wants_check and (status := reloading_status(modules)) is not None:
-        return status
     if not wants_check:
+        if (status := start_processes(process, settings, lambda: modules)) is not None:
+            return status
         adopt_cluster(parse_urls(settings.urls), {})  # The credentials are in the environment.
     process_exit = ProcessExit()
     handlers = _load(modules, settings.queues)
@@ -192,8 +213,23 @@ def _load(modules: Sequence[str], queues: Sequence[str] | None) -> dict[str, Han
     return handlers
 
 
-def reloading_status(modules: Iterable[str] = ()) -> int | None:
-    """Carry out `--reload`: see `run_reloading`. If it returns None, run the worker."""
+def start_processes(
+    process: ProcessOptions, settings: WorkerSettings, modules: Callable[[], Iterable[str]]
+) -> int | None:
+    """If the options ask for it, run this command in child processes, and return the exit status.
+
+    Otherwise, and in those children, return None. The caller then runs the worker with `serve`.
+    """
+    require_posix("a worker")
+    liveness_file = create_liveness_file(process.liveness_file) if process.liveness_file else None
+    kills = settings.restart_when_blocked is not None
+    if process.wants_reload and (status := _reloading_status(modules())) is not None:
+        return status
+    watch_process(settings.name, kills_when_frozen=kills, liveness_file=liveness_file)
+    return None
+
+
+def _reloading_status(modules: Iterable[str]) -> int | None:
     from quorate.node.worker.processes.reloading import run_reloading  # noqa: PLC0415 - A slow import.
 
     return run_reloading(modules)
@@ -237,23 +273,43 @@ def serve(
         handlers, settings, resources=resources, middleware=middleware, limits=limits
     )
     mark_all_records()
-    status = run(_work(task_worker, settings, Declarations(handlers, declared, apply_command)))
-    if task_worker.wants_restart:
+    try:
+        restarts = run(
+            _work(task_worker, settings, Declarations(handlers, declared, apply_command))
+        )
+    except BaseException:
+        kill_abandoned()
+        raise
+    if restarts:
         _restart()
-    return status
+    return 0
 
 
-async def _work(task_worker: Worker, settings: WorkerSettings, declarations: Declarations) -> int:
-    status = 1
-    checking = asyncio.create_task(_check_applied(task_worker, settings, declarations))
+async def _work(task_worker: Worker, settings: WorkerSettings, declarations: Declarations) -> bool:
+    """Run the worker, and return whether this process must restart."""
+    status, restarts = 1, False
+    asked = stop_signal(end_at_next_signal)
+    beside = [
+        asyncio.create_task(_stop_when(asked, task_worker)),
+        asyncio.create_task(keep_ticking()),
+        asyncio.create_task(_check_applied(task_worker, settings, declarations)),
+    ]
     try:
         with log_thread():
-            status = await task_worker.run_until_signal()
-        return status
+            await task_worker.run()
+        status, restarts = 0, task_worker.wants_restart and not asked.is_set()
+        return restarts
     finally:
-        limit_wait_for_threads(_restart if task_worker.wants_restart else partial(exit_now, status))
-        checking.cancel()
-        await asyncio.wait([checking])
+        kill_abandoned_multiprocessing()
+        limit_wait_for_threads(_restart if restarts else partial(exit_now, status))
+        for task in beside:
+            task.cancel()
+        await asyncio.wait(beside)
+
+
+async def _stop_when(asked: asyncio.Event, task_worker: Worker) -> None:
+    await asked.wait()
+    task_worker.stop()
 
 
 async def _check_applied(
@@ -271,6 +327,7 @@ def _restart() -> None:
     finish()
     sys.stdout.flush()
     sys.stderr.flush()
+    kill_abandoned()
     os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])  # noqa: S606 - Reruns our own command line.
 
 

@@ -37,6 +37,7 @@ from quorate.node.worker.loading.handlers import by_type, on_thread
 from quorate.node.worker.loading.missing_limits import create_missing
 from quorate.node.worker.middleware import RunMiddleware, checked
 from quorate.node.worker.outcomes import Completed, Failed, Outcome
+from quorate.node.worker.processes.process_exit import note_abandoned_run
 from quorate.node.worker.processes.process_pool import Processes, ProcessSetup
 from quorate.node.worker.processes.process_resources import open_where_needed
 from quorate.node.worker.runs.blocked_runs import BlockedRuns
@@ -50,6 +51,7 @@ from quorate.node.worker.runs.sentry_scopes import in_own_scopes, modules_that_s
 from quorate.node.worker.runs.thread_pools import POOL_SUBMIT
 from quorate.node.worker.runs.traces import traced
 from quorate.node.worker.runs.waits import Waiting
+from quorate.node.worker.session import watch_board
 from quorate.node.worker.session.description import Description
 from quorate.node.worker.session.output import OutputSender, RunOutput
 from quorate.node.worker.session.session_driver import SessionDriver
@@ -241,6 +243,7 @@ class _Runner(SessionDriver):
         self._batches: dict[int, BatchRun] = {}  # The same for the items of batch handlers.
         self._is_stopping = asyncio.Event()
         self._blocked = BlockedRuns(settings.restart_when_blocked)
+        self._timed_runs: watch_board.Rows | None = None  # Set by the first run with a timeout.
         self.wants_restart = False  # `run` has ended because too many slots are blocked.
 
     def _process_setup(self) -> ProcessSetup:
@@ -323,6 +326,8 @@ class _Runner(SessionDriver):
         runs: set[HandlerRun | BatchRun] = {*self._runs.values(), *self._batches.values()}
         if runs or places.is_in_use():  # A thread that outlives the worker must not log a secret.
             LOGGER_HANDLE.keep()
+        if runs:
+            note_abandoned_run()
         await asyncio.gather(*(run.abandon() for run in runs))
         await self._large.close()
         await self._output.close()
@@ -384,6 +389,8 @@ class _Runner(SessionDriver):
 
     def on_outcome(self, token: int, outcome: Outcome) -> None:
         """A task has finished running."""
+        if self._timed_runs is not None:
+            self._timed_runs.discard(token)
         run = self._runs.pop(token, None)
         if run is None:
             self._batches.pop(token, None)
@@ -395,6 +402,8 @@ class _Runner(SessionDriver):
             self._finish(token, outcome)
 
     def _on_completed_on_thread(self, token: int, completed: Completed) -> None:
+        if self._timed_runs is not None:
+            self._timed_runs.discard(token)
         run = self._runs.pop(token)
         if log.isEnabledFor(self._end_level):
             self._log_end(run, completed)
@@ -414,10 +423,20 @@ class _Runner(SessionDriver):
         run.variables_for_logs().run(log_end, self._end_level, run.context, outcome, seconds)
 
     def _stop(self, token: int) -> None:
+        if token not in self._runs and token not in self._batches:
+            return
+        reason = self._session.stop_reason(token)
+        if reason == "shutdown":
+            note_abandoned_run()
         if run := self._runs.get(token):
-            run.stop(self._session.stop_reason(token))
-        elif batch := self._batches.get(token):
-            batch.stop(token, self._session.stop_reason(token))
+            run.stop(reason)
+        else:
+            self._batches[token].stop(token, reason)
+
+    def _show_timeout(self, lease: Mapping[str, Any]) -> None:
+        if board := watch_board.current:
+            self._timed_runs = board.timed_runs
+            board.add_run(lease)
 
     def _start_batch(self, leases: Sequence[Mapping[str, Any]]) -> None:
         handler = self._handlers[leases[0]["type"]]
@@ -425,6 +444,8 @@ class _Runner(SessionDriver):
         keeps_logs = len({lease["tenant"] for lease in leases}) == 1
 
         def new_run(lease: Mapping[str, Any], listener: RunListener) -> HandlerRun:
+            if lease["timeout"]:
+                self._show_timeout(lease)
             output = RunOutput(self._output, lease["id"], lease["lease_token"], None)
             return HandlerRun(
                 handler,
@@ -455,6 +476,8 @@ class _Runner(SessionDriver):
             return
         if lease.get("steps") and has_large_results(lease["steps"]):
             lease = without_steps(lease)
+        if lease["timeout"]:
+            self._show_timeout(lease)
         run = self._runs[token] = HandlerRun(  # Keyword arguments would be slower.
             handler,
             lease,

@@ -56,6 +56,14 @@ def check_helm_values(text):
         assert given.get("env", {}).keys() <= variables()
 
 
+def check_liveness(text):
+    """The probe locks the file that the worker's variable names."""
+    assert yaml.safe_load(text)
+    ((variable, file),) = re.findall(r"(QUORATE_\w+)(?:, value)?: ([\w/-]+)", text)
+    assert variable in variables()
+    assert f'flock, -n, {file}, "true"]' in text
+
+
 def check_first_words(text, file):
     """The block has only the instructions or settings that our own *file* has."""
     first = re.compile(r"^\w+", re.MULTILINE)
@@ -144,6 +152,7 @@ CHECKS = {
     ("toml", "[[token]]"): check_tokens,
     ("toml", "[[issuer]]"): check_issuer,
     ("yaml", ("nodes:", "workers:", "autoscaling:")): check_helm_values,
+    ("yaml", ("env:", "environment:")): check_liveness,
     ("ini", ""): lambda text: check_first_words(text, "deploy/quorate-worker.service"),
     ("dockerfile", ""): lambda text: check_first_words(text, "Dockerfile"),
     ("mermaid", "flowchart"): check_flowchart,

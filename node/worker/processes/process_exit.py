@@ -6,6 +6,10 @@ rest of the interpreter's shutdown.
 
 Before that, Python waits for all threads that are not daemons, such as those of aiosqlite and of
 `asyncio.to_thread`. They may never end, so this wait gets a limit.
+
+If runs were abandoned, the process kills its descendants, so that none runs beside a task's next
+attempt. It does so last: resources may own some of them, and a handler that waits for one would
+take its end for success.
 """
 
 from __future__ import annotations
@@ -19,9 +23,16 @@ import sys
 import threading
 from collections.abc import Callable
 
+from quorate.cluster.system.descendants import descendants_of, kill, suspend_descendants
+from quorate.node.worker.session import watch_board
+
 THREADS_SECONDS = 3.0  # How long a worker that has ended waits for its handlers' threads.
+_SHORT_TURN_SECONDS = 0.000_1
+_LAST_TURN_SECONDS = 0.2
 
 log = logging.getLogger(__name__)
+
+_has_abandoned_runs = False
 
 
 class ProcessExit:
@@ -36,18 +47,21 @@ class ProcessExit:
         atexit.register(self._finish)
 
     def _finish(self) -> None:
-        if self.status is not None and threading.active_count() > 1:
-            logging.shutdown()  # This is the only `atexit` function that has not run yet.
-            os._exit(self.status)
+        if self.status is not None:
+            if threading.active_count() > 1:
+                logging.shutdown()  # This is the only `atexit` function that has not run yet.
+                _exit(self.status)
+            kill_abandoned()
 
 
 def end_process(status: int) -> None:
-    """End the process as `ProcessExit` does, if there are other threads; otherwise do nothing.
+    """End the process as `ProcessExit` does, if there are other threads; otherwise return.
 
     Use this in programs that cannot create a `ProcessExit` before they import their handlers.
     """
     if threading.active_count() > 1:
         exit_now(status)
+    kill_abandoned()
 
 
 def exit_now(status: int) -> None:
@@ -55,7 +69,39 @@ def exit_now(status: int) -> None:
     atexit._run_exitfuncs()
     with contextlib.suppress(OSError, RuntimeError):  # The output is closed, or is being written.
         sys.stdout.flush()
-    os._exit(status)
+    _exit(status)
+
+
+def note_abandoned_run() -> None:
+    """Note that a worker ends although a run has not finished."""
+    global _has_abandoned_runs
+    _has_abandoned_runs = watch_board.current is not None
+
+
+def kill_abandoned() -> None:
+    """Call `kill_descendants` if runs were abandoned."""
+    if _has_abandoned_runs:
+        kill_descendants()
+
+
+def kill_abandoned_multiprocessing() -> None:
+    """Kill the children of `multiprocessing` early, because its exit function waits for them."""
+    multiprocessing = sys.modules.get("multiprocessing") if _has_abandoned_runs else None
+    if multiprocessing and (pids := [child.pid for child in multiprocessing.active_children()]):
+        children = [pid for pid in descendants_of([os.getpid()]) if pid in pids]
+        kill([*children, *suspend_descendants(children)])
+
+
+def kill_descendants() -> None:
+    """Kill what the handlers of a worker command have started. The process must end right after."""
+    if board := watch_board.current:
+        _, *handlers = roots = board.roots(os.getpid())
+        # The search makes many system calls, and waits for the GIL after each.
+        sys.setswitchinterval(_SHORT_TURN_SECONDS)
+        descendants = suspend_descendants(roots, spared=board.watch.spared)
+        # Keep the GIL to the end, so that no handler continues after its subprocess.
+        sys.setswitchinterval(_LAST_TURN_SECONDS)
+        kill([*handlers, *descendants])
 
 
 def limit_wait_for_threads(end: Callable[[], None]) -> None:
@@ -78,6 +124,11 @@ def limit_wait_for_threads(end: Callable[[], None]) -> None:
 def cancel_limit() -> None:
     """Undo `limit_wait_for_threads`."""
     signal.setitimer(signal.ITIMER_REAL, 0)
+
+
+def _exit(status: int) -> None:
+    kill_abandoned()
+    os._exit(status)
 
 
 def _awaited_threads() -> list[str]:

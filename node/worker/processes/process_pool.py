@@ -31,6 +31,7 @@ from quorate.node.worker.handler import Handler
 from quorate.node.worker.outcomes import ProcessFailedError, ProcessNotReady, Suspended, is_stopped
 from quorate.node.worker.retry import Retry
 from quorate.node.worker.runs.run_variables import adopt
+from quorate.node.worker.session import watch_board
 from quorate.node.worker.session.output import OfStep, RunOutput
 from quorate.node.worker.steps.running.link import RunLink
 from quorate.node.worker.steps.shells.process_link import Relay
@@ -364,7 +365,11 @@ class _Process:
         may hold copies of the socket, and as long as any copy is open, the worker does not notice
         that the process has exited.
         """
+        if board := watch_board.current:  # For a worker that ends too suddenly to do this.
+            board.handler_processes.add(self.pid)
         status = await self._process.wait()
+        if board:
+            board.handler_processes.discard(self.pid)
         self._answers.close()
         if not self.is_idle or self._preparing:
             self._kill_group()

@@ -19,6 +19,7 @@ import sys
 import threading
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass
+from pathlib import Path
 from types import TracebackType
 from typing import Any, Protocol, Self
 
@@ -30,7 +31,7 @@ from quorate.gateway.client.rotation import Rotation
 from quorate.gateway.client.urls import without_password
 from quorate.gateway.threads import real_popen
 from quorate.node.logs import Rarely
-from quorate.node.worker.session import heartbeat_process
+from quorate.node.worker.session import heartbeat_process, watch_board
 from quorate.node.worker.session.lease_board import LeaseBoard
 
 RESTART_SECONDS = 0.5  # The pause before a process that has ended is replaced.
@@ -236,16 +237,18 @@ class HeartbeatSender:
 def _start_process(link: socket.socket, leases: int) -> subprocess.Popen[bytes]:
     """Start the process in its own Unix session, so that only the worker gets Ctrl-C."""
     descriptors = (link.fileno(), leases)
+    root = str(Path(__file__).parents[3])
+    watch = watch_board.current.watch if watch_board.current else None
     return real_popen()(
         # Run it without `site` and the user's environment variables, which it does not need.
         [
-            *(sys.executable, "-I", "-S", heartbeat_process.__file__, process_status.__file__),
+            *(sys.executable, "-I", "-S", heartbeat_process.__file__, root, json.dumps(watch)),
             *map(str, (*descriptors, os.getpid())),
         ],
         stdin=subprocess.DEVNULL,
         stdout=subprocess.DEVNULL,
         start_new_session=True,
-        pass_fds=descriptors,
+        pass_fds=(*descriptors, watch.descriptor) if watch else descriptors,
     )
 
 

@@ -1,7 +1,8 @@
 """The process that keeps a worker's session alive, even while a handler blocks the worker.
 
-`heartbeat.py` runs this file as a program. It imports only the standard library, so that it starts
-fast and needs little memory.
+`heartbeat.py` runs this file as a program. It imports only the standard library and a few small
+modules, so that it starts fast and needs little memory. For a worker command, it also runs
+`watchdog.py`.
 
 The worker and this process exchange lines of JSON over a socket. Shortly before each heartbeat,
 this process asks the worker how many of its slots are blocked. If the worker does not answer, all
@@ -14,7 +15,6 @@ from __future__ import annotations
 import base64
 import contextlib
 import http.client
-import importlib.util
 import json
 import math
 import mmap
@@ -23,10 +23,11 @@ import signal
 import socket
 import ssl
 import sys
+import threading
 import time
 import urllib.parse
-from collections.abc import Callable, Mapping
-from types import MappingProxyType
+from collections.abc import Callable, Collection, Mapping
+from types import MappingProxyType, ModuleType
 from typing import Any, Final
 
 ANSWER_SECONDS = 1.0  # After this time without an answer, all slots of the worker count as blocked.
@@ -37,6 +38,7 @@ _TLS_FILES = ("ca_file", "client_cert", "client_key")
 _last_good: dict[tuple[str | None, ...], ssl.SSLContext] = {}  # By the names of their files.
 TOKEN_FORMAT: Final = "Q"  # noqa: S105 - How the shared memory stores a lease token; 0 means none.
 _BEATS_A_LEASE = 3
+_PACKAGES = ("quorate", "quorate.cluster", "quorate.node", "quorate.node.worker")
 _CLUSTER_ID = "Quorate-Cluster-Id"
 _CHUNK_BYTES = 64 * 1024
 _ACCEPTED = 200
@@ -72,6 +74,12 @@ class HeartbeatLoop:
         self._arriving_after: int | None = None  # From the same report.
         self._is_reported_stuck = False  # The last heartbeat said that all slots are blocked.
         self._refused_since = math.inf  # Since when each heartbeat has been refused for its token.
+        self.lease_seconds = math.inf
+        self.lost: Collection[int] = ()  # The leases that the last response has revoked.
+
+    def tokens(self) -> list[int]:
+        """The leases that the worker holds."""
+        return [token for token in self._tokens if token]
 
     def run(self) -> None:
         """Send heartbeats while the worker runs."""
@@ -116,6 +124,7 @@ class HeartbeatLoop:
         )
         is_new = self._session is None or self._session["worker_id"] != message["worker_id"]
         self._session = message
+        self.lease_seconds = _BEATS_A_LEASE * message["interval_seconds"]
         if is_new:
             self._refused_since = math.inf
             self._ask()  # This shows the worker that the process has started.
@@ -151,7 +160,7 @@ class HeartbeatLoop:
             return
         self._is_reported_stuck = self._is_answer_due
         blocked = session["slots"] if self._is_answer_due else self._blocked_slots
-        tokens = [token for token in self._tokens if token]
+        tokens = self.tokens()
         refusals = {}
         for url in tuple(session["urls"]):
             try:
@@ -170,7 +179,7 @@ class HeartbeatLoop:
         # Leases expire only under a leader. Silence proves nothing: it may be an outage.
         if refusal := next((why for url, why in refusals.items() if self._is_ready(url)), None):
             self._refused_since = min(refused_since, began)
-            if began - self._refused_since >= _BEATS_A_LEASE * session["interval_seconds"]:
+            if began - self._refused_since >= self.lease_seconds:
                 self._end_session(refusal)
 
     def _is_ready(self, url: str) -> bool:
@@ -200,6 +209,7 @@ class HeartbeatLoop:
     def _is_settled(self, session: Any, status: int, answer: Any) -> bool:
         """Handle a response. Return False if the heartbeat must be sent to another node."""
         if status == _ACCEPTED and "lost" in answer:
+            self.lost = answer["lost"]
             self._tell("orders", session["worker_id"], answer)
         elif status == _FULL:  # The node is busy but working.
             self._plan(min(AGAIN_SECONDS, session["interval_seconds"]))
@@ -329,23 +339,42 @@ def describe(error: Exception) -> str:
     return str(reason).lower()
 
 
-def main(status_file: str, link: str, leases: str, worker_pid: str) -> None:
-    """Run as a child process of the worker, with two inherited file descriptors.
+def main(root: str, watch: str, link: str, leases: str, worker_pid: str) -> None:
+    """Run as a child process of the worker, with inherited file descriptors.
 
-    *status_file* is the path of `process_status.py`, which cannot be imported without `site`.
+    *root* is the folder of the package `quorate`. *watch* is a `Watch` or None, as JSON.
     """
     # Ignore SIGTERM, because a worker that is shutting down still needs its leases renewed.
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
-    spec: Any = importlib.util.spec_from_file_location("process_status", status_file)
-    status = importlib.util.module_from_spec(spec)
-    spec.loader.exec_module(status)
+    for name in _PACKAGES:  # Their `__init__.py` must not run, because it may need libraries.
+        package = sys.modules[name] = ModuleType(name)
+        package.__path__ = [os.sep.join((root, *name.split(".")[1:]))]  # noqa: PTH118 - A string.
+    from quorate.cluster.system.process_status import is_suspended  # noqa: PLC0415 - See above.
+
     loop = HeartbeatLoop(
         socket.socket(fileno=int(link)),
         mmap.mmap(int(leases), 0),
         worker_pid=int(worker_pid),
-        is_suspended=status.is_suspended,
+        is_suspended=is_suspended,
     )
+    if settings := json.loads(watch):
+        _run_with_watchdog(loop, settings, int(worker_pid))
+    else:
+        loop.run()
+
+
+def _run_with_watchdog(loop: HeartbeatLoop, settings: list[Any], worker_pid: int) -> None:
+    from quorate.node.worker.session import watch_board, watchdog  # noqa: PLC0415 - See `main`.
+
+    def watch() -> None:
+        board = watch_board.WatchBoard(watch_board.Watch(*settings))
+        watchdog.Watchdog(board, loop, worker_pid).run()
+        os._exit(0)
+
+    thread = threading.Thread(target=watch, daemon=True)
+    thread.start()
     loop.run()
+    thread.join(LOOK_SECONDS)  # It kills what the worker has left.
 
 
 if __name__ == "__main__":

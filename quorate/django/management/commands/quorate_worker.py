@@ -23,7 +23,7 @@ from quorate.django.handlers import (
 )
 from quorate.django.management.backends import add_backend_option, backend_of
 from quorate.django.reuse import reused_connections
-from quorate.node.commands.worker import reloading_status, serve, settings_of, worker
+from quorate.node.commands.worker import ProcessOptions, serve, settings_of, start_processes, worker
 from quorate.node.logs import configure_logging
 from quorate.node.worker.loading.deferred import Home
 from quorate.node.worker.loading.handlers import by_type, handlers_in, queue_of, surroundings_in
@@ -64,13 +64,13 @@ class Command(BaseCommand):
         """Run the worker."""
         chosen = backend_of(backend)
         options = _read(given)
-        log_level, wants_reload = options.pop("log_level"), options.pop("wants_reload")
+        process = ProcessOptions(*map(options.pop, ProcessOptions._fields))
         options["queues"] = options["queues"] or ",".join(sorted(chosen.queues)) or None
         try:
             settings = settings_of(url=chosen.urls, token=chosen.options.get("token"), **options)
             if not logging.root.handlers:  # The project's `LOGGING` sets no root handler.
-                configure_logging(settings.name, level=log_level)
-            status = reloading_status(project_modules()) if wants_reload else None
+                configure_logging(settings.name, level=process.log_level)
+            status = start_processes(process, settings, project_modules)
             end_process(_serve(chosen, settings) if status is None else status)
         except QuorateError as error:
             raise CommandError(str(error)) from None

@@ -1,0 +1,72 @@
+"""Puts the process of a worker command under the watch of `session/watchdog.py`.
+
+A `Worker` inside another program does not use it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import faulthandler
+import os
+import signal
+from pathlib import Path
+
+from quorate.cluster.errors import ConfigurationError
+from quorate.cluster.system.descendants import descendants_of
+from quorate.cluster.system.files import memory_file
+from quorate.node.logs import wants_json
+from quorate.node.signals import STOP_SIGNALS, keep_from_forks
+from quorate.node.terminal import escaped
+from quorate.node.worker.processes.process_exit import kill_descendants
+from quorate.node.worker.session import watch_board
+from quorate.node.worker.session.watch_board import TICK_SECONDS, Watch, open_board
+from quorate.node.worker.session.watchdog import open_liveness_file
+
+
+def create_liveness_file(path: Path) -> str:
+    """Return its absolute path, or raise `ConfigurationError`."""
+    try:
+        os.close(open_liveness_file(str(path)))
+    except OSError as error:
+        message = f"--liveness-file {path} cannot be used: {error.strerror}"
+        raise ConfigurationError(message) from None
+    return str(path.absolute())
+
+
+def watch_process(name: str, *, kills_when_frozen: bool, liveness_file: str | None) -> None:
+    """Give each later heartbeat process a watchdog. Call this before handlers are imported."""
+    watch = Watch(
+        descriptor=memory_file("quorate-watch"),
+        name=escaped(name),
+        logs_json=wants_json(),
+        kills_when_frozen=kills_when_frozen,
+        liveness_file=liveness_file,
+        # A script may have started a proxy or `tee`, and then the worker with `exec`.
+        spared=list(descendants_of([os.getpid()])),
+    )
+    open_board(watch)
+
+
+async def keep_ticking() -> None:
+    """Show that the event loop responds, until this is cancelled."""
+    while board := watch_board.current:
+        board.tick()
+        await asyncio.sleep(TICK_SECONDS)
+
+
+def end_at_next_signal() -> None:
+    """Let SIGTERM or SIGINT end this process at once, with its descendants."""
+    if board := watch_board.current:
+        for number in STOP_SIGNALS:
+            faulthandler.unregister(number)
+            signal.signal(number, _end)
+            # `_end` needs the GIL, but this handler does not. Its output alerts the watchdog.
+            faulthandler.register(number, board.watch.descriptor, all_threads=False, chain=True)
+        keep_from_forks()
+
+
+def _end(number: int, _frame: object) -> None:
+    signal.signal(number, signal.SIG_DFL)
+    kill_descendants()
+    os.kill(os.getpid(), number)
+    os._exit(128 + number)  # The first process of a container survives that signal.

@@ -1,0 +1,117 @@
+"""A real node with short leases, and a directory in which tests run worker commands."""
+
+import os
+import signal
+import subprocess
+import sys
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+
+from quorate import BlockingClient
+from tests.ports import next_base
+from tests.processes import is_running
+from tests.waiting import until
+
+LEASE_SECONDS = 3
+END_SECONDS = 60
+# As in docs/operating/running-workers.md.
+PROBE = "import fcntl; fcntl.flock(open('liveness', 'a'), fcntl.LOCK_EX | fcntl.LOCK_NB)"
+
+
+@contextmanager
+def running_host(command_line):
+    port = next_base()
+    options = ("--id", "a", "--cluster", f"a=127.0.0.1:{port + 1}", "--http", f"127.0.0.1:{port}")
+    options += ("--data", "data", "--lease-seconds", str(LEASE_SECONDS))
+    with command_line.running("node", *options) as node, ExitStack() as stack:
+        assert any("leads term" in line for line in node.stdout)
+        yield Host(command_line, node, f"http://127.0.0.1:{port}", stack)
+
+
+class Host:
+    def __init__(self, command_line, node, url, stack):
+        self.node, self.url, self._stack = node, url, stack
+        self.client = stack.enter_context(BlockingClient(url))
+        self.directory = command_line.directory
+        self.environment = command_line.environment
+        self.command = command_line.command("worker", "unruly", "--url", url)
+        self.module = self.directory / "unruly.py"
+        self.module.write_text(Path(__file__).with_name("unruly_handlers.py").read_text())
+
+    def start(self, *options, before=(), **variables):
+        """Start the command as a shell does: in a process group, but no session, of its own."""
+        with (self.directory / "log").open("a") as log:
+            process = subprocess.Popen(
+                [*before, *self.command, *options],
+                cwd=self.directory,
+                env=self.environment | variables,
+                stdin=subprocess.DEVNULL,
+                stderr=log,
+                process_group=0,
+            )
+        self._stack.enter_context(process)
+        self._stack.callback(process.kill)
+        return process
+
+    @property
+    def log(self):
+        return (self.directory / "log").read_text()
+
+    def run(self, type_, data=None, **options):
+        return self.client.submit(type_, data, **options).result(timeout=END_SECONDS)
+
+    def pid_in(self, name):
+        """Wait until this file has the id of a process."""
+        file = self.directory / name
+        until(lambda: file.exists() and file.read_text().endswith("\n"))
+        return self.killed_at_end(int(file.read_text()))
+
+    def killed_at_end(self, pid):
+        self._stack.callback(_kill, pid)
+        return pid
+
+    def subprocess_of(self, type_, **options):
+        """Start a task that waits for a subprocess, and return the id of that process."""
+        self.client.submit(type_, type_, max_attempts=1, **options)
+        return self.pid_in(type_)
+
+    def reading(self, type_, pipe="pipe", **options):
+        """Submit a task that reads a named pipe."""
+        os.mkfifo(self.directory / pipe)
+        return self.client.submit(type_, pipe, max_attempts=1, **options)
+
+    def open(self, pipe="pipe"):
+        """Wait until that task runs. It returns when the test closes the result."""
+        return self._stack.enter_context((self.directory / pipe).open("w"))
+
+    def workers(self, count):
+        """Wait until so many workers are active."""
+
+        def active():
+            found = [each for each in self.client.workers() if each["status"] == "active"]
+            return len(found) == count and found
+
+        return until(active)
+
+    def heartbeats_while_frozen(self, count):
+        seen = set()
+
+        def are_enough():
+            workers = self.client.workers()
+            seen.update(e["last_heartbeat"] for e in workers if e["blocked_slots"] == e["slots"])
+            return len(seen) >= count
+
+        until(are_enough)
+
+    def is_alive(self):
+        command = (sys.executable, "-ISc", PROBE)
+        return not subprocess.call(command, cwd=self.directory, stderr=subprocess.DEVNULL)
+
+
+def until_ended(*pids):
+    until(lambda: not any(map(is_running, pids)))
+
+
+def _kill(pid):
+    with suppress(ProcessLookupError):
+        os.kill(pid, signal.SIGKILL)

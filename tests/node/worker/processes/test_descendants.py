@@ -1,0 +1,92 @@
+"""The processes that handlers have started do not outlive a worker that abandons its runs."""
+
+import signal
+
+import pytest
+
+from tests.node.worker.hosts import END_SECONDS, until_ended
+from tests.processes import is_running
+from tests.waiting import until
+
+pytestmark = pytest.mark.integration
+
+
+@pytest.mark.parametrize(
+    "type_", [pytest.param("plain", marks=pytest.mark.slow), "awaiting", "forking", "in_process"]
+)
+def test_they_end_after_the_drain_unless_they_have_a_session_of_their_own(host, type_):
+    worker = host.start("--drain-seconds", "0")
+    daemon = host.killed_at_end(host.run("background", data=True))
+    descendant = host.subprocess_of(type_)
+
+    worker.terminate()
+
+    until_ended(worker.pid, descendant)
+    assert (worker.wait(), is_running(daemon)) == (0, True)
+    assert not (host.directory / "continued").exists()
+
+
+def test_they_stay_if_no_run_is_abandoned(host):
+    worker = host.start()
+    descendant = host.killed_at_end(host.run("background", data=False))
+
+    worker.terminate()
+
+    assert (worker.wait(END_SECONDS), is_running(descendant)) == (0, True)
+
+
+def test_what_a_script_has_started_before_the_worker_stays(host):
+    script = ("sh", "-c", 'sleep 600 & echo $! > proxy; exec "$@"', "sh")
+    worker = host.start("--drain-seconds", "0", before=script)
+    proxy, descendant = host.pid_in("proxy"), host.subprocess_of("plain")
+
+    worker.terminate()
+
+    until_ended(worker.pid, descendant)
+    assert is_running(proxy)
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
+def test_they_end_at_a_second_signal(host, number):
+    worker = host.start("--drain-seconds", "600")
+    descendants = [host.subprocess_of("plain"), host.subprocess_of("in_process")]
+    worker.terminate()
+    until(lambda: "waiting up to" in host.log)
+
+    worker.send_signal(number)
+
+    until_ended(worker.pid, *descendants)
+    assert worker.wait() == -number
+
+
+def test_they_end_at_a_second_signal_while_the_gil_is_held(host):
+    worker = host.start("--drain-seconds", "600")
+    host.reading("freeze")
+    descendant = host.subprocess_of("plain")
+    worker.terminate()
+    until(lambda: "waiting up to" in host.log)
+    host.open()
+    host.heartbeats_while_frozen(1)
+
+    worker.terminate()
+
+    until_ended(worker.pid, descendant)
+
+
+def test_they_end_when_blocked_slots_restart_the_worker(host):
+    worker = host.start("--restart-when-blocked", "1")
+
+    descendant = host.subprocess_of("plain", timeout=2)
+
+    until_ended(descendant)
+    assert host.run("pid") == worker.pid
+
+
+def test_they_end_at_a_reload(host):
+    reloader = host.start("--reload", "--drain-seconds", "0")
+    descendant = host.subprocess_of("plain")
+
+    host.module.write_text(host.module.read_text().replace('"plain"', '"renamed"'))
+
+    until_ended(descendant)
+    assert reloader.poll() is None
