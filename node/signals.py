@@ -80,7 +80,7 @@ def _handle(ask: Callable[[], None], asked: asyncio.Event) -> None:
         loop.add_signal_handler(number, ask)
 
     def hang_up() -> None:
-        _leave_terminal()
+        leave_terminal()
         # The kernel and the shell may both send SIGHUP. Treat that as a single request to stop.
         if not asked.is_set():
             ask()
@@ -91,7 +91,7 @@ def _handle(ask: Callable[[], None], asked: asyncio.Event) -> None:
     keep_from_forks()
 
 
-def _leave_terminal() -> None:
+def leave_terminal() -> None:
     """Discard further output if the terminal was closed.
 
     Otherwise `print` would fail in task handlers.

@@ -32,7 +32,7 @@ from quorate.node.commands.options import (
 )
 from quorate.node.logs import configure_logging
 from quorate.node.runtime import collect_less_often, run
-from quorate.node.signals import stop_signal
+from quorate.node.signals import leave_terminal, stop_signal, stop_signals
 from quorate.node.worker.handler import Handler
 from quorate.node.worker.loading.declared import limits_in
 from quorate.node.worker.loading.handlers import (
@@ -56,6 +56,7 @@ from quorate.node.worker.processes.process_exit import (
     kill_abandoned_multiprocessing,
     limit_wait_for_threads,
 )
+from quorate.node.worker.processes.supervisor import announce_drained, supervise, worker_number
 from quorate.node.worker.processes.watched_process import (
     create_liveness_file,
     end_at_next_signal,
@@ -65,6 +66,7 @@ from quorate.node.worker.processes.watched_process import (
 from quorate.node.worker.runs.run_logs import log_thread, mark_all_records
 from quorate.node.worker.worker import Worker, WorkerSettings, default_name
 
+WORKERS_MAX = 256
 RUNS_MAX = 1_000_000_000
 BUILT_IN = "quorate.node.worker.builtin_tasks"
 
@@ -72,6 +74,7 @@ BUILT_IN = "quorate.node.worker.builtin_tasks"
 class ProcessOptions(NamedTuple):
     """The options of the command that are no `WorkerSettings`."""
 
+    workers: int
     log_level: str
     wants_reload: bool
     liveness_file: Path | None
@@ -80,6 +83,14 @@ class ProcessOptions(NamedTuple):
 @click.command()
 @click.argument("modules", metavar="[MODULE]...", nargs=-1, envvar="QUORATE_MODULES")
 @url_option_without_login
+@option(
+    "--workers",
+    variable="QUORATE_WORKER_PROCESSES",
+    type=click.IntRange(1, WORKERS_MAX),
+    default=1,
+    show_default=True,
+    help="Number of worker processes, to use several cores; each has its own slots.",
+)
 @option(
     "--slots",
     variable="QUORATE_SLOTS",
@@ -183,7 +194,7 @@ def worker(*, modules: tuple[str, ...], wants_check: bool, **options: Any) -> in
     noop. QUORATE_MODULES can name modules too, separated by spaces.
     """
     process = ProcessOptions(*map(options.pop, ProcessOptions._fields))
-    settings = settings_of(**options)
+    settings = settings_of(process, **options)
     configure_logging(settings.name, level=process.log_level)
     mark_all_records()
     if not wants_check:
@@ -223,8 +234,13 @@ def start_processes(
     require_posix("a worker")
     liveness_file = create_liveness_file(process.liveness_file) if process.liveness_file else None
     kills = settings.restart_when_blocked is not None
-    if process.wants_reload and (status := _reloading_status(modules())) is not None:
-        return status
+    if worker_number() is None:
+        if process.wants_reload and (status := _reloading_status(modules())) is not None:
+            return status
+        # No process in a container can kill its first one, so that one must not be the worker.
+        if process.workers > 1 or (kills and os.getpid() == 1):
+            parse_urls(settings.urls)  # Otherwise each worker would report a mistake.
+            return supervise(process.workers, drain_seconds=settings.drain_seconds)
     watch_process(settings.name, kills_when_frozen=kills, liveness_file=liveness_file)
     return None
 
@@ -236,6 +252,7 @@ def _reloading_status(modules: Iterable[str]) -> int | None:
 
 
 def settings_of(
+    process: ProcessOptions,
     *,
     url: str | Iterable[str],
     name: str | None,
@@ -246,6 +263,8 @@ def settings_of(
     **others: Any,
 ) -> WorkerSettings:
     """Return the settings of a worker from the options of the command."""
+    if name and process.workers > 1 and (number := worker_number()):
+        name = f"{name}-{number}"
     return WorkerSettings(
         urls=url,
         name=name or default_name(),
@@ -288,7 +307,9 @@ def serve(
 async def _work(task_worker: Worker, settings: WorkerSettings, declarations: Declarations) -> bool:
     """Run the worker, and return whether this process must restart."""
     status, restarts = 1, False
-    asked = stop_signal(end_at_next_signal)
+    is_supervised = worker_number() is not None
+    # A signal to all processes reaches a supervised worker twice, so its supervisor counts them.
+    asked = stop_signals()[0] if is_supervised else stop_signal(end_at_next_signal)
     beside = [
         asyncio.create_task(_stop_when(asked, task_worker)),
         asyncio.create_task(keep_ticking()),
@@ -297,7 +318,9 @@ async def _work(task_worker: Worker, settings: WorkerSettings, declarations: Dec
     try:
         with log_thread():
             await task_worker.run()
-        status, restarts = 0, task_worker.wants_restart and not asked.is_set()
+        if not (asked.is_set() or task_worker.wants_restart):
+            announce_drained()
+        status, restarts = 0, task_worker.wants_restart and not (asked.is_set() or is_supervised)
         return restarts
     finally:
         kill_abandoned_multiprocessing()
@@ -309,6 +332,8 @@ async def _work(task_worker: Worker, settings: WorkerSettings, declarations: Dec
 
 async def _stop_when(asked: asyncio.Event, task_worker: Worker) -> None:
     await asked.wait()
+    if worker_number():  # Only the supervisor gets the SIGHUP of a terminal.
+        leave_terminal()
     task_worker.stop()
 
 

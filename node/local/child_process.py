@@ -21,7 +21,7 @@ from pathlib import Path
 from quorate.cluster.system.processes import end_with_parent
 
 PARENT_VARIABLE = "QUORATE_PARENT"  # The parent's process id. Set by `Child.start` only.
-ANNOUNCE_VARIABLE = "QUORATE_ANNOUNCE"  # The pipe's file descriptor. Set by `Child.start` only.
+ANNOUNCE_VARIABLE = "QUORATE_ANNOUNCE"  # The pipe's file descriptor. Set by `Child` only.
 
 _announce_to: int | None = None  # The pipe's file descriptor, or None if no parent listens.
 
@@ -117,7 +117,7 @@ class Announcements:
 
 
 class Child:
-    """A `quorate` process whose output is read line by line and saved in a file."""
+    """A `quorate` process. After `start`, its output is read line by line and saved in a file."""
 
     def __init__(
         self,
@@ -157,23 +157,14 @@ class Child:
         # until the pipe was closed.
         output, write_end = os.pipe()
         try:
-            process = await asyncio.create_subprocess_exec(
-                *PYTHON,
-                *program,
-                *arguments,
-                stdin=asyncio.subprocess.DEVNULL,
-                stdout=write_end,
-                stderr=asyncio.subprocess.STDOUT,
-                start_new_session=True,
-                pass_fds=(announcements.write_end,),
-                env=_environment(announcements.write_end) | (variables or {}),
-            )
+            command = (*PYTHON, *program, *arguments)
+            variables = {"PYTHONUNBUFFERED": "1", **(variables or {})}
+            process = await _spawn(command, variables, announcements, output=write_end)
         except BaseException:
             os.close(output)
             raise
         finally:
             os.close(write_end)
-            announcements.keep_read_end()
 
         def on_end(_name: str, status: int) -> None:
             announcements.close()
@@ -183,6 +174,15 @@ class Child:
             _follow(name, process, output, log, on_line, on_end), name=f"output of {name}"
         )
         return cls(name, process, reader, announcements)
+
+    @classmethod
+    async def rerun(cls, name: str, variables: dict[str, str]) -> Child:
+        """Like `start`, but with the command line and the outputs of this process."""
+        announcements = Announcements()
+        process = await _spawn((sys.executable, *sys.orig_argv[1:]), variables, announcements)
+        ended = asyncio.create_task(process.wait(), name=f"end of {name}")
+        ended.add_done_callback(lambda _ended: announcements.close())
+        return cls(name, process, ended, announcements)
 
     @property
     def pid(self) -> int:
@@ -210,7 +210,9 @@ class Child:
     def signal(self, number: signal.Signals) -> None:
         """Send a signal; does nothing if the process has ended."""
         if self.is_running:
-            self._process.send_signal(number)
+            # `send_signal` might take the exit status from asyncio, which would then report 255.
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(self.pid, number)
 
     async def wait(self) -> int:
         """Wait for the process to end and for its last output; return the exit status."""
@@ -234,14 +236,30 @@ class Child:
         return True
 
 
-def _environment(announce_to: int) -> dict[str, str]:
-    """Return the child's environment, with the parent's id and the pipe for `announce`."""
-    return {
-        **os.environ,
-        PARENT_VARIABLE: str(os.getpid()),
-        ANNOUNCE_VARIABLE: str(announce_to),
-        "PYTHONUNBUFFERED": "1",
-    }
+async def _spawn(
+    command: Sequence[str],
+    variables: dict[str, str],
+    announcements: Announcements,
+    *,
+    output: int | None = None,
+) -> asyncio.subprocess.Process:
+    """Start a process that knows its parent's id and the pipe for `announce`."""
+    own = {PARENT_VARIABLE: str(os.getpid()), ANNOUNCE_VARIABLE: str(announcements.write_end)}
+    try:
+        return await asyncio.create_subprocess_exec(
+            *command,
+            stdin=asyncio.subprocess.DEVNULL,
+            stdout=output,
+            stderr=output,
+            start_new_session=True,
+            pass_fds=(announcements.write_end,),
+            env=os.environ | own | variables,
+        )
+    except BaseException:
+        announcements.close()
+        raise
+    finally:
+        announcements.keep_read_end()
 
 
 async def _follow(

@@ -61,6 +61,7 @@ async def wait_until(
 
 STOP_TIMEOUT_SECONDS = 30.0  # Long enough for a worker to finish its tasks.
 READY_TIMEOUT_SECONDS = 60.0
+_ONE_WORKER = {"QUORATE_WORKER_PROCESSES": "1"}  # Whatever the user's environment says.
 
 
 class ProcessDied(QuorateError):
@@ -365,7 +366,7 @@ class LocalCluster:
             on_line=self._on_line,
             on_exit=self.listener.on_exit,
             program=self.programs.get(name, usual),
-            variables=self._variables if name in self.places else None,
+            variables=self._variables if name in self.places else _ONE_WORKER,
         )
         self.children[name] = child
         return child

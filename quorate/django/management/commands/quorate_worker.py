@@ -67,11 +67,15 @@ class Command(BaseCommand):
         process = ProcessOptions(*map(options.pop, ProcessOptions._fields))
         options["queues"] = options["queues"] or ",".join(sorted(chosen.queues)) or None
         try:
-            settings = settings_of(url=chosen.urls, token=chosen.options.get("token"), **options)
+            settings = settings_of(
+                process, url=chosen.urls, token=chosen.options.get("token"), **options
+            )
             if not logging.root.handlers:  # The project's `LOGGING` sets no root handler.
                 configure_logging(settings.name, level=process.log_level)
             status = start_processes(process, settings, project_modules)
             end_process(_serve(chosen, settings) if status is None else status)
+            if status:
+                raise SystemExit(status)
         except QuorateError as error:
             raise CommandError(str(error)) from None
 

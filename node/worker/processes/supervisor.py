@@ -1,0 +1,125 @@
+"""`--workers`: runs this command again in child processes, and replaces those that die.
+
+This process runs no task. Each worker leads a Unix session, so that only the supervisor gets
+Ctrl-C, and so that the worker's watchdog finds its descendants even after its death.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import os
+import signal
+from functools import cache
+
+from quorate.cluster.system.descendants import kill, suspend_descendants
+from quorate.cluster.system.process_status import children_by_parent
+from quorate.node.local.child_process import Child, announce, hold_on_to_parent
+from quorate.node.runtime import unless_set
+from quorate.node.signals import stop_signals
+
+NUMBER_VARIABLE = "QUORATE_WORKER_NUMBER"  # From 1. The user's code may read it.
+PAUSE_SECONDS = 1.0  # Before a replacement. It doubles while the replacements fail to start.
+PAUSE_SECONDS_MAX = 30.0
+CLOSE_SECONDS = 30.0  # A worker that needs this long after its drain time is killed.
+_SUPERVISED_VARIABLE = "QUORATE_SUPERVISED"
+_KILLED = 128  # Plus the number of the signal, as in shells.
+
+log = logging.getLogger(__name__)
+
+
+@cache
+def worker_number() -> int | None:
+    """The number of this worker, if a supervisor has started it. It then ends with that process."""
+    if os.environ.pop(_SUPERVISED_VARIABLE, None) is None:
+        return None
+    hold_on_to_parent()
+    return int(os.environ[NUMBER_VARIABLE])
+
+
+def announce_drained() -> None:
+    """Tell the supervisor not to replace this worker, because the cluster has told it to end."""
+    announce(drained="yes")
+
+
+def supervise(workers: int, *, drain_seconds: float) -> int:
+    """Run the workers until a signal, or until all are drained. Return the exit status."""
+
+    async def run() -> int:
+        return await _Supervisor(drain_seconds).run(workers)
+
+    return asyncio.run(run())
+
+
+class _Supervisor:
+    def __init__(self, drain_seconds: float) -> None:
+        self._stop_seconds = drain_seconds + CLOSE_SECONDS
+        self._stopping, self._asked_again = stop_signals()
+        self._children: dict[int, Child] = {}
+        self._starting = asyncio.Lock()
+        self._status = 0
+
+    async def run(self, workers: int) -> int:
+        await asyncio.gather(*map(self._keep_running, range(1, workers + 1)))
+        return self._status
+
+    async def _keep_running(self, number: int) -> None:
+        pause_seconds, is_first = PAUSE_SECONDS / 2, True
+        while not self._stopping.is_set():
+            try:
+                child = await self._start(number)
+            except OSError as error:
+                has_started, how, status = False, f"got no process: {error.strerror}", 1
+            else:
+                await unless_set(self._stopping, child.wait())
+                if self._stopping.is_set() or child.announcements.get("drained"):
+                    await self._stop(child)
+                    return
+                status = await _wait(child)
+                has_started, how = bool(child.announcements.get("session")), _describe(status)
+            if is_first and not has_started and status > 0:
+                log.error("worker %d could not start, and %s: stopping all workers", number, how)
+                self._status = status
+                self._stopping.set()
+                return
+            is_first = False
+            doubled = min(2 * pause_seconds, PAUSE_SECONDS_MAX)
+            pause_seconds = PAUSE_SECONDS if has_started else doubled
+            log.warning("worker %d %s: starting it again in %g s", number, how, pause_seconds)
+            await unless_set(self._stopping, asyncio.sleep(pause_seconds))
+
+    async def _start(self, number: int) -> Child:
+        variables = {_SUPERVISED_VARIABLE: "yes", NUMBER_VARIABLE: str(number)}
+        async with self._starting:  # A worker that is not listed yet would look like an orphan.
+            if os.getpid() == 1:
+                self._reap_orphans()
+            child = self._children[number] = await Child.rerun(f"worker {number}", variables)
+        log.info("started worker %d as process %d", number, child.pid)
+        return child
+
+    def _reap_orphans(self) -> None:
+        """The first process of a container inherits the processes of dead workers."""
+        workers = {child.pid for child in self._children.values()}
+        for pid in set(children_by_parent().get(os.getpid(), ())) - workers:
+            with contextlib.suppress(ChildProcessError):
+                os.waitpid(pid, os.WNOHANG)
+
+    async def _stop(self, child: Child) -> None:
+        if not await unless_set(self._asked_again, child.stop(timeout_seconds=self._stop_seconds)):
+            await child.kill()
+        status = await _wait(child)
+        if status not in {0, -signal.SIGTERM}:  # That signal ends a worker that still imports.
+            log.warning("%s %s", child.name, _describe(status))
+            self._status = self._status or (status if status > 0 else _KILLED - status)
+
+
+async def _wait(child: Child) -> int:
+    """A worker has no watchdog before it registers, nor while it closes its resources."""
+    if status := await child.wait():
+        kill(suspend_descendants([child.pid]))
+    return status
+
+
+def _describe(status: int) -> str:
+    return f"was killed by signal {-status}" if status < 0 else f"ended with status {status}"

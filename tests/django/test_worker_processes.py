@@ -1,0 +1,86 @@
+"""`manage.py quorate_worker` treats its processes as `quorate worker` does."""
+
+import os
+import shutil
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.node.worker.hosts import END_SECONDS, running_host, until_ended
+from tests.processes import children_of
+from tests.waiting import until
+
+pytestmark = pytest.mark.integration
+
+TASKS = """
+import unruly
+
+@task
+def plain(): unruly.plain.function("plain")
+
+@task
+def freeze(): unruly.freeze.function("pipe")
+"""
+NO_ARGUMENTS = {"args": [], "kwargs": {}}
+
+
+@pytest.fixture
+def host(command_line, database, tmp_path):
+    shutil.copytree(Path(__file__).parent, tmp_path, dirs_exist_ok=True)
+    with (tmp_path / "shop" / "tasks.py").open("a") as source:
+        source.write(TASKS)
+    os.mkfifo(tmp_path / "pipe")
+    with running_host(command_line) as running:
+        running.command = (sys.executable, "manage.py", "quorate_worker")
+        running.environment |= {"SHOP_CLUSTER": running.url, "SHOP_DATABASE": database}
+        yield running
+
+
+def freeze(host, **options):
+    host.client.submit("shop.tasks.freeze", NO_ARGUMENTS, timeout=2, max_attempts=1, **options)
+    host.open()
+    return host.pid_in("frozen")
+
+
+def test_the_subprocess_of_an_abandoned_run_ends(host):
+    worker = host.start("--drain-seconds", "0")
+    host.client.submit("shop.tasks.plain", NO_ARGUMENTS)
+    descendant = host.pid_in("plain")
+
+    worker.terminate()
+
+    until_ended(worker.pid, descendant)
+
+
+def test_a_worker_that_freezes_in_a_further_queue_fails_the_liveness_check(host):
+    host.start(SHOP_QUEUES="", QUORATE_LIVENESS_FILE="liveness")
+
+    freeze(host, queue="north")
+
+    until(lambda: not host.is_alive())
+
+
+def test_one_of_two_workers_is_replaced_when_it_freezes(host):
+    command = host.start("--workers", "2", "--restart-when-blocked", "1")
+    host.workers(2)
+
+    until_ended(freeze(host))
+
+    until(lambda: host.log.count("registered as") == 3)
+    command.terminate()
+    assert command.wait(END_SECONDS) == 0
+
+
+def test_workers_that_are_still_starting_end_with_a_killed_command(host):
+    command = host.start("--workers", "2")
+    until(lambda: len(children_of(command.pid)) == 2)
+    workers = list(map(host.killed_at_end, children_of(command.pid)))
+
+    command.kill()
+
+    until_ended(*workers)
+
+
+def test_workers_that_cannot_start_fail_the_command(host):
+    assert host.start("--workers", "2", "--queues", "no queue").wait(END_SECONDS) == 1
