@@ -108,6 +108,9 @@ class _ModelStore:
         """The waiting rows. A new connection gets the relay's modes instead of the project's."""
         connection = connections[self._database]
         if connection.connection is None and not self.is_private:
+            # A worker keeps this connection, which would leave a pool one less for its tasks.
+            options = {k: v for k, v in connection.settings_dict["OPTIONS"].items() if k != "pool"}
+            connection.settings_dict = {**connection.settings_dict, "OPTIONS": options}
             connection.set_autocommit(True)
             if self._is_mysql:
                 with connection.cursor() as cursor:
