@@ -111,8 +111,11 @@ class QuorateBackend(BaseTaskBackend):
         """
         super().validate_task(task)
         mistakes = mistakes_in(options_of(task, {}))
-        if getattr(task, "process", False) and inspect.iscoroutinefunction(task.func):
-            mistakes.append("process=True needs a plain function, not an async one")
+        places = [name for name in ("process", "new_thread") if getattr(task, name, False)]
+        if places and inspect.iscoroutinefunction(task.func):
+            mistakes.append(f"{places[0]}=True needs a plain function, not an async one")
+        if len(places) > 1:
+            mistakes.append("new_thread cannot be combined with process")
         if mistakes:
             raise InvalidTask(f"{task.module_path}: {', '.join(mistakes)}")
 

@@ -24,6 +24,7 @@ T = TypeVar("T", bound="Task[..., Any]")
 def options(
     *,
     process: bool | None = None,
+    new_thread: bool | None = None,
     match_steps: MatchSteps | None = None,
     former_names: Sequence[str] | None = None,
     renamed_steps: Mapping[str, str] | None = None,
@@ -44,6 +45,7 @@ def options(
     """
     own: dict[str, Any] = {
         "process": process,
+        "new_thread": new_thread,
         "match_steps": match_steps,
         "former_names": former_names,
         "renamed_steps": renamed_steps,

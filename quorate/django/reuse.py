@@ -1,7 +1,7 @@
 """Passes database connections from one run to the next, for `"reuse_connections": True`.
 
-Only the connections move: each run still has a thread of its own. A run takes one idle set, and
-returns at most one, so there are never more sets than the worker has slots.
+A run takes one idle set, and returns at most one, so there are never more sets than the worker has
+slots. No connection stays on a thread, so the worker may use the thread again too.
 """
 
 from __future__ import annotations
@@ -20,7 +20,8 @@ from django.db import Error, connections
 
 from quorate.django.tenants import forget_tenant_of_connection
 from quorate.node.worker.context import Context
-from quorate.node.worker.middleware import middleware
+from quorate.node.worker.middleware import RunMiddleware, middleware
+from quorate.node.worker.runs.thread_state import emptied_locals
 
 # Without `CONN_HEALTH_CHECKS`, connections are still checked this often. After a restart of the
 # database, each attempt of a task could otherwise get another broken one.
@@ -29,6 +30,12 @@ _NO_TRANSACTION = 0  # PQTRANS_IDLE of libpq.
 
 is_reusing: ContextVar[bool] = ContextVar("quorate.django.is_reusing", default=False)
 _idle: deque[ConnectionSet] = deque()
+
+
+def begin_reuse() -> RunMiddleware:
+    """Prepare a worker's own process, and return the middleware that all its runs must have."""
+    emptied_locals.add(connections.close_all)
+    return reused_connections
 
 
 @middleware

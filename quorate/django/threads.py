@@ -131,11 +131,12 @@ def moved_here() -> Iterator[None]:
 
 
 def _close_all() -> None:
-    """Close this thread's connections. In a task's process, the next run has the same thread."""
+    """Close this thread's connections. The next run may have the same thread."""
     for each in connections.all(initialized_only=True):
         each.close()
         forget_tenant_of_connection(each)
-        if each.in_atomic_block:  # Django would never connect again.
+        # A task's process keeps what its apps have set up, unless Django would never reconnect.
+        if each.in_atomic_block or threading.current_thread() is not threading.main_thread():
             del connections[each.alias]
         if each.errors_occurred and each.vendor == "postgresql" and each.pool:
             each.pool.check()  # After a restart of the database, the others are broken too.

@@ -23,6 +23,7 @@ each_kind = pytest.mark.parametrize("kind", ["plain", "on_loop", "in_process"])
 TABLE = "CREATE TABLE entries (amount integer)"
 INSERT = "INSERT INTO entries VALUES (1)"
 SESSIONS = "SELECT count(*) FROM pg_stat_activity WHERE datname = 'postgres' AND usename = 'test'"
+SWEEPS = """SELECT pid FROM pg_stat_activity WHERE query LIKE 'SELECT "quorate%'"""
 KEPT = {"CONN_MAX_AGE": 600}
 
 
@@ -70,15 +71,18 @@ class Ledger:
 
 
 @contextmanager
-def working(database, *, slots=1, reuses=True):
+def working(database, *, slots=1, reuses=True, **options):
     with MemoryCluster() as cluster, BlockingClient(cluster.url) as client:
-        options = {"url": cluster.url} | ({"reuse_connections": True} if reuses else {})
+        options |= {"url": cluster.url} | ({"reuse_connections": True} if reuses else {})
         variables = {
             "DJANGO_SETTINGS_MODULE": "ledger.settings",
             "LEDGER_DATABASE": json.dumps(database),
             "LEDGER_OPTIONS": json.dumps(options),
         }
         manage = Path(__file__).with_name("manage.py")
+        if options.get("outbox"):
+            migrate = [sys.executable, manage, "migrate", "--verbosity=0"]
+            subprocess.run(migrate, env=os.environ | variables, check=True)
         command = [sys.executable, manage, "quorate_worker", f"--slots={slots}"]
         with subprocess.Popen(command, env=os.environ | variables) as worker:
             try:
@@ -149,6 +153,35 @@ class TestOneSlot:
 
         assert (after["session"], after["tenant"]) == (before["session"], None)
         assert after["local"] is None or kind == "in_process"  # A process keeps its own state.
+
+    @pytest.mark.parametrize(("kind", "threads"), [("thread", 1), ("new_thread", 3)])
+    def test_tasks_in_a_row_have_one_thread_unless_they_refuse(self, ledger, kind, threads):
+        assert len({ledger.run(kind) for _ in range(3)}) == threads
+
+
+def test_without_the_option_each_run_has_a_new_thread(server):
+    with working(server.settings | KEPT, reuses=False) as ledger:
+        assert ledger.run("thread") != ledger.run("thread")
+
+
+def test_the_outbox_leaves_the_whole_pool_to_the_tasks(server):
+    database = server.settings | {"OPTIONS": {"pool": {"min_size": 1, "timeout": 5}}}
+    with working(database, outbox=True) as ledger:
+        until(lambda: server.connection.execute(SWEEPS).fetchall())
+
+        assert ledger.run("plain", "SELECT 7")["answer"] == 7
+
+
+@pytest.mark.parametrize(("level", "lines"), [("info", 0), ("debug", 2)])
+def test_the_lines_of_a_good_run_need_the_level_debug(server, capfd, monkeypatch, level, lines):
+    monkeypatch.setenv("QUORATE_LOG_LEVEL", level)
+    with working(server.settings) as ledger:
+        ledger.run("plain")
+        ledger.start("on_loop", "raise").ended(timeout=60)
+
+    logged = capfd.readouterr().err
+    assert logged.count("path=ledger.tasks.plain state=") == lines
+    assert "path=ledger.tasks.on_loop state=FAILED" in logged
 
 
 @pytest.mark.parametrize(("database", "reuses"), [(KEPT, False), ({}, True)])

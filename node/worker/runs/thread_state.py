@@ -15,11 +15,16 @@ from functools import cache
 
 _HARMLESS = "Py_Repr"  # The objects whose `repr` is in progress. Between two runs there are none.
 
+# Each of these functions uses a `threading.local` that middleware empties after every run.
+emptied_locals: set[Callable[[], object]] = set()
+
 
 class ThreadState:
     """The state of the thread that creates this object. Only that thread may use it."""
 
     def __init__(self) -> None:
+        for use in tuple(emptied_locals):
+            use()
         self._thread = threading.current_thread()
         self._probe = threading.local()
         self._entries = _entries_getter()()

@@ -82,6 +82,18 @@ def plain(*actions):
     return look_and_do(actions)
 
 
+@task
+def thread():
+    """Unlike `plain`, it uses no `threading.local` but Django's."""
+    return sql(f"SELECT {threading.get_native_id()}")
+
+
+@options(new_thread=True)
+@task
+def new_thread():
+    return thread.call()
+
+
 @options(process=True)
 @task
 def in_process(*actions):

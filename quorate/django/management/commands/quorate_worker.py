@@ -9,6 +9,7 @@ from dataclasses import replace
 from typing import Any
 
 import click
+from django.conf import settings as project
 from django.core.management.base import BaseCommand, CommandError
 
 from quorate.cluster.constants import DEFAULT_QUEUE
@@ -21,10 +22,11 @@ from quorate.django.handlers import (
     project_modules,
     project_tasks,
 )
+from quorate.django.interface import Task
 from quorate.django.management.backends import add_backend_option, backend_of
-from quorate.django.reuse import reused_connections
+from quorate.django.reuse import begin_reuse
 from quorate.node.commands.worker import ProcessOptions, serve, settings_of, start_processes, worker
-from quorate.node.logs import configure_logging
+from quorate.node.logs import configure_logging, is_on_terminal
 from quorate.node.worker.loading.deferred import Home
 from quorate.node.worker.loading.handlers import by_type, handlers_in, queue_of, surroundings_in
 from quorate.node.worker.loading.unserved import listed, log
@@ -72,12 +74,28 @@ class Command(BaseCommand):
             )
             if not logging.root.handlers:  # The project's `LOGGING` sets no root handler.
                 configure_logging(settings.name, level=process.log_level)
+                _omit_lines_of_each_run()
             status = start_processes(process, settings, project_modules)
             end_process(_serve(chosen, settings) if status is None else status)
             if status:
                 raise SystemExit(status)
         except QuorateError as error:
             raise CommandError(str(error)) from None
+
+
+def _omit_lines_of_each_run() -> None:
+    """Treat Django's two lines for each run like the worker's own, unless the project has a say.
+
+    They take a third of the time of a task with one query.
+    """
+    name = Task.__module__.rpartition(".")[0]
+    logger = logging.getLogger(name)
+    is_named = not {name, name.partition(".")[0]}.isdisjoint(
+        (project.LOGGING or {}).get("loggers", ())
+    )
+    is_configured = is_named or logger.level or logger.handlers
+    if logging.root.level == logging.INFO and not (is_configured or is_on_terminal()):
+        logger.setLevel(logging.WARNING)
 
 
 def _serve(backend: QuorateBackend, settings: WorkerSettings) -> int:
@@ -89,7 +107,7 @@ def _serve(backend: QuorateBackend, settings: WorkerSettings) -> int:
     ]
     found = surroundings_in(project_modules(), queues=settings.queues, homes=homes)
     # Ours is the outermost, so that it also closes the connections of the project's middleware.
-    reusing = [reused_connections] if backend.options.get("reuse_connections") else []
+    reusing = [begin_reuse()] if backend.options.get("reuse_connections") else []
     found = found._replace(middleware=[own_connections, *reusing, *found.middleware])
     own: list[Any] = [] if backend.outbox is None else [backend.outbox]
     if settings.queues is None:  # Django then allows any queue.
