@@ -21,7 +21,7 @@ SYSTEMS = {
     "procrastinate": ("on 1 disk", "no"),
     "tuned": ("on 3 disks", "yes"),
 }
-# The title of each workload in the README's table.
+# The title of each workload in the table of docs/internals/performance.md.
 COLUMNS = {
     "live": "one caller and workers",
     "live_processes": "8 processes and workers",
@@ -70,6 +70,7 @@ TARGETS = (
     Target("quorate", "single", "floor", "≤", 3, "cpu_us_leader"),
     Target("quorate", "memory", None, "≤", 500),
     Target("tuned", "single", "rabbitmq", "≥", 1.2),
+    Target("tuned", "processes", "quorate", "≥", 1),
     Target("tuned", "callers", "rabbitmq", "≥", 4),
     Target("tuned", "callers", "nats", "≥", 0.8),
     Target("tuned", "batches", "nats", "≥", 2),
@@ -95,7 +96,7 @@ def summarize(rounds: Rounds) -> dict[str, Any]:
 
 
 def markdown(summary: dict[str, Any], titles: dict[str, str]) -> str:
-    """Three tables: that of the README, the targets, and all figures with their ranges."""
+    """Three tables: that of the manual, the targets, and all figures with their ranges."""
     medians: Medians = summary["medians"]
     results = [
         [titles[system], *promises, *_cells(medians[system])]
@@ -122,7 +123,7 @@ def markdown(summary: dict[str, Any], titles: dict[str, str]) -> str:
         (["", "measured", "target", "met"], targets),
         (["", "workload", "rounds", "median", "lowest", "highest", *times], details),
     )
-    return "\n\n".join(_table(head, rows) for head, rows in tables if rows)
+    return "\n\n".join(table(head, rows) for head, rows in tables if rows)
 
 
 def _check_targets(medians: Medians) -> Iterator[dict[str, Any]]:
@@ -157,5 +158,5 @@ def _details(runs: list[dict[str, float]], medians: dict[str, float]) -> Iterato
         yield f"{medians[f'cpu_us_{process}']:,.0f}" if "cpu_us_all" in medians else "-"
 
 
-def _table(titles: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
+def table(titles: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
     return "\n".join(f"| {' | '.join(row)} |" for row in (titles, ["---"] * len(titles), *rows))

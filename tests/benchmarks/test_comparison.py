@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from benchmarks import postgres
 from benchmarks.comparison import report
 
 BENCHMARKS = Path(__file__).resolve().parents[2] / "benchmarks"
@@ -117,3 +118,15 @@ def test_the_calls_of_celery_are_measured() -> None:
     done = run("celery_calls.py", "--rounds", "1")
 
     assert "| revoke |" in done.stdout, done.stderr
+
+
+@pytest.mark.skipif(
+    not (shutil.which("redis-server") and postgres.programs()), reason="needs Redis and PostgreSQL"
+)
+def test_each_system_does_each_kind_of_real_work() -> None:
+    done = run("real_tasks.py", "--quick", "--json")
+
+    assert done.stdout, done.stderr
+    summary = json.loads(done.stdout)
+    assert [len(workloads) for workloads in summary["medians"].values()] == [5] * 5
+    assert sum(each["target"] is not None for each in summary["ratios"]) == 5
