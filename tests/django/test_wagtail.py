@@ -31,9 +31,10 @@ pytestmark = [
 
 # The settings of a new project import these.
 SETTINGS = """
+import django
 from .base import INSTALLED_APPS
 {manual}
-INSTALLED_APPS += ["django_tasks"]
+INSTALLED_APPS += ["django.contrib.postgres", *(["django_tasks"] if django.VERSION < (6,) else [])]
 TASKS["default"]["OPTIONS"]["url"] = {urls!r}
 DATABASES = {{"default": {database!r}}}
 WAGTAIL_ENABLE_UPDATE_CHECK = False
