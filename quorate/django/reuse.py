@@ -9,11 +9,13 @@ from __future__ import annotations
 import _thread
 import asyncio
 import atexit
+import os
 import time
 from collections import deque
 from collections.abc import Iterator
 from contextlib import suppress
 from contextvars import ContextVar
+from functools import cache
 from typing import Any
 
 from django.db import Error, connections
@@ -30,6 +32,7 @@ _NO_TRANSACTION = 0  # PQTRANS_IDLE of libpq.
 
 is_reusing: ContextVar[bool] = ContextVar("quorate.django.is_reusing", default=False)
 _idle: deque[ConnectionSet] = deque()
+_inherited: list[object] = []  # If a fork freed these, a driver might end its parent's sessions.
 
 
 def begin_reuse() -> RunMiddleware:
@@ -64,6 +67,7 @@ class ConnectionSet:
         try:
             taken = _idle.pop()
         except IndexError:
+            _watch_process()
             return ConnectionSet()
         now = time.monotonic()
         if is_check_due := now >= taken._check_at:
@@ -100,13 +104,32 @@ def _make_reusable(connection: Any) -> bool:
     if connection.connection is None:
         return True
     # Django does not know of a transaction that SQL has begun, or that lacks only its commit.
-    if connection.vendor == "postgresql":
-        return bool(connection.connection.info.transaction_status == _NO_TRANSACTION)
-    connection.rollback()  # Not all drivers can tell. Closing would have the same effect.
+    if connection.vendor != "postgresql":
+        connection.rollback()  # Not all drivers can tell. Closing would have the same effect.
+    elif connection.connection.info.transaction_status != _NO_TRANSACTION:
+        return False
+    # Nor does it know of `SET autocommit=0`, after which the next run would commit nothing.
+    connection._set_autocommit(connection.autocommit)
     return True
 
 
-@atexit.register
+@cache
+def _watch_process() -> None:
+    atexit.register(_close_idle)
+    os.register_at_fork(after_in_child=_forget_in_fork)
+
+
+def _forget_in_fork() -> None:
+    """Let a fork connect anew. Its task may have a connection without having made any query."""
+    _inherited.extend(_idle)
+    _idle.clear()
+    for each in connections.all():
+        pools = getattr(each, "_connection_pools", {})
+        _inherited.extend((each.connection, pools.pop(each.alias, None)))
+        if not each.in_atomic_block:
+            each.connection = None
+
+
 def _close_idle() -> None:
     """Some databases log a warning for each connection that just breaks."""
     with suppress(IndexError, Error):

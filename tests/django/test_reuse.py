@@ -7,13 +7,16 @@ import subprocess
 import sys
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import psycopg
+import pymysql
 import pytest
 
 from benchmarks.postgres import new_data, programs, serving
 from quorate import BlockingClient
 from quorate.node.testing.cluster import MemoryCluster
+from tests.mariadb import mariadb
 from tests.ports import next_port
 from tests.waiting import until
 
@@ -24,6 +27,7 @@ TABLE = "CREATE TABLE entries (amount integer)"
 INSERT = "INSERT INTO entries VALUES (1)"
 SESSIONS = "SELECT count(*) FROM pg_stat_activity WHERE datname = 'postgres' AND usename = 'test'"
 SWEEPS = """SELECT pid FROM pg_stat_activity WHERE query LIKE 'SELECT "quorate%'"""
+POOL_OF_ONE = {"OPTIONS": {"pool": {"min_size": 1, "timeout": 5}}}
 KEPT = {"CONN_MAX_AGE": 600}
 
 
@@ -165,8 +169,7 @@ def test_without_the_option_each_run_has_a_new_thread(server):
 
 
 def test_the_outbox_leaves_the_whole_pool_to_the_tasks(server):
-    database = server.settings | {"OPTIONS": {"pool": {"min_size": 1, "timeout": 5}}}
-    with working(database, outbox=True) as ledger:
+    with working(server.settings | POOL_OF_ONE, outbox=True) as ledger:
         until(lambda: server.connection.execute(SWEEPS).fetchall())
 
         assert ledger.run("plain", "SELECT 7")["answer"] == 7
@@ -231,3 +234,43 @@ def test_a_restart_of_the_database_fails_no_task_for_good(server, database, atte
         server.restart()
 
         assert ledger.run("plain", max_attempts=attempts)["session"] not in before
+
+
+@pytest.mark.parametrize("database", [KEPT, POOL_OF_ONE], ids=["kept", "pool"])
+def test_a_fork_neither_uses_nor_closes_the_session_of_an_earlier_run(server, database):
+    query = "SELECT pg_backend_pid()"
+    with working(server.settings | database) as ledger:
+        before = ledger.run("plain", query)["answer"]
+
+        assert ledger.run("in_fork", query) != before
+        assert ledger.run("plain", query)["answer"] == before
+
+
+def test_a_task_s_own_threads_return_their_connections_to_the_pool(server):
+    with working(server.settings | POOL_OF_ONE, reuses=False) as ledger:
+        assert [ledger.run("in_own_thread", "SELECT 7") for _ in range(3)] == [7] * 3
+
+
+def test_a_run_commits_although_an_earlier_one_has_told_the_driver_not_to(server):
+    with working(server.settings | KEPT) as ledger:
+        before = ledger.run("plain", "driver")["rows"]
+
+        ledger.run("plain", INSERT)
+
+        assert ledger.run("plain")["rows"] == before + 1
+
+
+def test_a_run_commits_although_an_earlier_one_has_told_mariadb_not_to():
+    with mariadb(next_port()) as written:
+        url = urlsplit(written)
+        place = {"host": url.hostname, "port": url.port, "user": url.username}
+        with pymysql.connect(**place, database=url.path[1:]) as connection:
+            connection.query(TABLE)
+        database = {"ENGINE": "django.db.backends.mysql", "NAME": url.path[1:]}
+        with working(database | {k.upper(): v for k, v in place.items()} | KEPT) as ledger:
+            first = ledger.run("plain", "SET autocommit=0", INSERT, "COMMIT", INSERT)
+
+            ledger.run("plain", INSERT)
+
+            last = ledger.run("plain")
+    assert (last["rows"], last["session"]) == (2, first["session"])

@@ -4,6 +4,9 @@ import json
 import os
 
 import django
+import pymysql
+
+pymysql.install_as_MySQLdb()
 
 SECRET_KEY = "not-secret"  # noqa: S105 - Nothing is signed with it.
 INSTALLED_APPS = ["django.contrib.contenttypes", "quorate.django", "ledger"]

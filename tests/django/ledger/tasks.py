@@ -5,8 +5,10 @@ try:
 except ImportError:  # Before Django 6.
     from django_tasks import task
 
+import multiprocessing
 import secrets
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from functools import cache
 
 from asgiref.sync import sync_to_async
@@ -56,6 +58,7 @@ ACTIONS = {
     "outlast": outlast_a_cancel,
     "atomic": lambda: transaction.atomic().__enter__(),
     "autocommit": lambda: transaction.set_autocommit(False),
+    "driver": lambda: setattr(connection.connection, "autocommit", False),
     "tenant": enter_tenant,
     "schema": lambda: connection.set_schema("acme"),
 }
@@ -92,6 +95,18 @@ def thread():
 @task
 def new_thread():
     return thread.call()
+
+
+@task
+def in_fork(statement):
+    with multiprocessing.get_context("fork").Pool(1) as pool:
+        return pool.apply(sql, [statement])
+
+
+@task
+def in_own_thread(statement):
+    with ThreadPoolExecutor(1) as pool:
+        return pool.submit(sql, statement).result()
 
 
 @options(process=True)
