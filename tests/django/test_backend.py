@@ -176,7 +176,7 @@ def test_the_task_class_has_each_option_with_the_type_that_the_client_declares()
     declared = get_type_hints(SubmitOptions)
     added = get_annotations(QuorateTask, eval_str=True)
 
-    del added["process"], added["match_steps"], added["schedules"]
+    del added["process"], added["new_thread"], added["match_steps"], added["schedules"]
     del added["former_names"], added["renamed_steps"], added["require_encryption"]
     del added["output"], added["progress"], added["checkpoint"]
 

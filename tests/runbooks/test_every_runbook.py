@@ -17,6 +17,7 @@ NO_RUNBOOKS = {
     "upgrading.md#from-03",
     "upgrading.md#from-04",
     "upgrading.md#from-05",
+    "upgrading.md#from-06",
     "upgrading.md#older-workers-and-nodes",
 }
 

@@ -355,7 +355,7 @@ def lease_of(state: State, task: Task, worker: Worker, token: int, steps: StepPa
 def _first_attempt(
     state: State, task: Task, run: Run, worker: Worker
 ) -> tuple[str, int, int | None, int] | None:
-    if run.attempts or run.exceptions or (run.steps is not None and run.deliveries > 1):
+    if run.attempts or run.error is not None or (run.steps is not None and run.deliveries > 1):
         return None
     assert run.started_at_ms is not None, "a leased task must have a start time"
     offset_ms = state.calendar_offset_ms  # Each task passes here, so this saves calls of `date_ms`.

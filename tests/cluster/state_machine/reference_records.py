@@ -211,7 +211,16 @@ class Known:
                     tenant=spec.tenant,
                     key=extras.key,
                     replay=2 if self.version >= 5 else 1,
+                    first_attempt=self.first_attempt_of(task, worker),
                 )
+
+    def first_attempt_of(self, task, worker):
+        if task.attempts or task.error is not None:
+            return None
+        run_at_ms, offset_ms = task.run_at_ms, self.offset_ms
+        if run_at_ms is not None and task.new.run_at_ms is None:  # It has a delay.
+            run_at_ms += offset_ms
+        return worker.id, task.created_ms + offset_ms, run_at_ms, task.started_ms + offset_ms
 
     def is_expired(self, task):
         return task.expires_ms is not None and task.expires_ms <= self.wall_ms

@@ -138,6 +138,8 @@ async def test_a_lease_carries_all_that_a_run_needs(
 
     _, leased = await call(http, "POST", f"/workers/{worker_id}/lease")
 
+    _, task = await call(http, "GET", f"/tasks/{task_id}")
+    times = {name: task[name] for name in ("created_at", "run_at", "started_at")}
     token = leased["tasks"][0].pop("lease_token")
     assert isinstance(token, int)
     assert 0 <= leased["tasks"][0].pop("waited") < 60
@@ -166,6 +168,7 @@ async def test_a_lease_carries_all_that_a_run_needs(
             "parent": None,
             "replay": 2,
             "scheduled_for": None,
+            "first_attempt": {"worker_id": worker_id, **times},
         }
     ]
 
