@@ -15,7 +15,7 @@ from django.utils.module_loading import autodiscover_modules
 from quorate.django.backend import QuorateBackend
 from quorate.django.encryption import of_arguments, of_result
 from quorate.django.interface import Task
-from quorate.django.pools import return_connections_of_threads
+from quorate.django.leftovers import watch_connections
 from quorate.django.results import as_call
 from quorate.django.runs import Run
 from quorate.django.task import options_of
@@ -88,7 +88,7 @@ def project_modules() -> list[str]:
 def handler_of(task: Task[..., Any], backend: QuorateBackend) -> Handler[..., Any]:
     """Return the handler of *task*. Async tasks run on the worker's loop, others on threads."""
     check_asgiref()
-    return_connections_of_threads()
+    watch_connections()
 
     def run(context: Context, args: Any = None, kwargs: Any = None) -> Any:
         return Run(task, backend, context, args or [], kwargs or {}).call()

@@ -20,6 +20,7 @@ from typing import Any
 
 from django.db import Error, connections
 
+from quorate.django.leftovers import close_cursors
 from quorate.django.tenants import forget_tenant_of_connection
 from quorate.node.worker.context import Context
 from quorate.node.worker.middleware import RunMiddleware, middleware
@@ -96,6 +97,7 @@ def _make_reusable(connection: Any) -> bool:
     """Clean up as Django does after a request. Returns False if a transaction is open."""
     if connection.in_atomic_block or connection.run_on_commit or connection.errors_occurred:
         return False
+    close_cursors(connection)
     if connection.health_check_done:
         connection.health_check_enabled = connection.settings_dict["CONN_HEALTH_CHECKS"]
     connection.close_if_unusable_or_obsolete()

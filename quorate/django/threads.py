@@ -20,6 +20,7 @@ from django.core.cache import caches, close_caches
 from django.db import connections
 
 from quorate.cluster.errors import ConfigurationError
+from quorate.django.leftovers import close_broken, close_cursors
 from quorate.django.reuse import ConnectionSet, is_reusing
 from quorate.django.tenants import forget_tenant_of_connection
 from quorate.node.worker.context import Context
@@ -81,7 +82,7 @@ class DatabaseThread:
             try:
                 yield
             finally:
-                _close_broken()
+                close_broken()
             return
         self._enter()
         try:
@@ -104,7 +105,7 @@ class DatabaseThread:
             if thread is None:
                 return None
             if self._users:
-                thread.submit(_close_broken)
+                thread.submit(close_broken)
                 return None
             del SyncToAsync.context_to_thread_executor[self._key]
         if reusable is not None:
@@ -133,6 +134,7 @@ def moved_here() -> Iterator[None]:
 def _close_all() -> None:
     """Close this thread's connections. The next run may have the same thread."""
     for each in connections.all(initialized_only=True):
+        close_cursors(each)
         each.close()
         forget_tenant_of_connection(each)
         # A task's process keeps what its apps have set up, unless Django would never reconnect.
@@ -140,11 +142,3 @@ def _close_all() -> None:
             del connections[each.alias]
         if each.errors_occurred and each.vendor == "postgresql" and each.pool:
             each.pool.check()  # After a restart of the database, the others are broken too.
-
-
-def _close_broken() -> None:
-    """Let the step's next attempt, or the next step, connect again."""
-    for each in connections.all(initialized_only=True):
-        is_suspect = each.errors_occurred and each.connection and not each.in_atomic_block
-        if is_suspect and not each.is_usable():
-            each.close()

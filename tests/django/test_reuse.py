@@ -274,3 +274,23 @@ def test_a_run_commits_although_an_earlier_one_has_told_mariadb_not_to():
 
             last = ledger.run("plain")
     assert (last["rows"], last["session"]) == (2, first["session"])
+
+
+@pytest.mark.parametrize(("database", "reuses"), [(KEPT, True), (POOL_OF_ONE, False)])
+def test_an_unfinished_iterator_cannot_roll_back_a_later_run(server, database, reuses):
+    with working(server.settings | database, reuses=reuses) as ledger:
+        for kind in ("plain", "on_loop", "in_process"):
+            before = ledger.run(kind, "iterate")["rows"]
+
+            ledger.run(kind, "collect")
+
+            assert ledger.run(kind)["rows"] == before + 1
+
+
+def test_the_thread_of_to_thread_connects_again_after_a_restart(server):
+    with working(server.settings | KEPT) as ledger:
+        ledger.run("in_shared_thread", "SELECT 1")
+
+        server.restart()
+
+        assert ledger.run("in_shared_thread", "SELECT 7", max_attempts=2) == 7

@@ -14,6 +14,9 @@ from typing import Any
 from quorate.gateway.client.current_run import origin_fields, pooled_origin
 from quorate.node.worker.runs.wrapped_methods import Method, WrappedMethod
 
+# These clean up on the thread of a pool, after each job that a run has given to it.
+after_each_job: set[Callable[[], None]] = set()
+
 
 def _wrap(original: Callable[..., Future[Any]]) -> Method:
     @functools.wraps(original)
@@ -42,3 +45,5 @@ def _call(origin: Mapping[str, str], work: Callable[..., Any], /, *args: Any, **
         return work(*args, **kwargs)
     finally:
         pooled_origin.reset(token)
+        for clean_up in tuple(after_each_job):
+            clean_up()

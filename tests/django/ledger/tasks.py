@@ -5,10 +5,12 @@ try:
 except ImportError:  # Before Django 6.
     from django_tasks import task
 
+import asyncio
 import multiprocessing
 import secrets
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from functools import cache
 
 from asgiref.sync import sync_to_async
@@ -23,6 +25,7 @@ own = threading.local()
 sessions = {}  # It also keeps the garbage collector from closing what Quorate has left open.
 barrier = cache(threading.Barrier)
 lock = threading.Lock()
+unfinished = []
 
 
 @receiver(connection_created)
@@ -53,7 +56,23 @@ def outlast_a_cancel():
     context.cancelled.wait(60)
 
 
+@transaction.atomic
+def leave_an_iterator():
+    """Do what `QuerySet.iterator` does in a loop that ends early."""
+    unfinished.append(cursor := connection.chunked_cursor())
+    cursor.execute("SELECT generate_series(1, 9)")
+
+
+@transaction.atomic
+def insert_while_collecting():
+    sql("INSERT INTO entries VALUES (1)")
+    with suppress(Exception):  # As the garbage collector does, when it frees the iterator.
+        unfinished.pop().close()
+
+
 ACTIONS = {
+    "iterate": leave_an_iterator,
+    "collect": insert_while_collecting,
     "raise": lambda: 1 / 0,
     "outlast": outlast_a_cancel,
     "atomic": lambda: transaction.atomic().__enter__(),
@@ -107,6 +126,11 @@ def in_fork(statement):
 def in_own_thread(statement):
     with ThreadPoolExecutor(1) as pool:
         return pool.submit(sql, statement).result()
+
+
+@task
+async def in_shared_thread(statement):
+    return await asyncio.to_thread(sql, statement)
 
 
 @options(process=True)

@@ -1,0 +1,79 @@
+"""Cleans up what Django leaves behind, and what would harm the later tasks of a worker.
+
+- The cursor of an unfinished `QuerySet.iterator` is closed whenever Python collects it. If another
+  task has the session by then, that aborts its transaction, and its commit silently rolls back.
+- A thread that a task has started never returns its connection to the pool.
+- A thread of `asyncio.to_thread` keeps a broken connection for ever.
+"""
+
+from __future__ import annotations
+
+import threading
+import weakref
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
+
+from django.db import connections
+from django.db.backends.signals import connection_created
+
+from quorate.node.worker.runs.handler_threads import HandlerThread
+from quorate.node.worker.runs.thread_pools import after_each_job
+
+_of_thread = threading.local()  # Python frees its values when their thread ends.
+
+
+def watch_connections() -> None:
+    """Look after each connection that this process opens from now on."""
+    connection_created.connect(_on_connected)
+    after_each_job.add(close_broken)
+
+
+def close_cursors(connection: Any) -> None:
+    """Call this before another run can get the session of *connection*."""
+    for each in connection.execute_wrappers:
+        while type(each) is _Cursors and each.in_use:
+            with suppress(KeyError, connection.Database.Error):  # It was collected, or is closed.
+                each.in_use.pop().close()
+
+
+def close_broken() -> None:
+    """Let the next work on this thread connect again, such as a step's next attempt."""
+    for each in connections.all(initialized_only=True):
+        is_suspect = each.errors_occurred and each.connection and not each.in_atomic_block
+        if is_suspect and not each.is_usable():
+            each.close()
+
+
+def _on_connected(connection: Any, **_others: object) -> None:
+    if _Cursors not in map(type, connection.execute_wrappers):
+        connection.execute_wrappers.insert(0, _Cursors())  # Django removes wrappers from the end.
+    thread = threading.current_thread()
+    is_ours = isinstance(thread, HandlerThread) or thread is threading.main_thread()
+    if not is_ours and connection.settings_dict["OPTIONS"].get("pool"):
+        vars(_of_thread).setdefault("closer", _Closer()).connections.add(connection)
+
+
+class _Cursors:
+    """An `execute_wrapper` that notes each cursor."""
+
+    def __init__(self) -> None:
+        self.in_use: weakref.WeakSet[Any] = weakref.WeakSet()
+
+    def __call__(
+        self, execute: Callable[..., Any], sql: Any, params: Any, many: bool, context: Any
+    ) -> Any:
+        self.in_use.add(context["cursor"])
+        return execute(sql, params, many, context)
+
+
+class _Closer:
+    def __init__(self) -> None:
+        self.connections: set[Any] = set()
+
+    def __del__(self) -> None:
+        for each in self.connections:
+            # It may have been passed on since. A fork also frees the values of all other threads.
+            if each._thread_ident == threading.get_ident() and not each.allow_thread_sharing:
+                close_cursors(each)
+                each.close()
