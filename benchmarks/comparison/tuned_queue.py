@@ -1,12 +1,14 @@
-"""Quorate in its fastest form: `async def` handlers, `Client` and many slots.
+"""Quorate in its fastest form: `async def` handlers, `Client` on uvloop, and many slots.
 
 This file must also work with the last release.
 """
 
 from __future__ import annotations
 
+from functools import cached_property
 from typing import Any
 
+import uvloop
 from comparison import quorate_queue, task_log
 from comparison.queues import AsyncQueue
 from comparison.task_log import Invoice, Order
@@ -27,7 +29,11 @@ async def bill(number: int, order: Order) -> Invoice:
 
 
 class Queue(AsyncQueue, quorate_queue.Queue):
-    style = "`async def`, `Client`"
+    style = "`async def`, `Client` on uvloop"
+
+    @cached_property
+    def _loop(self) -> uvloop.Loop:
+        return uvloop.new_event_loop()
 
     @property
     def handler(self) -> Any:
