@@ -16,9 +16,9 @@ from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.access.roles import Role, queues_with
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.declarations import Declaration
-from quorate.gateway.client.errors import InvalidRequest, RequestRefused
+from quorate.gateway.client.errors import InvalidRequest, RequestRefused, is_too_new
 from quorate.gateway.client.failover import Object
-from quorate.gateway.client.schedules import schedule_body
+from quorate.gateway.client.schedules import schedule_body, times_of
 from quorate.node.worker.loading.declared import (
     Declared,
     Key,
@@ -122,11 +122,6 @@ def renamed_schedules(
     for key, each in declared_in(modules).items():
         plan.declare(key, each, is_change=key not in existing)
     return {step.key.name for step in plan.finish() if step.change == "renamed"}
-
-
-def is_too_new(error: RequestRefused, name: str) -> bool:
-    """Whether a request may have been refused because the nodes or rules lack its field *name*."""
-    return error.code == "upgrade_pending" or any(each["field"] == name for each in error.errors)
 
 
 class _Plan:
@@ -312,10 +307,3 @@ def _likeness(old: Object, new: Object) -> int:
     if not has_type and not (has_times and has_data):
         return 0
     return int(3 * has_type + has_times + has_data)
-
-
-def times_of(schedule: Object) -> tuple[object, ...]:
-    """When a schedule runs, in the same form for a request and for a stored schedule."""
-    cron = schedule.get("cron") or ()
-    expressions = [cron] if isinstance(cron, str) else list(cron)
-    return expressions, schedule.get("every"), schedule.get("timezone", "UTC")

@@ -204,3 +204,10 @@ def _requested(options: Mapping[str, Any]) -> dict[str, Any]:
     plain = requested(options)
     dates = {name: of_caller(plain[name]) for name in _DATES if name in plain}
     return plain | dates
+
+
+def times_of(schedule: Object) -> tuple[object, ...]:
+    """When a schedule runs, in the same form for a request and for a stored schedule."""
+    cron = schedule.get("cron") or ()
+    expressions = [cron] if isinstance(cron, str) else list(cron)
+    return expressions, schedule.get("every"), schedule.get("timezone", "UTC")

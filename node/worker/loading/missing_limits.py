@@ -14,8 +14,7 @@ from quorate.cluster.errors import QuorateError
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.declarations import Limit
-from quorate.gateway.client.errors import Forbidden, LimitUnknown, RequestRefused
-from quorate.node.applying import is_too_new
+from quorate.gateway.client.errors import Forbidden, LimitUnknown, RequestRefused, is_too_new
 from quorate.node.logs import Rarely
 
 PATIENCE_SECONDS = 5.0  # After this time without an answer, the worker logs why it waits.

@@ -15,8 +15,8 @@ from quorate.cluster.errors import QuorateError
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.declarations import Declaration, Limit, Queue
 from quorate.gateway.client.errors import LimitUnknown, RequestRefused
+from quorate.gateway.client.schedules import times_of
 from quorate.gateway.client.submissions import requested
-from quorate.node.applying import times_of
 from quorate.node.worker.handler import Handler
 from quorate.node.worker.loading.declared import declarations_in
 from quorate.node.worker.loading.handlers import queue_of
